@@ -7,12 +7,12 @@
 import type { BrokerCallsCommands } from './children/broker-calls.js'
 import type { CallsCommands } from './children/calls.js'
 import type { MoleculerTransport, MoleculerCommands } from './children/moleculer.js'
-import { quantile, type Run } from './lib/calling.js'
+import { quantile, type LoadResult } from './lib/calling.js'
 import { endAll, spawnChild, type Child } from './lib/child.js'
-import { inTurns, type Contender, type Starters, type Values } from './lib/in-turns.js'
+import { runInterleaved, type Contender, type Starters, type RoundResults } from './lib/in-turns.js'
 import { freePorts } from './lib/peers.js'
 import { readArguments, report, type Figure } from './lib/report.js'
-import { sample } from './lib/sample.js'
+import { summarize } from './lib/sample.js'
 import { startNats, startRedis, type Server } from './lib/servers.js'
 import { sleep } from './lib/time.js'
 
@@ -21,18 +21,18 @@ const repetitions = args.repetitions ?? 5
 const floodMs = args.quick ? 300 : 1_000
 
 interface Caller {
-  call(command: 'flood', inflight: number, ms: number): Promise<Run>
+  call(command: 'flood', inflight: number, ms: number): Promise<LoadResult>
   end(): Promise<void>
 }
 /** Calls per second with 1, 64 and 256 calls at a time, and latencies in milliseconds with one at a time. */
-type Quantity = 'at1' | 'at64' | 'at256' | 'p50' | 'p99'
+type Metric = 'at1' | 'at64' | 'at256' | 'p50' | 'p99'
 
-function contender(caller: Caller, ...others: Pick<Caller, 'end'>[]): Contender<Quantity> {
+function contender(caller: Caller, ...others: Pick<Caller, 'end'>[]): Contender<Metric> {
   return { measure: () => measure(caller), processes: [caller, ...others] }
 }
 
-async function measure(caller: Caller): Promise<Values<Quantity>> {
-  const run = async (inflight: number): Promise<Run> => {
+async function measure(caller: Caller): Promise<RoundResults<Metric>> {
+  const run = async (inflight: number): Promise<LoadResult> => {
     const done = await caller.call('flood', inflight, floodMs)
     if (Object.keys(done.failures).length > 0) throw new Error(`calls failed: ${JSON.stringify(done.failures)}`)
     return done
@@ -56,7 +56,7 @@ async function startCluster(serviceMs: readonly number[], concurrency = 1): Prom
   return children
 }
 
-async function moleculer(transport: MoleculerTransport, ...servers: Server[]): Promise<Contender<Quantity>> {
+async function startMoleculer(transport: MoleculerTransport, ...servers: Server[]): Promise<Contender<Metric>> {
   const worker = await spawnChild<MoleculerCommands>('moleculer')
   const caller = await spawnChild<MoleculerCommands>('moleculer')
   await Promise.all([worker, caller].map((child) => child.call('load')))
@@ -65,7 +65,7 @@ async function moleculer(transport: MoleculerTransport, ...servers: Server[]): P
   return contender(caller, worker, ...servers)
 }
 
-async function broker(kind: 'nats' | 'bullmq'): Promise<Contender<Quantity>> {
+async function startBroker(kind: 'nats' | 'bullmq'): Promise<Contender<Metric>> {
   const server = kind === 'nats' ? await startNats() : await startRedis()
   const worker = await spawnChild<BrokerCallsCommands>('broker-calls')
   const caller = await spawnChild<BrokerCallsCommands>('broker-calls')
@@ -74,15 +74,15 @@ async function broker(kind: 'nats' | 'bullmq'): Promise<Contender<Quantity>> {
   return contender(caller, worker, server)
 }
 
-const starters: Starters<Quantity> = {
+const starters: Starters<Metric> = {
   ours: async () => contender(...((await startCluster([0])) as [Child<CallsCommands>, Child<CallsCommands>])),
-  moleculerTcp: async () => moleculer({ tcp: await freePorts(2) }),
+  moleculerTcp: async () => startMoleculer({ tcp: await freePorts(2) }),
   moleculerNats: async () => {
     const server = await startNats()
-    return moleculer({ nats: server.port }, server)
+    return startMoleculer({ nats: server.port }, server)
   },
-  nats: () => broker('nats'),
-  bullmq: () => broker('bullmq'),
+  nats: () => startBroker('nats'),
+  bullmq: () => startBroker('bullmq'),
 }
 
 /** Measures the 99th percentile at 70 % load with four workers, of which one is five times slower. */
@@ -115,39 +115,39 @@ async function measureKill(): Promise<{ failures: number[]; slowest: number[] }>
   return { failures, slowest }
 }
 
-interface Large {
+interface LargeCallResult {
   ms: number
   p99: number
   max: number
   isSame: boolean
 }
 
-async function measureLarge(): Promise<Large[]> {
+async function measureLarge(): Promise<LargeCallResult[]> {
   const all = await startCluster([0])
-  const taken: Large[] = []
-  for (let i = 0; i < repetitions; i++) taken.push(await (all[0] as Child<CallsCommands>).call('large', 50e6, 1_000))
+  const results: LargeCallResult[] = []
+  for (let i = 0; i < repetitions; i++) results.push(await (all[0] as Child<CallsCommands>).call('large', 50e6, 1_000))
   await endAll(all)
-  if (!taken.every(({ isSame }) => isSame)) throw new Error('50 MB came back changed')
-  return taken
+  if (!results.every(({ isSame }) => isSame)) throw new Error('50 MB came back changed')
+  return results
 }
 
 async function measureMemory(): Promise<number[]> {
-  const taken: number[] = []
+  const results: number[] = []
   for (let i = 0; i < Math.min(3, repetitions); i++) {
     const all = await startCluster([0])
     const [caller, worker] = all as [Child<CallsCommands>, Child<CallsCommands>]
     await worker.call('hold', 20_000)
     await caller.call('found', 'hold', 1)
-    taken.push(await caller.call('memory', 10_000))
+    results.push(await caller.call('memory', 10_000))
     await worker.call('release')
     await endAll(all)
   }
-  return taken
+  return results
 }
 
 const figures: Figure[] = []
-if (args.runs('speed')) {
-  const columns = await inTurns(args, starters, { rounds: args.repetitions ?? 7, warmUps: 1 })
+if (args.runsPart('speed')) {
+  const columns = await runInterleaved(args, starters, { rounds: args.repetitions ?? 7, warmUps: 1 })
   const rate = { unit: '1/s', better: 'more' } as const
   figures.push(
     { id: 'at1', name: 'calls of 100 bytes, one at a time', ...rate, ...columns('at1') },
@@ -157,34 +157,34 @@ if (args.runs('speed')) {
     { name: 'one at a time, p99', unit: 'ms', ...columns('p99') },
   )
 }
-const runs = (part: string): boolean => args.runs(part) && args.wants('ours')
-if (runs('slow')) {
+const shouldRun = (part: string): boolean => args.runsPart(part) && args.includesSystem('ours')
+if (shouldRun('slow')) {
   figures.push(
     {
       name: 'p99, one of four workers five times slower, 70 % load',
       unit: 'ms',
-      ours: sample(await measureSlow('p2c')),
+      ours: summarize(await measureSlow('p2c')),
     },
-    { name: 'the same with select: random', unit: 'ms', ours: sample(await measureSlow('random')) },
+    { name: 'the same with select: random', unit: 'ms', ours: summarize(await measureSlow('random')) },
   )
 }
-if (runs('killed')) {
+if (shouldRun('killed')) {
   const { failures, slowest } = await measureKill()
   figures.push(
-    { name: 'failures, one of four workers killed, idempotent', unit: 'count', ours: sample(failures) },
-    { name: 'the slowest of 1,000 calls a second meanwhile', unit: 'ms', ours: sample(slowest) },
+    { name: 'failures, one of four workers killed, idempotent', unit: 'count', ours: summarize(failures) },
+    { name: 'the slowest of 1,000 calls a second meanwhile', unit: 'ms', ours: summarize(slowest) },
   )
 }
-if (runs('large')) {
+if (shouldRun('large')) {
   const large = await measureLarge()
   figures.push(
-    { name: '50 MB there and back', unit: 'ms', ours: sample(large.map(({ ms }) => ms)) },
-    { name: 'p99 of 1,000 small calls a second meanwhile', unit: 'ms', ours: sample(large.map(({ p99 }) => p99)) },
+    { name: '50 MB there and back', unit: 'ms', ours: summarize(large.map(({ ms }) => ms)) },
+    { name: 'p99 of 1,000 small calls a second meanwhile', unit: 'ms', ours: summarize(large.map(({ p99 }) => p99)) },
   )
 }
-if (runs('memory')) {
+if (shouldRun('memory')) {
   const name = 'memory of each of 10,000 calls under way, caller'
-  figures.push({ name, unit: 'bytes', ours: sample(await measureMemory()) })
+  figures.push({ name, unit: 'bytes', ours: summarize(await measureMemory()) })
 }
 report('calls', figures, args)
 process.exit()

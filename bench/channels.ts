@@ -11,52 +11,59 @@ import { join } from 'node:path'
 import type { ChannelsCommands } from './children/channels.js'
 import { endAll, spawnChildren, type Child } from './lib/child.js'
 import { readArguments, report, log, type Figure } from './lib/report.js'
-import { sample } from './lib/sample.js'
+import { summarize } from './lib/sample.js'
 import { until } from './lib/time.js'
 
 const args = readArguments()
 const repetitions = args.repetitions ?? 5
 const count = args.quick ? 50_000 : 400_000
-const folder = mkdtempSync(join(tmpdir(), 'bench-'))
+const dir = mkdtempSync(join(tmpdir(), 'bench-'))
 
 type Process = Child<ChannelsCommands>
 
 /** Messages per second, microseconds of server CPU per message, and the total number of faults. */
-interface Rates {
+interface ThroughputResult {
   rates: number[]
-  passing: number[]
-  faults: number
+  serverCpuUs: number[]
+  errors: number
 }
 
-async function rate(middle: Process, listener: Process, say: () => Promise<{ begun: number }>): Promise<Rates> {
-  const result: Rates = { rates: [], passing: [], faults: 0 }
+async function measureThroughput(
+  server: Process,
+  listener: Process,
+  say: () => Promise<{ startedAt: number }>,
+): Promise<ThroughputResult> {
+  const result: ThroughputResult = { rates: [], serverCpuUs: [], errors: 0 }
   for (let i = 0; i < repetitions; i++) {
     await listener.call('clear')
-    const { cpuMs } = await middle.call('received')
-    const { begun } = await say()
+    const { cpuMs } = await server.call('received')
+    const { startedAt } = await say()
     await until('all arrives', async () => (await listener.call('received')).count >= count, 60_000)
     const { last, outOfOrder, count: received } = await listener.call('received')
-    result.rates.push((count / (last - begun)) * 1_000)
-    result.passing.push((((await middle.call('received')).cpuMs - cpuMs) / count) * 1_000)
-    result.faults += outOfOrder + received - count
+    result.rates.push((count / (last - startedAt)) * 1_000)
+    result.serverCpuUs.push((((await server.call('received')).cpuMs - cpuMs) / count) * 1_000)
+    result.errors += outOfOrder + received - count
   }
   return result
 }
 
-async function ours(): Promise<Rates & { backMs: number[] }> {
+async function ours(): Promise<ThroughputResult & { reconnectMs: number[] }> {
   const children: Process[] = await spawnChildren(3, 'channels')
-  const [server, speaker, listener] = children as [Process, Process, Process]
-  await server.call('serve', folder)
-  await Promise.all([speaker.call('join', folder, 'A'), listener.call('join', folder, 'B')])
-  const result = { ...(await rate(server, listener, () => speaker.call('say', count))), backMs: [] as number[] }
-  log(`ours: ${result.rates.map((each) => each.toFixed(0)).join(' ')}, ${result.faults} faults`)
+  const [server, publisher, listener] = children as [Process, Process, Process]
+  await server.call('serve', dir)
+  await Promise.all([publisher.call('join', dir, 'A'), listener.call('join', dir, 'B')])
+  const result = {
+    ...(await measureThroughput(server, listener, () => publisher.call('say', count))),
+    reconnectMs: [] as number[],
+  }
+  log(`ours: ${result.rates.map((each) => each.toFixed(0)).join(' ')}, ${result.errors} faults`)
   for (let i = 0, last = server; i < repetitions; i++) {
     const [next] = await spawnChildren<ChannelsCommands>(1, 'channels')
-    const back = Promise.all([speaker, listener].map((agent) => agent.call('reconnected')))
+    const back = Promise.all([publisher, listener].map((agent) => agent.call('reconnected')))
     last.signal('SIGKILL')
     await last.end()
-    const up = await next!.call('serve', folder)
-    result.backMs.push(Math.max(...(await back)) - up)
+    const up = await next!.call('serve', dir)
+    result.reconnectMs.push(Math.max(...(await back)) - up)
     children.push(next!)
     last = next!
   }
@@ -65,29 +72,29 @@ async function ours(): Promise<Rates & { backMs: number[] }> {
 }
 
 const measured = await ours()
-rmSync(folder, { recursive: true, force: true })
+rmSync(dir, { recursive: true, force: true })
 const figures: Figure[] = [
   {
     name: 'agent to agent, from channel to channel',
     unit: '/s',
     better: 'more',
-    ours: sample(measured.rates),
+    ours: summarize(measured.rates),
     note: `${count} messages of 100 bytes a time`,
   },
   {
     name: 'lost or out of order',
     unit: 'count',
-    ours: sample([measured.faults]),
+    ours: summarize([measured.errors]),
   },
   {
     name: 'CPU of the server per message',
     unit: 'µs',
-    ours: sample(measured.passing),
+    ours: summarize(measured.serverCpuUs),
   },
   {
     name: 'agents are back when a killed server is up again',
     unit: 'ms',
-    ours: sample(measured.backMs),
+    ours: summarize(measured.reconnectMs),
   },
 ]
 

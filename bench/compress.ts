@@ -16,7 +16,7 @@ import { compareOption } from './lib/compare-option.js'
 import { installedManifests, randomEntries, repeatToSize } from './lib/data-sets.js'
 import { saveEntries } from './lib/entries.js'
 import { overLink } from './lib/linked-pair.js'
-import { hosts, startNetwork, type NarrowLink } from './lib/narrow-link.js'
+import { hosts, startNetwork, type ThrottledLink } from './lib/narrow-link.js'
 import { readArguments, report, type Figure } from './lib/report.js'
 import { sleep } from './lib/time.js'
 
@@ -32,7 +32,7 @@ const parts = {
   'random-loopback': { entries: randomEntries, size: 5e6, compare: compareOnLoopback },
 }
 const args = readArguments(Object.keys(parts))
-const chosen = Object.entries(parts).filter(([part]) => args.runs(part))
+const chosen = Object.entries(parts).filter(([part]) => args.runsPart(part))
 if (chosen.some(([, { compare }]) => compare === compareOnLink)) await startNetwork()
 
 /** Lets the source finish the background work from its writes, which would otherwise inflate its CPU time. */
@@ -50,23 +50,23 @@ async function sync(source: Peer, joiner: Peer, addresses: readonly [string, str
 }
 
 function compareOnLink(part: string, file: string): Promise<Figure[]> {
-  const resultOf = (time: number, link: NarrowLink) => ({ time, 'traffic to the receiver': link.deliveredBytes() })
+  const toResult = (time: number, link: ThrottledLink) => ({ time, 'traffic to the receiver': link.deliveredBytes() })
   const measure = (compress: boolean) =>
     overLink('compress', async (source: Peer, joiner: Peer, link) => {
       const { ms } = await sync(source, joiner, hosts, file, compress)
-      return resultOf(ms, link)
+      return toResult(ms, link)
     })
   const stream = (brotli: boolean) => () =>
     overLink('json-stream', async (sender: Stream, receiver: Stream, link) => {
       await sender.call('listen', hosts[0], file, brotli)
       const ms = await receiver.call('download', hosts[0], brotli)
       await receiver.call('verify', file)
-      return resultOf(ms, link)
+      return toResult(ms, link)
     })
   const units = { time: 'ms', 'traffic to the receiver': 'bytes' }
   const rivals = part === 'link' ? { tcp: stream(false), tcpBrotli: stream(true) } : {}
   // The streams need no installation, so they don't depend on `--rivals`.
-  return compareOption({ wants: () => true }, { part, units, rounds: args.repetitions ?? 5, measure, rivals })
+  return compareOption({ includesSystem: () => true }, { part, units, rounds: args.repetitions ?? 5, measure, rivals })
 }
 
 function compareOnLoopback(part: string, file: string, megabytes: number): Promise<Figure[]> {

@@ -49,9 +49,9 @@ async function restart(counterHandoff: boolean, perSecond: number): Promise<Rest
   if (perSecond > 0) for (const peer of peers) await peer.call('startTraffic', counterCount, perSecond)
   await sleep(settleMs)
 
-  const leaver = peers.pop() as Process
-  const stopped = await leaver.call('stop')
-  await leaver.end()
+  const departing = peers.pop() as Process
+  const stopped = await departing.call('stop')
+  await departing.end()
   const successor = await spawnChild<CounterHandoffCommands>('counter-handoff')
   const joined = await successor.call('join', names.slice(0, -1), counterHandoff)
   peers.push(successor)
@@ -85,7 +85,7 @@ async function untilAllHave(peers: readonly Process[], what: 'shares' | 'total',
 
 const figures: Figure[] = []
 for (const [part, perSecond] of Object.entries(parts)) {
-  if (!args.runs(part)) continue
+  if (!args.runsPart(part)) continue
   const measure = (counterHandoff: boolean) => restart(counterHandoff, perSecond)
   figures.push(...(await compareOption(args, { part, units, rounds: args.repetitions ?? 9, measure })))
 }

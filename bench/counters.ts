@@ -6,16 +6,16 @@
  */
 import type { CountersCommands } from './children/counters.js'
 import { endAll, spawnChild } from './lib/child.js'
-import { anew, inTurns, type Values } from './lib/in-turns.js'
+import { freshEachRound, runInterleaved, type RoundResults } from './lib/in-turns.js'
 import { readArguments, report } from './lib/report.js'
 import { startRedis } from './lib/servers.js'
 import { sleep } from './lib/time.js'
 
 const args = readArguments(['one', 'writers'])
 /** The first writer also costs about 1.5 MB that no counter needs, so `one` alone spreads that over more counters. */
-const count = args.quick ? 2_000 : args.runs('writers') ? 20_000 : 100_000
+const count = args.quick ? 2_000 : args.runsPart('writers') ? 20_000 : 100_000
 /** Tables grow by doubling, so the cost of one further writer is an average. */
-const furtherWriters = args.quick ? 2 : 20
+const extraWriters = args.quick ? 2 : 20
 /** Time after which the logs have dropped their copies of the latest writes. */
 const settleMs = 5_000
 
@@ -28,13 +28,13 @@ async function addOnce(seed: string): Promise<void> {
   await writer.end()
 }
 
-type Bytes = Values<'copied' | 'opened' | 'writer' | 'written' | 'deleted'>
+type Bytes = RoundResults<'copied' | 'opened' | 'writer' | 'written' | 'deleted'>
 
 async function measure(): Promise<Bytes> {
   const holder = await spawnChild<CountersCommands>('counters', { execArgv: ['--expose-gc'] })
   const seed = await holder.call('start', [])
   const before = await holder.call('usedBytes')
-  const bytesOfEach = async (): Promise<number> => {
+  const bytesPerCounter = async (): Promise<number> => {
     await sleep(settleMs)
     return ((await holder.call('usedBytes')) - before) / count
   }
@@ -44,18 +44,18 @@ async function measure(): Promise<Bytes> {
   }
 
   await addOnce(seed)
-  const copied = await bytesOfEach()
+  const copied = await bytesPerCounter()
   await read(1)
-  if (!args.runs('writers')) return holder.end().then(() => ({ copied }))
-  const opened = await bytesOfEach()
-  for (let i = 0; i < furtherWriters; i++) await addOnce(seed)
-  await read(1 + furtherWriters)
-  const written = await bytesOfEach()
+  if (!args.runsPart('writers')) return holder.end().then(() => ({ copied }))
+  const opened = await bytesPerCounter()
+  for (let i = 0; i < extraWriters; i++) await addOnce(seed)
+  await read(1 + extraWriters)
+  const written = await bytesPerCounter()
   await holder.call('delete', count)
   await read(0)
-  const deleted = await bytesOfEach()
+  const deleted = await bytesPerCounter()
   await holder.end()
-  return { copied, opened, writer: (written - opened) / furtherWriters, written, deleted }
+  return { copied, opened, writer: (written - opened) / extraWriters, written, deleted }
 }
 
 async function measureRedis(): Promise<Bytes> {
@@ -64,8 +64,12 @@ async function measureRedis(): Promise<Bytes> {
   return { copied: bytes / count }
 }
 
-const rounds = args.repetitions ?? (args.runs('writers') ? 1 : 3)
-const columns = await inTurns(args, { ours: anew(measure), redis: anew(measureRedis) }, { rounds })
+const rounds = args.repetitions ?? (args.runsPart('writers') ? 1 : 3)
+const columns = await runInterleaved(
+  args,
+  { ours: freshEachRound(measure), redis: freshEachRound(measureRedis) },
+  { rounds },
+)
 report(
   'counters',
   [
@@ -78,7 +82,7 @@ report(
     },
     { name: 'a counter that the peer has read', unit: 'bytes', ...columns('opened') },
     { name: 'each further writer or restart', unit: 'bytes', ...columns('writer') },
-    { name: `a counter with ${1 + furtherWriters} writers`, unit: 'bytes', ...columns('written') },
+    { name: `a counter with ${1 + extraWriters} writers`, unit: 'bytes', ...columns('written') },
     {
       name: 'the same counter after delete()',
       unit: 'bytes',

@@ -4,13 +4,13 @@
  *
  *     node --import tsx bench/cpu.ts [--quick] [--repetitions 7] [events sets map newcomer listing calls]
  */
-import type { CpuCommands, Write } from './children/cpu.js'
+import type { CpuCommands, WriteKind } from './children/cpu.js'
 import { buildAll } from './cost/build.js'
 import { baseline } from './cost/ceilings.js'
 import { endAll, spawnChildren, type Child } from './lib/child.js'
-import { entryOf } from './lib/release.js'
+import { resolveEntryPoint } from './lib/release.js'
 import { log, readArguments, report, type Figure } from './lib/report.js'
-import { sample } from './lib/sample.js'
+import { summarize } from './lib/sample.js'
 
 type Process = Child<CpuCommands>
 /** Prepares two processes. The result does the measured work, and returns the number of operations. */
@@ -27,19 +27,19 @@ const workloads = {
 
 const args = readArguments(Object.keys(workloads))
 const rounds = args.repetitions ?? 7
-const sized = (count: number): number => (args.quick ? count / 20 : count)
+const scaled = (count: number): number => (args.quick ? count / 20 : count)
 
-function writes(write: Write, usualCount: number): Prepare {
+function writes(write: WriteKind, usualCount: number): Prepare {
   return async (sender, receiver) => {
     await receiver.call('start', [await sender.call('start', [])])
     await receiver.call('receive', write)
-    return warm(sized(usualCount), (count) => sender.call('send', write, count))
+    return withWarmUp(scaled(usualCount), (count) => sender.call('send', write, count))
   }
 }
 
 /** Has no warm-up, because a newcomer runs its code for the first time. */
 async function newcomer(owner: Process, second: Process): ReturnType<Prepare> {
-  const [count, name] = [sized(100_000), await owner.call('start', [])]
+  const [count, name] = [scaled(100_000), await owner.call('start', [])]
   await owner.call('fill', count)
   return async () => {
     await second.call('start', [name])
@@ -49,55 +49,59 @@ async function newcomer(owner: Process, second: Process): ReturnType<Prepare> {
 }
 
 async function listing(owner: Process, reader: Process): ReturnType<Prepare> {
-  const [keys, name] = [sized(100_000), await owner.call('start', [])]
+  const [keys, name] = [scaled(100_000), await owner.call('start', [])]
   await owner.call('fill', keys)
   await reader.call('start', [name])
-  return warm(10 * keys, (count) => reader.call('list', name, keys, count / keys))
+  return withWarmUp(10 * keys, (count) => reader.call('list', name, keys, count / keys))
 }
 
 async function calls(worker: Process, caller: Process): ReturnType<Prepare> {
   await caller.call('start', [await worker.call('start', [])])
   await worker.call('serveEcho')
   await caller.call('findEcho')
-  return warm(sized(100_000), (count) => caller.call('callEcho', count))
+  return withWarmUp(scaled(100_000), (count) => caller.call('callEcho', count))
 }
 
 /** Does half of the work in advance, so that V8 has compiled the code. */
-async function warm(count: number, work: (count: number) => Promise<void>): ReturnType<Prepare> {
+async function withWarmUp(count: number, work: (count: number) => Promise<void>): ReturnType<Prepare> {
   await work(count / 2)
   return () => work(count).then(() => count)
 }
 
 /** Microseconds of CPU time for one operation of the package in a folder. */
-async function measure(prepare: Prepare, folder: string): Promise<number> {
+async function measure(prepare: Prepare, dir: string): Promise<number> {
   const pair = (await spawnChildren<CpuCommands>(2, 'cpu')) as [Process, Process]
-  await Promise.all(pair.map((child) => child.call('load', [entryOf(folder, '.'), entryOf(folder, './work')])))
+  await Promise.all(
+    pair.map((child) => child.call('load', [resolveEntryPoint(dir, '.'), resolveEntryPoint(dir, './work')])),
+  )
   const cpuMs = async (): Promise<number> => (await pair[0].call('cpuMs')) + (await pair[1].call('cpuMs'))
   const work = await prepare(...pair)
   const before = await cpuMs()
   const count = await work()
-  const takenMs = (await cpuMs()) - before
+  const usedMs = (await cpuMs()) - before
   await endAll(pair)
-  return (takenMs * 1_000) / count
+  return (usedMs * 1_000) / count
 }
 
 const builds = buildAll(baseline)
 const figures: Figure[] = []
 for (const [name, { about, prepare }] of Object.entries(workloads)) {
-  if (!args.runs(name)) continue
-  const taken = { released: [] as number[], present: [] as number[] }
+  if (!args.runsPart(name)) continue
+  const results = { released: [] as number[], present: [] as number[] }
   const sides = ['released', 'present'] as const
   for (let round = 0; round < rounds; round++) {
     for (const side of round % 2 === 0 ? sides : sides.toReversed()) {
-      taken[side].push(await measure(prepare, builds[side]))
+      results[side].push(await measure(prepare, builds[side]))
     }
-    log(`${name}: ${baseline} ${taken.released.at(-1)?.toFixed(2)} µs, sources ${taken.present.at(-1)?.toFixed(2)} µs`)
+    log(
+      `${name}: ${baseline} ${results.released.at(-1)?.toFixed(2)} µs, sources ${results.present.at(-1)?.toFixed(2)} µs`,
+    )
   }
-  const ratios = taken.present.map((present, round) => present / (taken.released[round] ?? NaN))
+  const ratios = results.present.map((present, round) => present / (results.released[round] ?? NaN))
   figures.push(
-    { name: `${about}: ${baseline}`, unit: 'µs', ours: sample(taken.released) },
-    { name: `${about}: sources`, unit: 'µs', ours: sample(taken.present) },
-    { name: `${about}: sources by ${baseline}`, unit: 'times', ours: sample(ratios) },
+    { name: `${about}: ${baseline}`, unit: 'µs', ours: summarize(results.released) },
+    { name: `${about}: sources`, unit: 'µs', ours: summarize(results.present) },
+    { name: `${about}: sources by ${baseline}`, unit: 'times', ours: summarize(ratios) },
   )
 }
 report('cpu', figures, args)

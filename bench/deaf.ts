@@ -4,16 +4,19 @@
  *
  *     node --import tsx bench/deaf.ts [--rivals] [deaf-8]
  */
-import { loseOne } from './lib/failure-clusters.js'
+import { measureOneFailure } from './lib/failure-clusters.js'
 import { startFirewall } from './lib/firewall.js'
-import { anew, inTurns } from './lib/in-turns.js'
+import { freshEachRound, runInterleaved } from './lib/in-turns.js'
 import { readArguments, report } from './lib/report.js'
 
 const args = readArguments(['deaf-8'])
 await startFirewall()
 
-const sides = { ours: anew(() => loseOne('ours', 8, 'deaf')), serf: anew(() => loseOne('serf', 8, 'deaf')) }
-const columns = await inTurns<'ms'>(args, sides, { rounds: args.repetitions ?? 3 })
+const sides = {
+  ours: freshEachRound(() => measureOneFailure('ours', 8, 'deaf')),
+  serf: freshEachRound(() => measureOneFailure('serf', 8, 'deaf')),
+}
+const columns = await runInterleaved<'ms'>(args, sides, { rounds: args.repetitions ?? 3 })
 const name = 'a member receives nothing, until the last of 7 others has dropped it'
 report('deaf', [{ id: 'deaf-8', name, unit: 'ms', ...columns('ms') }], args)
 process.exit()

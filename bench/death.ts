@@ -5,22 +5,22 @@
  *
  *     node --import tsx bench/death.ts [--rivals] [kill-8 kill-32 stop-8 return]
  */
-import { Cluster, type Member } from './lib/cluster.js'
-import { loseOne, settleMs } from './lib/failure-clusters.js'
-import { anew, inTurns } from './lib/in-turns.js'
+import { ProcessCluster, type Member } from './lib/cluster.js'
+import { measureOneFailure, settleMs } from './lib/failure-clusters.js'
+import { freshEachRound, runInterleaved } from './lib/in-turns.js'
 import { readArguments, report, log, type Figure } from './lib/report.js'
-import { sample } from './lib/sample.js'
+import { summarize } from './lib/sample.js'
 import { now, sleep, until } from './lib/time.js'
 
 const args = readArguments(['kill-8', 'kill-32', 'stop-8', 'return'])
 
 /** Collects the events about the victim from all survivors. Stops of other peers are false alarms. */
-class Watch {
+class DetectionTracker {
   readonly times = new Map<string, number>()
   falseStops = 0
 
   /** Reads new events from all survivors. True: each has reported a stop (or start) of the victim. */
-  async all(cluster: Cluster, victim: string, change: 'stops' | 'starts'): Promise<boolean> {
+  async poll(cluster: ProcessCluster, victim: string, change: 'stops' | 'starts'): Promise<boolean> {
     await cluster.all(async (child, index) => {
       const changes = await child.call('changes')
       this.falseStops += changes.stops.filter(({ peer }) => peer !== victim).length
@@ -38,15 +38,15 @@ class Watch {
 
 let falseStops = 0
 
-interface Pauses {
+interface RecoveryTimes {
   back: number[]
   converged: number[]
 }
 
 /** Stops random members for a while. Measures the return, and the exchange of missed changes. */
-async function pauses(count: number, times: number): Promise<Pauses> {
-  const cluster = await Cluster.start('ours', count)
-  const result: Pauses = { back: [], converged: [] }
+async function measureRecovery(count: number, times: number): Promise<RecoveryTimes> {
+  const cluster = await ProcessCluster.start('ours', count)
+  const result: RecoveryTimes = { back: [], converged: [] }
   for (let i = 0; i < times; i++) {
     await sleep(settleMs)
     const index = Math.floor(Math.random() * cluster.members.length)
@@ -54,16 +54,16 @@ async function pauses(count: number, times: number): Promise<Pauses> {
     await (cluster.members[index] as Member).child.call('set', 0, 'own', `before ${i}`)
     await sleep(500)
     await cluster.all((child) => child.call('changes'))
-    const victim = cluster.take(index)
-    const down = new Watch()
+    const victim = cluster.remove(index)
+    const down = new DetectionTracker()
     victim.child.signal('SIGSTOP')
-    await until(`${own} is known to be silent`, () => down.all(cluster, own, 'stops'), 20_000, 100)
+    await until(`${own} is known to be silent`, () => down.poll(cluster, own, 'stops'), 20_000, 100)
     const entries = cluster.members.map(({ name }) => ({ peer: name, key: 'meanwhile', value: `${name} ${i}` }))
     await cluster.all((child, at) => child.call('set', 0, 'meanwhile', entries[at]?.value ?? ''))
     await sleep(500)
 
-    const up = new Watch()
-    const continued = now()
+    const up = new DetectionTracker()
+    const resumedAt = now()
     victim.child.signal('SIGCONT')
     const kept = [{ peer: own, key: 'own', value: `before ${i}` }]
     await until(
@@ -72,11 +72,11 @@ async function pauses(count: number, times: number): Promise<Pauses> {
       20_000,
       5,
     )
-    result.converged.push(now() - continued)
-    await until('it is back', () => up.all(cluster, own, 'starts'), 20_000, 50)
-    result.back.push(up.last - continued)
+    result.converged.push(now() - resumedAt)
+    await until('it is back', () => up.poll(cluster, own, 'starts'), 20_000, 50)
+    result.back.push(up.last - resumedAt)
     cluster.members.push(victim)
-    await cluster.allKnow()
+    await cluster.waitForMembership()
     const knowing = await cluster.all((child) => child.call('knows', kept))
     if (!knowing.every((known) => known === 1)) throw new Error(`${own} lost its own key`)
     falseStops += down.falseStops + up.falseStops
@@ -92,11 +92,11 @@ for (const [part, count, signal, rounds] of [
   ['kill-32', 32, 'SIGKILL', 2],
   ['stop-8', 8, 'SIGSTOP', 3],
 ] as const) {
-  if (!args.runs(part)) continue
+  if (!args.runsPart(part)) continue
   const sides = (['ours', 'original', 'moleculerTcp', 'serf'] as const).map(
-    (side) => [side, anew(() => loseOne(side, count, signal))] as const,
+    (side) => [side, freshEachRound(() => measureOneFailure(side, count, signal))] as const,
   )
-  const columns = await inTurns<'ms'>(args, Object.fromEntries(sides), { rounds: args.repetitions ?? rounds })
+  const columns = await runInterleaved<'ms'>(args, Object.fromEntries(sides), { rounds: args.repetitions ?? rounds })
   figures.push({
     id: part,
     name: `${signal} until the last of ${count - 1} others knows`,
@@ -104,12 +104,12 @@ for (const [part, count, signal, rounds] of [
     ...columns('ms'),
   })
 }
-if (args.runs('return') && args.wants('ours')) {
-  const { back, converged } = await pauses(8, args.repetitions ?? 5)
+if (args.runsPart('return') && args.includesSystem('ours')) {
+  const { back, converged } = await measureRecovery(8, args.repetitions ?? 5)
   figures.push(
-    { name: 'SIGCONT until the last of 7 has peer:start', unit: 'ms', ours: sample(back) },
-    { name: 'SIGCONT until it knows what was set meanwhile', unit: 'ms', ours: sample(converged) },
-    { name: 'peer:stop of peers that were alive', unit: 'count', ours: sample([falseStops]) },
+    { name: 'SIGCONT until the last of 7 has peer:start', unit: 'ms', ours: summarize(back) },
+    { name: 'SIGCONT until it knows what was set meanwhile', unit: 'ms', ours: summarize(converged) },
+    { name: 'peer:stop of peers that were alive', unit: 'count', ours: summarize([falseStops]) },
   )
 }
 report('death', figures, args)

@@ -8,12 +8,12 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { open } from 'lmdb'
-import type { EntitiesCommands, Way } from './children/entities.js'
+import type { EntitiesCommands, CallKind } from './children/entities.js'
 import { type Child, endAll, spawnChild } from './lib/child.js'
 import { freePorts } from './lib/peers.js'
-import { ask, startPostgres } from './lib/postgres-server.js'
+import { queryOne, startPostgres } from './lib/postgres-server.js'
 import { type Figure, log, readArguments, report } from './lib/report.js'
-import { sample } from './lib/sample.js'
+import { summarize } from './lib/sample.js'
 import { now, sleep, until } from './lib/time.js'
 
 const args = readArguments()
@@ -23,20 +23,20 @@ const inflight = 256
 /** Entities that the floods call in turn. */
 const busyKeys = 1_000
 /** A cluster grows to this size, and then loses a host in each round. */
-const hostsMax = repetitions + 3
+const maxHosts = repetitions + 3
 const spreadKeys = 4_000
 const victimKeys = 100
 const idleKeys = args.quick ? 10_000 : 100_000
-const restMs = args.quick ? 1_000 : 6_000
+const idleWindowMs = args.quick ? 1_000 : 6_000
 const joinMs = 2_000
 /** A peer advertises the statistics of its calls for some seconds after the last one. */
-const coolMs = 11_000
+const cooldownMs = 11_000
 
 const engines = ['folder', 'PostgreSQL'] as const
 type Engine = (typeof engines)[number]
-type Quantity =
-  | Way
-  | `${Way} cpu`
+type Metric =
+  | CallKind
+  | `${CallKind} cpu`
   | 'read share'
   | 'read requests'
   | 'per commit'
@@ -47,13 +47,13 @@ type Quantity =
   | 'entries'
   | 'gossip'
 
-const folder = mkdtempSync(join(tmpdir(), 'bench-entities-'))
-process.on('exit', () => rmSync(folder, { recursive: true, force: true, maxRetries: 10 }))
+const dir = mkdtempSync(join(tmpdir(), 'bench-entities-'))
+process.on('exit', () => rmSync(dir, { recursive: true, force: true, maxRetries: 10 }))
 const server = await startPostgres()
 
 const results = new Map<string, number[]>()
 
-function note(engine: Engine, quantity: Quantity, value: number): void {
+function note(engine: Engine, quantity: Metric, value: number): void {
   results.set(`${engine} ${quantity}`, [...(results.get(`${engine} ${quantity}`) ?? []), value])
   log(`${engine}: ${quantity} ${Number(value.toPrecision(3))}`)
 }
@@ -72,12 +72,15 @@ interface Cluster {
   readonly hosts: Peer[]
 }
 
-async function freshQueue(engine: Engine): Promise<Pick<Cluster, 'url' | 'commits'>> {
+async function createQueue(engine: Engine): Promise<Pick<Cluster, 'url' | 'commits'>> {
   if (engine === 'PostgreSQL') {
     const nextId = 'SELECT pg_snapshot_xmax(pg_current_snapshot()) AS id'
-    return { url: await server.fresh(), commits: async () => Number((await ask(server.url, nextId))?.['id']) }
+    return {
+      url: await server.createDatabase(),
+      commits: async () => Number((await queryOne(server.url, nextId))?.['id']),
+    }
   }
-  const path = mkdtempSync(join(folder, 'queue-'))
+  const path = mkdtempSync(join(dir, 'queue-'))
   // before the hosts: LMDB must not be opened while another process commits
   const database = open({ path, noSubdir: false, overlappingSync: false })
   return { url: `file:${path}`, commits: async () => (database.getStats() as { lastTxnId: number }).lastTxnId }
@@ -91,17 +94,17 @@ async function startPeer(seeds: string[], url: string | null): Promise<Peer> {
 
 /** Starts a caller and one host. */
 async function startCluster(engine: Engine): Promise<Cluster> {
-  const cluster: Cluster = { engine, ...(await freshQueue(engine)), caller: await startPeer([], null), hosts: [] }
+  const cluster: Cluster = { engine, ...(await createQueue(engine)), caller: await startPeer([], null), hosts: [] }
   await addHost(cluster)
   return cluster
 }
 
 async function addHost(cluster: Cluster): Promise<void> {
   cluster.hosts.push(await startPeer([cluster.caller.name], cluster.url))
-  await allKnowHosts(cluster)
+  await waitForHosts(cluster)
 }
 
-async function allKnowHosts({ caller, hosts }: Cluster): Promise<void> {
+async function waitForHosts({ caller, hosts }: Cluster): Promise<void> {
   for (const { name, child } of [caller, ...hosts]) {
     await until(`${name} knows all hosts`, async () => (await child.call('hosts')) === hosts.length, 60_000)
   }
@@ -116,7 +119,7 @@ function rotated<T>(items: readonly T[], round: number): T[] {
 }
 
 /** The totals of all processes so far. */
-async function countsOf({
+async function readTotals({
   commits,
   caller,
   hosts,
@@ -130,9 +133,9 @@ async function measureCalls(cluster: Cluster, round: number): Promise<void> {
   const { engine, caller } = cluster
   const rates = { request: 0, read: 0, change: 0 }
   for (const way of rotated(['request', 'read', 'change'] as const, round)) {
-    const before = await countsOf(cluster)
+    const before = await readTotals(cluster)
     const { perSecond, count } = await caller.child.call('flood', way, busyKeys, inflight, roundMs)
-    const after = await countsOf(cluster)
+    const after = await readTotals(cluster)
     note(engine, way, (rates[way] = perSecond))
     note(engine, `${way} cpu`, ((after.cpuMs - before.cpuMs) * 1_000) / count)
     if (way === 'read') note(engine, 'read requests', after.requests - before.requests)
@@ -157,27 +160,27 @@ async function measureKill(cluster: Cluster): Promise<void> {
   const [victim] = hosts.splice(0, 1) as [Peer]
   const keys = owners.flatMap((owner, n) => (owner === victim.name ? [n] : [])).slice(0, victimKeys)
   await sleep(500)
-  const before = await countsOf(cluster)
+  const before = await readTotals(cluster)
   note(engine, 'takeover', await caller.child.call('kill', victim.child.pid, keys))
-  note(engine, 'takeover cpu', (await countsOf(cluster)).cpuMs - before.cpuMs)
-  await allKnowHosts(cluster)
+  note(engine, 'takeover cpu', (await readTotals(cluster)).cpuMs - before.cpuMs)
+  await waitForHosts(cluster)
 }
 
 async function measureIdle(engine: Engine): Promise<void> {
   const cluster = await startCluster(engine)
   const [{ child: host }] = cluster.hosts as [Peer]
-  const atRest = async (): Promise<{ bytes: number; entries: number; perMs: number }> => {
-    const [before, begun] = [await host.call('gossip'), now()]
-    await sleep(restMs)
+  const sampleIdle = async (): Promise<{ bytes: number; entries: number; perMs: number }> => {
+    const [before, startedAt] = [await host.call('gossip'), now()]
+    await sleep(idleWindowMs)
     const after = await host.call('gossip')
-    const perMs = (after.bytes - before.bytes) / (now() - begun)
+    const perMs = (after.bytes - before.bytes) / (now() - startedAt)
     return { entries: after.entries - before.entries, perMs, bytes: await host.call('usedBytes') }
   }
   await sleep(joinMs)
-  const empty = await atRest()
+  const empty = await sampleIdle()
   await cluster.caller.child.call('create', idleKeys)
-  await sleep(coolMs)
-  const full = await atRest()
+  await sleep(cooldownMs)
+  const full = await sampleIdle()
   if ((await host.call('counts')).open !== idleKeys) throw new Error('not all entities are open')
   note(engine, 'idle bytes', (full.bytes - empty.bytes) / idleKeys)
   note(engine, 'entries', full.entries)
@@ -193,24 +196,24 @@ for (let round = 0; round <= repetitions; round++) {
   for (const cluster of rotated(clusters, round)) await measureCalls(cluster, round)
   if (round === 0) results.clear()
 }
-for (let round = 1; round < hostsMax; round++) for (const each of rotated(clusters, round)) await measureJoin(each)
+for (let round = 1; round < maxHosts; round++) for (const each of rotated(clusters, round)) await measureJoin(each)
 for (let round = 0; round < repetitions; round++) for (const each of rotated(clusters, round)) await measureKill(each)
 await Promise.all(clusters.map(end))
 for (const engine of engines) await measureIdle(engine)
 await server.end()
 
 /** One figure of the rounds of both engines. */
-function ofBoth(quantity: Quantity, figure: Figure): Figure {
-  return { ...figure, ours: sample(engines.flatMap((engine) => results.get(`${engine} ${quantity}`) ?? [])) }
+function combinedFigure(quantity: Metric, figure: Figure): Figure {
+  return { ...figure, ours: summarize(engines.flatMap((engine) => results.get(`${engine} ${quantity}`) ?? [])) }
 }
 
 /** A figure for each engine. */
-function ofEach(quantity: Quantity, { name, note: text, ...figure }: Figure): Figure[] {
+function figurePerEngine(quantity: Metric, { name, note: text, ...figure }: Figure): Figure[] {
   return engines.map((engine, i) => ({
     ...figure,
     ...(i === 0 && text !== undefined && { note: text }),
     name: `${name}, ${engine}`,
-    ours: sample(results.get(`${engine} ${quantity}`) ?? []),
+    ours: summarize(results.get(`${engine} ${quantity}`) ?? []),
   }))
 }
 
@@ -220,41 +223,49 @@ const idle = `${idleKeys.toLocaleString('en')} idle entities`
 report(
   'entities',
   [
-    ofBoth('request', { name: 'request', ...rate, note: `an echo of 100 bytes, ${inflight} calls at a time` }),
-    ofBoth('read', { name: 'calls that change nothing', ...rate, note: `the same, to ${busyKeys} entities in turn` }),
-    ofBoth('read share', { name: 'by request', unit: 'times', better: 'more' }),
-    ofBoth('read requests', {
+    combinedFigure('request', { name: 'request', ...rate, note: `an echo of 100 bytes, ${inflight} calls at a time` }),
+    combinedFigure('read', {
+      name: 'calls that change nothing',
+      ...rate,
+      note: `the same, to ${busyKeys} entities in turn`,
+    }),
+    combinedFigure('read share', { name: 'by request', unit: 'times', better: 'more' }),
+    combinedFigure('read requests', {
       name: 'their requests to the engine',
       unit: 'count',
       note: 'besides those that a host makes by the clock: for its lease, and for entities that are kept open',
     }),
-    ...ofEach('change', { name: 'changes', ...rate }),
-    ...ofEach('per commit', {
+    ...figurePerEngine('change', { name: 'changes', ...rate }),
+    ...figurePerEngine('per commit', {
       name: 'changes in a commit',
       unit: 'count',
       better: 'more',
       note: 'by the ids of the transactions',
     }),
-    ofBoth('request cpu', { name: 'CPU time of a request', unit: 'µs', note: 'of caller and host, without a server' }),
-    ofBoth('read cpu', { name: 'CPU time of a call that changes nothing', unit: 'µs' }),
-    ...ofEach('change cpu', { name: 'CPU time of a change', unit: 'µs' }),
-    ofBoth('idle bytes', {
+    combinedFigure('request cpu', {
+      name: 'CPU time of a request',
+      unit: 'µs',
+      note: 'of caller and host, without a server',
+    }),
+    combinedFigure('read cpu', { name: 'CPU time of a call that changes nothing', unit: 'µs' }),
+    ...figurePerEngine('change cpu', { name: 'CPU time of a change', unit: 'µs' }),
+    combinedFigure('idle bytes', {
       name: `memory for each of ${idle}`,
       unit: 'B',
       note: 'heap and external memory of the host, with the key and a stored state of one number',
     }),
-    ofBoth('entries', { name: 'entries that their host adds to its log', unit: 'count' }),
-    ofBoth('gossip', { name: 'its bytes of gossip, by those of an empty host', unit: 'times' }),
-    ...ofEach('takeover', {
+    combinedFigure('entries', { name: 'entries that their host adds to its log', unit: 'count' }),
+    combinedFigure('gossip', { name: 'its bytes of gossip, by those of an empty host', unit: 'times' }),
+    ...figurePerEngine('takeover', {
       name: 'entities of a killed host answer again',
       unit: 'ms',
       note: `from SIGKILL until ${victimKeys} of them have answered with their stored state`,
     }),
-    ...ofEach('takeover cpu', { name: 'CPU time of the other peers meanwhile', unit: 'ms' }),
-    ofBoth('moved', {
+    ...figurePerEngine('takeover cpu', { name: 'CPU time of the other peers meanwhile', unit: 'ms' }),
+    combinedFigure('moved', {
       name: 'keys that a join moves, by 1/n',
       unit: 'times',
-      note: `each join from 2 to ${hostsMax} hosts`,
+      note: `each join from 2 to ${maxHosts} hosts`,
     }),
   ],
   args,

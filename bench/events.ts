@@ -5,11 +5,11 @@
  *     node --import tsx bench/events.ts [--rivals] [one four sealed unheard]
  */
 import type { BrokerEventsCommands } from './children/broker-events.js'
-import type { EventsCommands, Reception } from './children/events.js'
+import type { EventsCommands, ReceiveStats } from './children/events.js'
 import type { MoleculerCommands } from './children/moleculer.js'
 import { spawnChildren, type Child } from './lib/child.js'
-import { inTurns, type Contender, type Starters, type Values } from './lib/in-turns.js'
-import { freePorts, type Kind } from './lib/peers.js'
+import { runInterleaved, type Contender, type Starters, type RoundResults } from './lib/in-turns.js'
+import { freePorts, type PeerKind } from './lib/peers.js'
 import { readArguments, report, type Figure } from './lib/report.js'
 import type { Commands } from './lib/serve.js'
 import { startNats, startRedis, type Server } from './lib/servers.js'
@@ -22,11 +22,11 @@ const count = args.quick ? 20_000 : 200_000
 const smallCount = 10_000
 
 /** Events a second at the slowest subscriber; microseconds of CPU at the sender, and at the busiest subscriber. */
-type Quantity = 'rate' | 'saying' | 'hearing'
+type Metric = 'rate' | 'saying' | 'hearing'
 
 /** Commands that all kinds of processes have. */
 interface Process {
-  call(command: 'received'): Promise<Reception>
+  call(command: 'received'): Promise<ReceiveStats>
   call(command: 'clear'): Promise<void>
   end(): Promise<void>
 }
@@ -34,37 +34,42 @@ interface Process {
 /** A connected sender with its subscribers. */
 interface Setup {
   all: [Process, ...Process[]]
-  say(): Promise<{ begun: number }>
+  say(): Promise<{ startedAt: number }>
   events: number
   /** How many of the events have a listener; by default all. */
   heard?: number
   server?: Server | undefined
 }
 
-function contender(setup: Setup): Contender<Quantity> {
+function contender(setup: Setup): Contender<Metric> {
   return { measure: () => measure(setup), processes: [...setup.all, ...(setup.server ? [setup.server] : [])] }
 }
 
-async function measure({ all, say, events, heard = events }: Setup): Promise<Values<Quantity>> {
+async function measure({ all, say, events, heard = events }: Setup): Promise<RoundResults<Metric>> {
   await Promise.all(all.map((each) => each.call('clear')))
   await sleep(200)
-  const ask = (): Promise<Reception[]> => Promise.all(all.map((each) => each.call('received')))
-  const before = await ask()
-  const { begun } = await say()
+  const readStats = (): Promise<ReceiveStats[]> => Promise.all(all.map((each) => each.call('received')))
+  const before = await readStats()
+  const { startedAt } = await say()
   // polls rarely, because the subscribers need the cores
-  await until('all events arrive', async () => (await ask()).slice(1).every((at) => at.count >= heard), 60_000, 500)
-  const after = await ask()
+  await until(
+    'all events arrive',
+    async () => (await readStats()).slice(1).every((at) => at.count >= heard),
+    60_000,
+    500,
+  )
+  const after = await readStats()
   if (after.slice(1).some((at) => at.outOfOrder > 0 || at.count > heard)) throw new Error('events were out of order')
   const [saying = NaN, ...hearing] = after.map(({ cpuMs }, i) => ((cpuMs - (before[i]?.cpuMs ?? NaN)) / events) * 1_000)
   const lastAt = Math.max(...after.map(({ last }) => last))
-  return { rate: (events / (lastAt - begun)) * 1_000, saying, hearing: Math.max(...hearing) }
+  return { rate: (events / (lastAt - startedAt)) * 1_000, saying, hearing: Math.max(...hearing) }
 }
 
 /** Starts the sender, and then the subscribers. */
 const spawnAll = async <C extends Commands>(subscribers: number, script: string) =>
   (await spawnChildren<C>(subscribers + 1, script)) as [Child<C>, ...Child<C>[]]
 
-async function peers(kind: Kind, subscribers: number): Promise<Setup> {
+async function startPeers(kind: PeerKind, subscribers: number): Promise<Setup> {
   const all = await spawnAll<EventsCommands>(subscribers, 'events')
   const ports = await freePorts(all.length)
   const seed = `127.0.0.1:${ports[0]}`
@@ -80,10 +85,10 @@ async function peers(kind: Kind, subscribers: number): Promise<Setup> {
 }
 
 /** Events without a listener, and then one with a listener, which shows that all have arrived. */
-async function unheard(): Promise<Setup> {
-  const setup = await peers('ours', 1)
+async function startWithoutListener(): Promise<Setup> {
+  const setup = await startPeers('ours', 1)
   const sender = setup.all[0] as Child<EventsCommands>
-  const say = async (): Promise<{ begun: number }> => {
+  const say = async (): Promise<{ startedAt: number }> => {
     const said = await sender.call('say', count - 1, 'tock')
     await sender.call('say', 1)
     return said
@@ -91,7 +96,7 @@ async function unheard(): Promise<Setup> {
   return { ...setup, say, heard: 1 }
 }
 
-async function broker(kind: 'redis' | 'nats', subscribers: number): Promise<Setup> {
+async function startBroker(kind: 'redis' | 'nats', subscribers: number): Promise<Setup> {
   const server = await (kind === 'redis' ? startRedis : startNats)()
   const all = await spawnAll<BrokerEventsCommands>(subscribers, 'broker-events')
   await Promise.all(all.map((child) => child.call('connect', kind, server.port)))
@@ -99,7 +104,7 @@ async function broker(kind: 'redis' | 'nats', subscribers: number): Promise<Setu
   return { all, say: () => all[0].call('say', count), events: count, server }
 }
 
-async function moleculer(subscribers: number, server?: Server): Promise<Setup> {
+async function startMoleculer(subscribers: number, server?: Server): Promise<Setup> {
   const all = await spawnAll<MoleculerCommands>(subscribers, 'moleculer')
   const transport = server === undefined ? { tcp: await freePorts(all.length) } : { nats: server.port }
   await Promise.all(all.map((child) => child.call('load')))
@@ -115,24 +120,24 @@ async function moleculer(subscribers: number, server?: Server): Promise<Setup> {
   return { all, say: () => all[0].call('say', smallCount), events: smallCount, server }
 }
 
-const allSides = (subscribers: number): Starters<Quantity> => ({
-  ours: () => peers('ours', subscribers).then(contender),
-  original: () => peers('original', subscribers).then(contender),
-  moleculerTcp: () => moleculer(subscribers).then(contender),
-  moleculerNats: async () => contender(await moleculer(subscribers, await startNats())),
-  nats: () => broker('nats', subscribers).then(contender),
-  redis: () => broker('redis', subscribers).then(contender),
+const allSides = (subscribers: number): Starters<Metric> => ({
+  ours: () => startPeers('ours', subscribers).then(contender),
+  original: () => startPeers('original', subscribers).then(contender),
+  moleculerTcp: () => startMoleculer(subscribers).then(contender),
+  moleculerNats: async () => contender(await startMoleculer(subscribers, await startNats())),
+  nats: () => startBroker('nats', subscribers).then(contender),
+  redis: () => startBroker('redis', subscribers).then(contender),
 })
 
 const figures: Figure[] = []
 for (const [part, to, starters] of [
   ['one', 'to one subscriber', allSides(1)],
   ['four', 'to each of four', allSides(4)],
-  ['sealed', 'to one, with a network key', { ours: () => peers('sealed', 1).then(contender) }],
-  ['unheard', 'to a peer without a listener', { ours: () => unheard().then(contender) }],
+  ['sealed', 'to one, with a network key', { ours: () => startPeers('sealed', 1).then(contender) }],
+  ['unheard', 'to a peer without a listener', { ours: () => startWithoutListener().then(contender) }],
 ] as const) {
-  if (!args.runs(part)) continue
-  const columns = await inTurns<Quantity>(args, starters, { rounds, warmUps: 1 })
+  if (!args.runsPart(part)) continue
+  const columns = await runInterleaved<Metric>(args, starters, { rounds, warmUps: 1 })
   figures.push(
     { id: part, name: `events ${to}`, unit: '1/s', better: 'more', ...columns('rate') },
     { name: `CPU of the sender, ${to}`, unit: 'µs', ...columns('saying') },

@@ -11,12 +11,12 @@ import type { GrowthCommands } from './children/growth.js'
 import { spawnChild } from './lib/child.js'
 import type { Figure } from './lib/figure.js'
 import { readArguments, report } from './lib/report.js'
-import { type Sample, sample } from './lib/sample.js'
+import { type SampleStats, summarize } from './lib/sample.js'
 
 const args = readArguments()
 const repetitions = args.repetitions ?? 15
 /** A cost that grows with the size would be ten times as high. Below this factor it counts as independent. */
-const factorMax = 2
+const maxGrowthFactor = 2
 
 const cases: readonly [command: keyof GrowthCommands, size: number, step: string, things: string][] = [
   ['define', 100, 'defining a schedule, one by one', 'schedules'],
@@ -27,26 +27,26 @@ const cases: readonly [command: keyof GrowthCommands, size: number, step: string
   ['listeners', 1_000, '500 events, each for a new `once`', 'other listeners'],
 ]
 
-async function measure(command: keyof GrowthCommands, size: number): Promise<Sample | undefined> {
-  const folder = mkdtempSync(join(tmpdir(), 'telepathine-growth-'))
+async function measure(command: keyof GrowthCommands, size: number): Promise<SampleStats | undefined> {
+  const dir = mkdtempSync(join(tmpdir(), 'telepathine-growth-'))
   const child = await spawnChild<GrowthCommands>('growth')
   try {
-    return sample(await child.call(command, `file:${folder}`, size, repetitions))
+    return summarize(await child.call(command, `file:${dir}`, size, repetitions))
   } finally {
     await child.end()
-    rmSync(folder, { recursive: true, force: true })
+    rmSync(dir, { recursive: true, force: true })
   }
 }
 
 const figures: Figure[] = []
-for (const [command, usual, step, things] of args.wants('ours') ? cases : []) {
+for (const [command, usual, step, things] of args.includesSystem('ours') ? cases : []) {
   const size = args.quick ? usual / 10 : usual
   const nameAt = (count: number): string => `${step}, with ${count.toLocaleString('en')} ${things}`
   const small = measure(command, size)
   // idle processes do not disturb each other
   if (command !== 'idle') await small
   const [few, many] = await Promise.all([small, measure(command, 10 * size)])
-  const atMost = Number((factorMax * (few?.median ?? 0)).toPrecision(2))
+  const atMost = Number((maxGrowthFactor * (few?.median ?? 0)).toPrecision(2))
   figures.push(
     { name: nameAt(size), unit: 'ms of CPU', ours: few },
     { name: nameAt(10 * size), unit: 'ms of CPU', ours: many, target: { atMost } },

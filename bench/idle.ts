@@ -7,37 +7,37 @@
  *     node --import tsx bench/idle.ts [--rivals] [defaults patient]
  *     node --import tsx bench/idle.ts --rivals aged --minutes 20
  */
-import { Cluster } from './lib/cluster.js'
-import { failureCluster, failureClusters } from './lib/failure-clusters.js'
-import { anew, inTurns, type Contender, type Values } from './lib/in-turns.js'
+import { ProcessCluster } from './lib/cluster.js'
+import { toFailureCluster, failureClusters } from './lib/failure-clusters.js'
+import { freshEachRound, runInterleaved, type Contender, type RoundResults } from './lib/in-turns.js'
 import { interfaceBytes } from './lib/interface-bytes.js'
-import { ownNetwork } from './lib/network.js'
+import { enterNetworkNamespace } from './lib/network.js'
 import { readArguments, report, type Figure } from './lib/report.js'
-import { sample } from './lib/sample.js'
+import { summarize } from './lib/sample.js'
 import { now, sleep } from './lib/time.js'
-import { usageOf } from './lib/usage.js'
+import { readProcessUsage } from './lib/usage.js'
 
 const args = readArguments(['defaults', 'patient', 'aged'])
-const isAlone = await ownNetwork()
+const hasOwnNetwork = await enterNetworkNamespace()
 const count = args.quick ? 8 : 32
 /** V8 shrinks its heap in the first half minute of a process. That takes as much CPU time as all else, but once. */
 const settleMs = args.quick ? 3_000 : 40_000
 const windowMs = args.quick ? 5_000 : 15_000
 /** With heartbeats at this interval, ours notices silence about as late as serf. */
-const patientMs = 1_500
+const slowHeartbeatMs = 1_500
 
 /** For each process: kB/s, percent of a core, and private MB. The cost of a server is divided among the processes. */
-type Quantity = 'wire' | 'cpu' | 'memory'
+type Metric = 'wire' | 'cpu' | 'memory'
 
-async function measure(pids: readonly number[], waitMs = settleMs): Promise<Record<Quantity, number[]>> {
+async function measure(pids: readonly number[], waitMs = settleMs): Promise<Record<Metric, number[]>> {
   await sleep(waitMs)
-  const begun = now()
-  const before = pids.map(usageOf)
+  const startedAt = now()
+  const before = pids.map(readProcessUsage)
   const bytesBefore = interfaceBytes('lo')
   await sleep(windowMs)
-  const seconds = (now() - begun) / 1_000
+  const seconds = (now() - startedAt) / 1_000
   const bytes = interfaceBytes('lo') - bytesBefore
-  const after = pids.map(usageOf)
+  const after = pids.map(readProcessUsage)
   const cpu = after.map(({ cpuMs }, i) => (cpuMs - (before[i]?.cpuMs ?? NaN)) / (seconds * 10))
   const memory = after.map(({ privateBytes }) => privateBytes / 1e6)
   // processes after the first `count` are servers
@@ -48,53 +48,53 @@ async function measure(pids: readonly number[], waitMs = settleMs): Promise<Reco
   return { wire: [bytes / 1_000 / seconds / count], cpu: share(cpu), memory: share(memory) }
 }
 
-async function measureSide(side: keyof typeof failureClusters): Promise<Values<Quantity>> {
+async function measureSide(side: keyof typeof failureClusters): Promise<RoundResults<Metric>> {
   const cluster = await failureClusters[side](count)
   // serf has no V8, and only needs to finish its gossip about the joins
   return measure(cluster.pids, side === 'serf' ? settleMs / 2 : settleMs).finally(() => cluster.end())
 }
 
-async function measurePatient(): Promise<Figure[]> {
-  const options = { heartbeatIntervalMS: patientMs, gossipIntervalMS: patientMs }
-  const cluster = failureCluster(await Cluster.start('ours', count, options))
+async function measureSlowHeartbeats(): Promise<Figure[]> {
+  const options = { heartbeatIntervalMS: slowHeartbeatMs, gossipIntervalMS: slowHeartbeatMs }
+  const cluster = toFailureCluster(await ProcessCluster.start('ours', count, options))
   const { cpu } = await measure(cluster.pids)
   const times: number[] = []
-  for (let i = 0; i < 3; i++) times.push(await cluster.lose(1, 'SIGSTOP'))
+  for (let i = 0; i < 3; i++) times.push(await cluster.injectFailure(1, 'SIGSTOP'))
   await cluster.end()
   return [
-    { name: `CPU of each, with both intervals at ${patientMs} ms`, unit: '% of a core', ours: sample(cpu) },
-    { name: 'with these, SIGSTOP until the last has peer:stop', unit: 'ms', ours: sample(times) },
+    { name: `CPU of each, with both intervals at ${slowHeartbeatMs} ms`, unit: '% of a core', ours: summarize(cpu) },
+    { name: 'with these, SIGSTOP until the last has peer:stop', unit: 'ms', ours: summarize(times) },
   ]
 }
 
-async function measureAged(minutes: number): Promise<Figure> {
-  const aging = (side: 'ours' | 'serf') => async (): Promise<Contender<Quantity>> => {
+async function measureLongIdle(minutes: number): Promise<Figure> {
+  const aging = (side: 'ours' | 'serf') => async (): Promise<Contender<Metric>> => {
     const cluster = await failureClusters[side](count)
     const agedAt = now() + minutes * 60_000
     return { measure: () => measure(cluster.pids, Math.max(0, agedAt - now())), processes: [cluster] }
   }
-  const columns = await inTurns(args, { ours: aging('ours'), serf: aging('serf') }, { rounds: 4 })
+  const columns = await runInterleaved(args, { ours: aging('ours'), serf: aging('serf') }, { rounds: 4 })
   return { name: `CPU of each, after ${minutes} minutes`, unit: '% of a core', ...columns('cpu') }
 }
 
 const figures: Figure[] = []
-if (args.runs('defaults')) {
+if (args.runsPart('defaults')) {
   const sides = (Object.keys(failureClusters) as (keyof typeof failureClusters)[]).map(
-    (side) => [side, anew(() => measureSide(side))] as const,
+    (side) => [side, freshEachRound(() => measureSide(side))] as const,
   )
-  const columns = await inTurns<Quantity>(args, Object.fromEntries(sides), { rounds: 1 })
+  const columns = await runInterleaved<Metric>(args, Object.fromEntries(sides), { rounds: 1 })
   figures.push(
     {
       name: `on the wire, for each of ${count} idle peers`,
       unit: 'kB/s',
       ...columns('wire'),
-      note: `with headers and acknowledgements${isAlone ? '' : '; an upper bound, as the whole machine is counted'}`,
+      note: `with headers and acknowledgements${hasOwnNetwork ? '' : '; an upper bound, as the whole machine is counted'}`,
     },
     { id: 'cpu', name: 'CPU of each', unit: '% of a core', ...columns('cpu') },
     { name: 'private memory of each process', unit: 'MB', ...columns('memory') },
   )
 }
-if (args.runs('patient') && args.wants('ours')) figures.push(...(await measurePatient()))
-if (args.runs('aged') && args.minutes !== undefined) figures.push(await measureAged(args.minutes))
+if (args.runsPart('patient') && args.includesSystem('ours')) figures.push(...(await measureSlowHeartbeats()))
+if (args.runsPart('aged') && args.minutes !== undefined) figures.push(await measureLongIdle(args.minutes))
 report('idle', figures, args)
 process.exit()

@@ -6,7 +6,7 @@
  */
 import type { KeysCommands } from './children/keys.js'
 import { endAll, spawnChildren, type Child } from './lib/child.js'
-import { anew, inTurns } from './lib/in-turns.js'
+import { freshEachRound, runInterleaved } from './lib/in-turns.js'
 import { freePorts } from './lib/peers.js'
 import { readArguments, report, type Figure } from './lib/report.js'
 import { startRedis } from './lib/servers.js'
@@ -15,43 +15,43 @@ import { sleep, type Elapsed } from './lib/time.js'
 const args = readArguments(['silent', 'listening'])
 const rounds = args.repetitions ?? 9
 const count = args.quick ? 10_000 : 100_000
-const joinMsMax = 30_000
+const joinTimeoutMs = 30_000
 
 type Process = Child<KeysCommands>
 
-async function withPair(measure: (owner: Process, newcomer: Process) => Promise<Elapsed>): Promise<Elapsed> {
+async function withPair(measure: (owner: Process, joiner: Process) => Promise<Elapsed>): Promise<Elapsed> {
   const pair = (await spawnChildren<KeysCommands>(2, 'keys')) as [Process, Process]
   return measure(...pair).finally(() => endAll(pair))
 }
 
 const peerJoin = (kind: 'ours' | 'original', listening: boolean): Promise<Elapsed> =>
-  withPair(async (owner, newcomer) => {
+  withPair(async (owner, joiner) => {
     const [ownerPort = 0, port = 0] = await freePorts(2)
     await owner.call('own', kind, ownerPort, count)
     return Promise.race([
-      newcomer.call('join', kind, port, `127.0.0.1:${ownerPort}`, count, listening),
-      sleep(joinMsMax).then(() => Promise.reject(new Error(`not within ${joinMsMax / 1_000} s`))),
+      joiner.call('join', kind, port, `127.0.0.1:${ownerPort}`, count, listening),
+      sleep(joinTimeoutMs).then(() => Promise.reject(new Error(`not within ${joinTimeoutMs / 1_000} s`))),
     ])
   })
 
 const redisJoin = (): Promise<Elapsed> =>
-  withPair(async (owner, newcomer) => {
+  withPair(async (owner, joiner) => {
     const server = await startRedis()
     await owner.call('ownRedis', server.port, count)
-    return newcomer.call('joinRedis', server.port, count).finally(() => server.end())
+    return joiner.call('joinRedis', server.port, count).finally(() => server.end())
   })
 
 const figures: Figure[] = []
 for (const part of ['silent', 'listening']) {
-  if (!args.runs(part)) continue
+  if (!args.runsPart(part)) continue
   const listening = part === 'listening'
-  const columns = await inTurns<keyof Elapsed>(
+  const columns = await runInterleaved<keyof Elapsed>(
     args,
     {
-      ours: anew(() => peerJoin('ours', listening)),
-      redis: anew(redisJoin),
+      ours: freshEachRound(() => peerJoin('ours', listening)),
+      redis: freshEachRound(redisJoin),
       // it has no `joined()`, so only a listener shows that the keys have arrived
-      ...(listening && { original: anew(() => peerJoin('original', listening)) }),
+      ...(listening && { original: freshEachRound(() => peerJoin('original', listening)) }),
     },
     { rounds },
   )

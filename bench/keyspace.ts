@@ -7,7 +7,7 @@
 import type { KeysCommands } from './children/keys.js'
 import type { PeerMemoryCommands } from './children/peer-memory.js'
 import { spawnChild } from './lib/child.js'
-import { anew, inTurns, type Values } from './lib/in-turns.js'
+import { freshEachRound, runInterleaved, type RoundResults } from './lib/in-turns.js'
 import { freePorts } from './lib/peers.js'
 import { readArguments, report, type Figure } from './lib/report.js'
 import { startRedis } from './lib/servers.js'
@@ -15,10 +15,10 @@ import { startRedis } from './lib/servers.js'
 const args = readArguments(['keys', 'peers'])
 const rounds = args.repetitions ?? 3
 const count = args.quick ? 100_000 : 1_000_000
-const peersTogether = 32
+const peersPerProcess = 32
 const execArgv = ['--expose-gc', '--max-old-space-size=4096']
 
-async function fill(kind: 'ours' | 'original' | 'redis'): Promise<Values<'rate' | 'bytes' | 'resident'>> {
+async function fill(kind: 'ours' | 'original' | 'redis'): Promise<RoundResults<'rate' | 'bytes' | 'resident'>> {
   const child = await spawnChild<KeysCommands>('keys', { execArgv })
   const inRedis = async () => {
     const server = await startRedis()
@@ -26,26 +26,32 @@ async function fill(kind: 'ours' | 'original' | 'redis'): Promise<Values<'rate' 
   }
   const [port = 0] = await freePorts(1)
   const filling = kind === 'redis' ? inRedis() : child.call('fill', kind, port, count)
-  const { takenMs, bytes, residentBytes } = await filling.finally(() => child.end())
-  return { rate: (count / takenMs) * 1_000, bytes: bytes / count, resident: residentBytes / count }
+  const { elapsedMs, bytes, residentBytes } = await filling.finally(() => child.end())
+  return { rate: (count / elapsedMs) * 1_000, bytes: bytes / count, resident: residentBytes / count }
 }
 
 /** Measures the kilobytes of each peer of a cluster in one process. */
-async function gather(kind: 'ours' | 'original' | 'moleculerTcp'): Promise<Values<'together' | 'alone'>> {
+async function measurePeerMemory(
+  kind: 'ours' | 'original' | 'moleculerTcp',
+): Promise<RoundResults<'together' | 'alone'>> {
   const child = await spawnChild<PeerMemoryCommands>('peer-memory', { execArgv })
   // The first cluster loads and compiles the code, which all peers of a process share.
-  await child.call('gather', kind, await freePorts(peersTogether))
-  const together = (await child.call('gather', kind, await freePorts(peersTogether))) / 1_000
-  const alone = kind === 'ours' ? [(await child.call('alone', await freePorts(peersTogether))) / 1_000] : []
+  await child.call('gather', kind, await freePorts(peersPerProcess))
+  const together = (await child.call('gather', kind, await freePorts(peersPerProcess))) / 1_000
+  const alone = kind === 'ours' ? [(await child.call('alone', await freePorts(peersPerProcess))) / 1_000] : []
   await child.end()
   return { together, alone }
 }
 
 const figures: Figure[] = []
-if (args.runs('keys')) {
-  const columns = await inTurns(
+if (args.runsPart('keys')) {
+  const columns = await runInterleaved(
     args,
-    { ours: anew(() => fill('ours')), original: anew(() => fill('original')), redis: anew(() => fill('redis')) },
+    {
+      ours: freshEachRound(() => fill('ours')),
+      original: freshEachRound(() => fill('original')),
+      redis: freshEachRound(() => fill('redis')),
+    },
     { rounds },
   )
   figures.push(
@@ -59,18 +65,18 @@ if (args.runs('keys')) {
     { id: 'keys', name: 'resident memory per key', unit: 'bytes', ...columns('resident') },
   )
 }
-if (args.runs('peers')) {
-  const columns = await inTurns(
+if (args.runsPart('peers')) {
+  const columns = await runInterleaved(
     args,
     {
-      ours: anew(() => gather('ours')),
-      original: anew(() => gather('original')),
-      moleculerTcp: anew(() => gather('moleculerTcp')),
+      ours: freshEachRound(() => measurePeerMemory('ours')),
+      original: freshEachRound(() => measurePeerMemory('original')),
+      moleculerTcp: freshEachRound(() => measurePeerMemory('moleculerTcp')),
     },
     { rounds },
   )
   figures.push(
-    { name: `memory of each of ${peersTogether} peers in one process`, unit: 'kB', ...columns('together') },
+    { name: `memory of each of ${peersPerProcess} peers in one process`, unit: 'kB', ...columns('together') },
     { name: 'memory of a peer that is alone', unit: 'kB', ...columns('alone') },
   )
 }

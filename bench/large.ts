@@ -8,7 +8,7 @@ import type { EventsCommands } from './children/events.js'
 import { endAll, spawnChild, type Child } from './lib/child.js'
 import { freePorts } from './lib/peers.js'
 import { readArguments, report } from './lib/report.js'
-import { sample } from './lib/sample.js'
+import { summarize } from './lib/sample.js'
 import { sleep, until } from './lib/time.js'
 
 const args = readArguments()
@@ -19,15 +19,15 @@ const tooManyBytes = (8 << 20) + 1
 
 interface Sent {
   hash: string
-  begun: number
+  startedAt: number
 }
 
 /** Measures the time from sending until the receiver has the value and its hash. Throws if the hash is wrong. */
-async function times(receiver: Child<EventsCommands>, send: () => Promise<Sent>): Promise<number[]> {
-  const taken: number[] = []
+async function measureTransferTimes(receiver: Child<EventsCommands>, send: () => Promise<Sent>): Promise<number[]> {
+  const durations: number[] = []
   for (let i = 0; i < repetitions; i++) {
     await sleep(100)
-    const { hash, begun } = await send()
+    const { hash, startedAt } = await send()
     let time = 0
     await until(
       'it arrives whole',
@@ -39,9 +39,9 @@ async function times(receiver: Child<EventsCommands>, send: () => Promise<Sent>)
       20_000,
       50,
     )
-    taken.push(time - begun)
+    durations.push(time - startedAt)
   }
-  return taken
+  return durations
 }
 
 async function measureOurs(): Promise<{ value: number[]; event: number[]; refused: boolean }> {
@@ -55,25 +55,25 @@ async function measureOurs(): Promise<{ value: number[]; event: number[]; refuse
     20_000,
     50,
   )
-  const value = await times(receiver, () => sender.call('large', 'set', bytes))
-  const event = await times(receiver, () => sender.call('large', 'say', bytes))
+  const value = await measureTransferTimes(receiver, () => sender.call('large', 'set', bytes))
+  const event = await measureTransferTimes(receiver, () => sender.call('large', 'say', bytes))
   const codes = [await sender.call('refusal', 'set', tooManyBytes), await sender.call('refusal', 'say', tooManyBytes)]
   await endAll([sender, receiver])
   return { value, event, refused: codes.every((code) => code === 'ERR_TOO_LARGE') }
 }
 
-const ours = args.wants('ours') ? await measureOurs() : undefined
+const ours = args.includesSystem('ours') ? await measureOurs() : undefined
 
 report(
   'large',
   [
-    { name: 'value of 1 MB until heard whole', unit: 'ms', ours: sample(ours?.value ?? []) },
-    { name: 'event of 1 MB until heard whole', unit: 'ms', ours: sample(ours?.event ?? []) },
+    { name: 'value of 1 MB until heard whole', unit: 'ms', ours: summarize(ours?.value ?? []) },
+    { name: 'event of 1 MB until heard whole', unit: 'ms', ours: summarize(ours?.event ?? []) },
     {
       name: 'above maxValueBytes refused with ERR_TOO_LARGE',
       unit: '1 = yes',
       better: 'more',
-      ours: ours && sample([Number(ours.refused)]),
+      ours: ours && summarize([Number(ours.refused)]),
     },
   ],
   args,

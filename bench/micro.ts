@@ -8,7 +8,7 @@ import type { MicroCommands } from './children/micro.js'
 import { spawnChild } from './lib/child.js'
 import { partNames, parts } from './lib/parts.js'
 import { log, readArguments, report, type Figure } from './lib/report.js'
-import { sample } from './lib/sample.js'
+import { summarize } from './lib/sample.js'
 
 const groupOf = (name: string): string => name.split(/[: ]/)[0] ?? name
 const args = readArguments([...new Set(partNames.map(groupOf))])
@@ -17,7 +17,7 @@ const sampleMs = 3
 const samples = args.quick ? 10 : 60
 
 const figures: Figure[] = []
-for (const name of partNames.filter((each) => args.runs(groupOf(each)))) {
+for (const name of partNames.filter((each) => args.runsPart(groupOf(each)))) {
   log(name)
   const microseconds: number[] = []
   for (let round = 0; round < (args.repetitions ?? 5); round++) {
@@ -25,7 +25,7 @@ for (const name of partNames.filter((each) => args.runs(groupOf(each)))) {
     microseconds.push((await child.call('measure', name, samples, sampleMs)) / 1_000)
     await child.end()
   }
-  figures.push({ name: `${name} (${parts[name]})`, unit: 'µs', ours: sample(microseconds) })
+  figures.push({ name: `${name} (${parts[name]})`, unit: 'µs', ours: summarize(microseconds) })
 }
 report('micro', figures, args)
 process.exit()

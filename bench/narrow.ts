@@ -6,9 +6,9 @@
  */
 import type { NarrowCommands } from './children/narrow.js'
 import type { Child } from './lib/child.js'
-import { anew, inTurns, type Values } from './lib/in-turns.js'
+import { freshEachRound, runInterleaved, type RoundResults } from './lib/in-turns.js'
 import { overLink } from './lib/linked-pair.js'
-import { hosts, startNetwork, type NarrowLink } from './lib/narrow-link.js'
+import { hosts, startNetwork, type ThrottledLink } from './lib/narrow-link.js'
 import { readArguments, report } from './lib/report.js'
 import { now } from './lib/time.js'
 
@@ -17,12 +17,12 @@ await startNetwork()
 
 const writers = 5
 /** Each value has 1,000 bytes. */
-const keysOfWriter = args.quick ? 100 : 1_000
+const keysPerWriter = args.quick ? 100 : 1_000
 const [senderHost, receiverHost] = hosts
 
-type End = Child<NarrowCommands>
-type Quantity = 'ms' | 'meetingMs'
-type Transfer = (sender: End, receiver: End, link: NarrowLink) => Promise<Values<Quantity>>
+type Endpoint = Child<NarrowCommands>
+type Metric = 'ms' | 'meetingMs'
+type Transfer = (sender: Endpoint, receiver: Endpoint, link: ThrottledLink) => Promise<RoundResults<Metric>>
 
 const catchUp: Transfer = async (sender, receiver, link) => {
   await sender.call('start', senderHost, writers, senderHost)
@@ -30,23 +30,26 @@ const catchUp: Transfer = async (sender, receiver, link) => {
   await Promise.all([sender.call('sees', writers), receiver.call('sees', writers)])
   link.cut()
   await Promise.all([sender.call('sees', writers - 1), receiver.call('sees', 0)])
-  await sender.call('write', keysOfWriter)
-  await receiver.call('expect', writers, keysOfWriter)
-  link.mend()
-  const begun = now()
-  const { metAt, completeAt } = await receiver.call('arrival')
-  return { ms: completeAt - begun, meetingMs: metAt - begun }
+  await sender.call('write', keysPerWriter)
+  await receiver.call('expect', writers, keysPerWriter)
+  link.restore()
+  const startedAt = now()
+  const { reconnectedAt, completeAt } = await receiver.call('arrival')
+  return { ms: completeAt - startedAt, meetingMs: reconnectedAt - startedAt }
 }
 
 const stream: Transfer = async (sender, receiver) => {
-  const length = await sender.call('offerStream', senderHost, writers, keysOfWriter)
+  const length = await sender.call('offerStream', senderHost, writers, keysPerWriter)
   return { ms: await receiver.call('readStream', senderHost, length) }
 }
 
-const sides = { ours: anew(() => overLink('narrow', catchUp)), tcp: anew(() => overLink('narrow', stream)) }
+const sides = {
+  ours: freshEachRound(() => overLink('narrow', catchUp)),
+  tcp: freshEachRound(() => overLink('narrow', stream)),
+}
 // The stream needs no installation, and our time means little without it.
-const columns = await inTurns<Quantity>({ wants: () => true }, sides, { rounds: args.repetitions ?? 5 })
-const name = `a link of 10 Mbit/s returns, until ${(writers * keysOfWriter) / 1_000} MB have arrived`
+const columns = await runInterleaved<Metric>({ includesSystem: () => true }, sides, { rounds: args.repetitions ?? 5 })
+const name = `a link of 10 Mbit/s returns, until ${(writers * keysPerWriter) / 1_000} MB have arrived`
 report(
   'narrow',
   [

@@ -7,62 +7,62 @@
  */
 import type { OnceCommands, Tick } from './children/once.js'
 import { endAll, spawnChild, type Child } from './lib/child.js'
-import { scratchFolder } from './lib/folders.js'
-import { inTurns, type Contender, type Values } from './lib/in-turns.js'
+import { createTempDir } from './lib/folders.js'
+import { runInterleaved, type Contender, type RoundResults } from './lib/in-turns.js'
 import { readArguments, report, type Figure } from './lib/report.js'
 import { startRedis, type Fsync, type Server } from './lib/servers.js'
 import { now, sleep } from './lib/time.js'
 
 const args = readArguments(['locks', 'handover', 'schedule'])
-const crewSize = 4
+const groupSize = 4
 const roundMs = 1_000
 const scheduleMs = args.quick ? 6_000 : 30_000
 const killEveryMs = 3_000
 
 type Process = Child<OnceCommands>
-interface Crew {
+interface ProcessGroup {
   readonly members: Process[]
-  hire(): Promise<void>
+  addProcess(): Promise<void>
 }
-type Measure<Quantity extends string> = (crew: Crew) => Promise<Values<Quantity>>
+type Measure<Metric extends string> = (group: ProcessGroup) => Promise<RoundResults<Metric>>
 
-async function startCrew<Quantity extends string>(
+async function startGroup<Metric extends string>(
   start: (child: Process) => Promise<unknown>,
-  measure: Measure<Quantity>,
+  measure: Measure<Metric>,
   ...servers: Server[]
-): Promise<Contender<Quantity>> {
+): Promise<Contender<Metric>> {
   const members: Process[] = []
-  const hire = async (): Promise<void> => {
+  const addProcess = async (): Promise<void> => {
     const child = await spawnChild<OnceCommands>('once')
     await start(child)
     members.push(child)
   }
-  for (let i = 0; i < crewSize; i++) await hire()
+  for (let i = 0; i < groupSize; i++) await addProcess()
   const end = (): Promise<void> => endAll(members).then(() => endAll(servers))
-  return { measure: () => measure({ members, hire }), processes: [{ end }] }
+  return { measure: () => measure({ members, addProcess }), processes: [{ end }] }
 }
 
-function ours<Quantity extends string>(measure: Measure<Quantity>) {
+function ours<Metric extends string>(measure: Measure<Metric>) {
   const seeds: string[] = []
-  const url = `file://${scratchFolder()}/queue`
-  return () => startCrew(async (child) => seeds.push(await child.call('ours', url, seeds)), measure)
+  const url = `file://${createTempDir()}/queue`
+  return () => startGroup(async (child) => seeds.push(await child.call('ours', url, seeds)), measure)
 }
 
-function onRedis<Quantity extends string>(measure: Measure<Quantity>, fsync: Fsync = 'never') {
+function onRedis<Metric extends string>(measure: Measure<Metric>, fsync: Fsync = 'never') {
   return async () => {
     const redis = await startRedis({ fsync })
-    return startCrew((child) => child.call('redis', redis.port), measure, redis)
+    return startGroup((child) => child.call('redis', redis.port), measure, redis)
   }
 }
 
-async function lockOften({ members }: Crew): Promise<Values<'rate'>> {
-  const begun = now()
+async function measureLockThroughput({ members }: ProcessGroup): Promise<RoundResults<'rate'>> {
+  const startedAt = now()
   const counts = await Promise.all(members.map((child) => child.call('rounds', roundMs)))
-  return { rate: counts.reduce((sum, count) => sum + count, 0) / ((now() - begun) / 1_000) }
+  return { rate: counts.reduce((sum, count) => sum + count, 0) / ((now() - startedAt) / 1_000) }
 }
 
 /** Kills the holder of the lock, and measures until another process has it. */
-async function handOver({ members, hire }: Crew): Promise<Values<'ms'>> {
+async function measureLockHandoff({ members, addProcess }: ProcessGroup): Promise<RoundResults<'ms'>> {
   const holder = members.shift()!
   await holder.call('hold')
   const taken = members[0]!.call('take')
@@ -70,12 +70,12 @@ async function handOver({ members, hire }: Crew): Promise<Values<'ms'>> {
   const killedAt = Date.now()
   holder.signal('SIGKILL')
   const ms = (await taken) - killedAt
-  await hire()
+  await addProcess()
   return { ms }
 }
 
 /** Runs a schedule of every second, and replaces a process every few seconds. */
-async function runSchedule({ members, hire }: Crew): Promise<Values<'missing' | 'twice' | 'late'>> {
+async function runSchedule({ members, addProcess }: ProcessGroup): Promise<RoundResults<'missing' | 'twice' | 'late'>> {
   const ticks: Tick[] = []
   await Promise.all(members.map((child) => child.call('schedule')))
   for (let ms = 0; ms < scheduleMs; ms += killEveryMs) {
@@ -83,7 +83,7 @@ async function runSchedule({ members, hire }: Crew): Promise<Values<'missing' | 
     const victim = members.shift()!
     ticks.push(...(await victim.call('ticks')))
     victim.signal('SIGKILL')
-    await hire()
+    await addProcess()
   }
   for (const child of members) ticks.push(...(await child.call('ticks')))
   const seconds = [...new Set(ticks.map(({ due }) => Math.round(due / 1_000)))]
@@ -95,19 +95,23 @@ async function runSchedule({ members, hire }: Crew): Promise<Values<'missing' | 
 }
 
 const figures: Figure[] = []
-if (args.runs('locks')) {
-  const sides = { ours: ours(lockOften), redis: onRedis(lockOften), redisOnDisk: onRedis(lockOften, 'always') }
-  const columns = await inTurns(args, sides, { rounds: args.repetitions ?? 9, warmUps: 1 })
+if (args.runsPart('locks')) {
+  const sides = {
+    ours: ours(measureLockThroughput),
+    redis: onRedis(measureLockThroughput),
+    redisOnDisk: onRedis(measureLockThroughput, 'always'),
+  }
+  const columns = await runInterleaved(args, sides, { rounds: args.repetitions ?? 9, warmUps: 1 })
   figures.push({ id: 'locks', name: 'a lock taken and released', unit: '1/s', better: 'more', ...columns('rate') })
 }
-if (args.runs('handover')) {
-  const sides = { ours: ours(handOver), redis: onRedis(handOver) }
-  const columns = await inTurns(args, sides, { rounds: args.repetitions ?? 2 })
+if (args.runsPart('handover')) {
+  const sides = { ours: ours(measureLockHandoff), redis: onRedis(measureLockHandoff) }
+  const columns = await runInterleaved(args, sides, { rounds: args.repetitions ?? 2 })
   const note = 'a lock in Redis ends with its lease of 10 s'
   figures.push({ name: 'SIGKILL of the holder until the next has the lock', unit: 'ms', ...columns('ms'), note })
 }
-if (args.runs('schedule')) {
-  const columns = await inTurns(args, { ours: ours(runSchedule), bullmq: onRedis(runSchedule) }, { rounds: 1 })
+if (args.runsPart('schedule')) {
+  const columns = await runInterleaved(args, { ours: ours(runSchedule), bullmq: onRedis(runSchedule) }, { rounds: 1 })
   const note = `for ${scheduleMs / 1_000} s, while a process was killed and replaced every ${killEveryMs / 1_000} s`
   figures.push(
     { name: 'a schedule of every second: times without a job', unit: 'count', ...columns('missing'), note },

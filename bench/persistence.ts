@@ -14,35 +14,35 @@ import { join } from 'node:path'
 import type { PersistenceCommands } from './children/persistence.js'
 import { childFlags } from './lib/arguments.js'
 import { endAll, spawnChild, type Child } from './lib/child.js'
-import { folderBytes, scratchFolder } from './lib/folders.js'
-import { anew, inTurns, type Values } from './lib/in-turns.js'
+import { directoryBytes, createTempDir } from './lib/folders.js'
+import { freshEachRound, runInterleaved, type RoundResults } from './lib/in-turns.js'
 import { rewriteLog, untilLoaded } from './lib/redis.js'
 import { readArguments, report, type Figure } from './lib/report.js'
 import { startRedis, type Server } from './lib/servers.js'
-import { writeNumber } from './lib/table.js'
+import { formatNumber } from './lib/table.js'
 import { now } from './lib/time.js'
-import { turnFlags } from './lib/turns.js'
-import { usageOf } from './lib/usage.js'
+import { stallV8Flags } from './lib/turns.js'
+import { readProcessUsage } from './lib/usage.js'
 import type { Writes } from './lib/writes.js'
 
 type Process = Child<PersistenceCommands>
 
 const parts = { writes: throughput, restart, growth, stalls, cpu }
 const args = readArguments(Object.keys(parts))
-const sized = (count: number): number => (args.quick ? count / 20 : count)
+const scaled = (count: number): number => (args.quick ? count / 20 : count)
 const rounds = (usual: number): { rounds: number } => ({ rounds: args.repetitions ?? usual })
-const [usualKeys, manyKeys] = [sized(100_000), sized(1_000_000)]
-const directory = scratchFolder()
+const [usualKeys, manyKeys] = [scaled(100_000), scaled(1_000_000)]
+const directory = createTempDir()
 
 const spawn = (execArgv: string[] = []): Promise<Process> => spawnChild('persistence', { execArgv })
 const spawnRedis = (): Promise<Server> => startRedis({ fsync: 'everysec', directory })
 const fill = (keys: number): Writes => ({ first: 0, count: keys, keys })
 
 async function throughput(): Promise<Figure[]> {
-  const count = sized(300_000)
+  const count = scaled(300_000)
   const [warmUp, writes] = withWarmUp(count, 'new keys')
 
-  async function ours(): Promise<Values<'rate' | 'cpuUs'>> {
+  async function ours(): Promise<RoundResults<'rate' | 'cpuUs'>> {
     const writer = await startEmpty()
     await writer.call('write', warmUp)
     const { ms, cpuMs } = await writer.call('write', writes)
@@ -51,20 +51,20 @@ async function throughput(): Promise<Figure[]> {
     return { rate: (count * 1_000) / ms, cpuUs: (cpuMs * 1_000) / count }
   }
 
-  async function redis(): Promise<Values<'rate' | 'cpuUs'>> {
+  async function redis(): Promise<RoundResults<'rate' | 'cpuUs'>> {
     emptyDirectory()
     const [server, client] = [await spawnRedis(), await spawn()]
     await client.call('writeToRedis', server.port, warmUp)
-    const before = usageOf(server.pid).cpuMs
+    const before = readProcessUsage(server.pid).cpuMs
     const { ms } = await client.call('writeToRedis', server.port, writes)
-    const cpuMs = usageOf(server.pid).cpuMs - before
+    const cpuMs = readProcessUsage(server.pid).cpuMs - before
     await kill(server)
     await restartRedis(client, writes)
     await client.end()
     return { rate: (count * 1_000) / ms, cpuUs: (cpuMs * 1_000) / count }
   }
 
-  const columns = await inTurns(args, { ours: anew(ours), redisAof: anew(redis) }, rounds(5))
+  const columns = await runInterleaved(args, { ours: freshEachRound(ours), redisAof: freshEachRound(redis) }, rounds(5))
   return [
     {
       name: 'write throughput',
@@ -78,14 +78,14 @@ async function throughput(): Promise<Figure[]> {
 }
 
 async function restart(): Promise<Figure[]> {
-  type Restart = Values<'logMs' | 'compactedMs' | 'bytes'>
+  type Restart = RoundResults<'logMs' | 'compactedMs' | 'bytes'>
   const writes = fill(usualKeys)
 
   async function ours(): Promise<Restart> {
     await save(writes)
     return {
       logMs: await restartPeer(writes),
-      bytes: folderBytes(directory) / usualKeys,
+      bytes: directoryBytes(directory) / usualKeys,
       compactedMs: await restartPeer(writes),
     }
   }
@@ -98,13 +98,13 @@ async function restart(): Promise<Figure[]> {
     const logMs = await restartRedis(client, writes)
     const compactedMs = await restartRedis(client, writes)
     await client.end()
-    return { logMs, bytes: folderBytes(directory) / usualKeys, compactedMs }
+    return { logMs, bytes: directoryBytes(directory) / usualKeys, compactedMs }
   }
 
-  const columns = await inTurns(args, { ours: anew(ours), redisAof: anew(redis) }, rounds(5))
+  const columns = await runInterleaved(args, { ours: freshEachRound(ours), redisAof: freshEachRound(redis) }, rounds(5))
   return [
     {
-      name: `restart after a kill, ${writeNumber(usualKeys)} keys`,
+      name: `restart after a kill, ${formatNumber(usualKeys)} keys`,
       unit: 'ms',
       ...columns('logMs'),
       note: 'from spawning the process until the data is readable',
@@ -116,12 +116,12 @@ async function restart(): Promise<Figure[]> {
 
 async function growth(): Promise<Figure[]> {
   const units = { 'load time': 'µs', 'load CPU': 'µs', directory: 'bytes', memory: 'bytes', 'peak RSS': 'bytes' }
-  type Quantity = keyof typeof units
-  const quantities = Object.keys(units) as Quantity[]
+  type Metric = keyof typeof units
+  const metrics = Object.keys(units) as Metric[]
 
-  async function load(keys: number): Promise<Record<Quantity, number>> {
+  async function load(keys: number): Promise<Record<Metric, number>> {
     await save(fill(keys))
-    const savedBytes = folderBytes(directory)
+    const savedBytes = directoryBytes(directory)
     const reader = await spawn(['--expose-gc'])
     const [usedBefore, peakBefore] = [await reader.call('usedBytes'), await reader.call('peakBytes')]
     const { ms, cpuMs } = await reader.call('start', directory)
@@ -138,20 +138,20 @@ async function growth(): Promise<Figure[]> {
     }
   }
 
-  async function ours(): Promise<Values<string>> {
+  async function ours(): Promise<RoundResults<string>> {
     const [usual, many] = [await load(usualKeys), await load(manyKeys)]
     return Object.fromEntries(
-      quantities.flatMap((name) => [
+      metrics.flatMap((name) => [
         [name, many[name]],
         [`${name} ratio`, many[name] / usual[name]],
       ]),
     )
   }
 
-  const columns = await inTurns(args, { ours: anew(ours) }, rounds(3))
-  return quantities.flatMap((name) => [
-    { name: `${name} per key, ${writeNumber(manyKeys)} keys`, unit: units[name], ...columns(name) },
-    { name: `${name} per key, relative to ${writeNumber(usualKeys)}`, unit: 'times', ...columns(`${name} ratio`) },
+  const columns = await runInterleaved(args, { ours: freshEachRound(ours) }, rounds(3))
+  return metrics.flatMap((name) => [
+    { name: `${name} per key, ${formatNumber(manyKeys)} keys`, unit: units[name], ...columns(name) },
+    { name: `${name} per key, relative to ${formatNumber(usualKeys)}`, unit: 'times', ...columns(`${name} ratio`) },
   ])
 }
 
@@ -159,26 +159,26 @@ async function stalls(): Promise<Figure[]> {
   const phases = ['writing without the option', 'writing', 'compacting', 'loading'] as const
 
   async function startWatched(persistShared: string | false): Promise<Process> {
-    const child = await spawn(turnFlags)
+    const child = await spawn(stallV8Flags)
     await child.call('watchTurns')
     await child.call('start', persistShared)
     await child.call('flush')
     return child
   }
 
-  async function ours(): Promise<Values<(typeof phases)[number]>> {
+  async function ours(): Promise<RoundResults<(typeof phases)[number]>> {
     let writes = fill(manyKeys)
     const plain = await startWatched(false)
-    await plain.call('longestTurn')
+    await plain.call('longestStall')
     await plain.call('write', writes)
-    const without = await plain.call('longestTurn')
+    const without = await plain.call('longestStall')
     await plain.end()
 
     emptyDirectory()
     const writer = await startWatched(directory)
-    await writer.call('longestTurn')
+    await writer.call('longestStall')
     await writer.call('write', writes)
-    const writing = await writer.call('longestTurn')
+    const writing = await writer.call('longestStall')
     // Compaction replaces the file, so keys are overwritten until the old one is gone.
     const oldFiles = readdirSync(directory)
     while (readdirSync(directory).some((name) => oldFiles.includes(name))) {
@@ -186,30 +186,30 @@ async function stalls(): Promise<Figure[]> {
       if (writes.first > 10 * manyKeys) throw new Error(`the file was not compacted after ${writes.first} writes`)
       await writer.call('write', writes)
     }
-    const compacting = await writer.call('longestTurn')
+    const compacting = await writer.call('longestStall')
     await kill(writer)
 
     const reader = await startWatched(directory)
-    const loading = await reader.call('longestTurn')
+    const loading = await reader.call('longestStall')
     await reader.call('verify', writes)
     await reader.end()
     return { 'writing without the option': without, writing, compacting, loading }
   }
 
-  const columns = await inTurns(args, { ours: anew(ours) }, rounds(3))
+  const columns = await runInterleaved(args, { ours: freshEachRound(ours) }, rounds(3))
   return phases.map((phase) => ({ name: `longest event-loop block, ${phase}`, unit: 'ms', ...columns(phase) }))
 }
 
 async function cpu(): Promise<Figure[]> {
   const workloads: Record<string, Workload> = {
-    'distinct keys': { target: 'new keys', count: sized(200_000) },
-    'distinct keys, two peers': { target: 'new keys', count: sized(200_000), hasReplica: true },
-    'hot key': { target: 'one key', count: sized(500_000) },
-    'hot key, 100 writes/s': { target: 'one key', count: sized(400), pauseMs: 10 },
+    'distinct keys': { target: 'new keys', count: scaled(200_000) },
+    'distinct keys, two peers': { target: 'new keys', count: scaled(200_000), hasReplica: true },
+    'hot key': { target: 'one key', count: scaled(500_000) },
+    'hot key, 100 writes/s': { target: 'one key', count: scaled(400), delayMs: 10 },
   }
   const figures: Figure[] = []
   for (const [name, workload] of Object.entries(workloads)) {
-    const measure = async (round: number): Promise<Values<'with' | 'without' | 'ratio'>> => {
+    const measure = async (round: number): Promise<RoundResults<'with' | 'without' | 'ratio'>> => {
       const taken = { with: NaN, without: NaN }
       const sides = ['with', 'without'] as const
       for (const side of round % 2 === 0 ? sides : sides.toReversed()) {
@@ -217,7 +217,7 @@ async function cpu(): Promise<Figure[]> {
       }
       return { ...taken, ratio: taken.with / taken.without }
     }
-    const columns = await inTurns(args, { ours: async () => ({ measure }) }, rounds(5))
+    const columns = await runInterleaved(args, { ours: async () => ({ measure }) }, rounds(5))
     figures.push(
       { name: `${name}: CPU per write without the option`, unit: 'µs', ...columns('without') },
       { name: `${name}: with the option`, unit: 'times', ...columns('ratio') },
@@ -229,13 +229,13 @@ async function cpu(): Promise<Figure[]> {
 interface Workload {
   readonly target: 'new keys' | 'one key'
   readonly count: number
-  readonly pauseMs?: number
+  readonly delayMs?: number
   /** Whether a second peer receives the writes. Its CPU time isn't counted. */
   readonly hasReplica?: boolean
 }
 
 async function cpuUsPerWrite(workload: Workload, persistShared: string | false): Promise<number> {
-  const { target, count, pauseMs = 0, hasReplica = false } = workload
+  const { target, count, delayMs = 0, hasReplica = false } = workload
   const [warmUp, writes] = withWarmUp(count, target)
   const writer = await startEmpty(persistShared)
   const replicas = hasReplica ? [await spawn()] : []
@@ -244,7 +244,7 @@ async function cpuUsPerWrite(workload: Workload, persistShared: string | false):
     await replica.call('joined')
   }
   await writer.call('write', warmUp)
-  const { cpuMs } = await writer.call('write', writes, pauseMs)
+  const { cpuMs } = await writer.call('write', writes, delayMs)
   await kill(writer)
   await endAll(replicas)
   if (persistShared !== false) await restartPeer(writes)
@@ -252,7 +252,7 @@ async function cpuUsPerWrite(workload: Workload, persistShared: string | false):
 }
 
 function withWarmUp(count: number, target: Workload['target']): [warmUp: Writes, measured: Writes] {
-  const first = sized(50_000)
+  const first = scaled(50_000)
   const keys = target === 'one key' ? 1 : first + count
   return [
     { first: 0, count: first, keys },
@@ -312,6 +312,6 @@ function emptyDirectory(): void {
 }
 
 const figures: Figure[] = []
-for (const [name, measure] of Object.entries(parts)) if (args.runs(name)) figures.push(...(await measure()))
+for (const [name, measure] of Object.entries(parts)) if (args.runsPart(name)) figures.push(...(await measure()))
 report('persistence', figures, args)
 process.exit()

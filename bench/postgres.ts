@@ -6,9 +6,9 @@
  */
 import type { PostgresCommands } from './children/postgres.js'
 import { endAll, spawnChild, type Child } from './lib/child.js'
-import { ask, startPostgres } from './lib/postgres-server.js'
+import { queryOne, startPostgres } from './lib/postgres-server.js'
 import { readArguments, report, log, type Figure } from './lib/report.js'
-import { sample } from './lib/sample.js'
+import { summarize } from './lib/sample.js'
 import { now, sleep, until } from './lib/time.js'
 
 const args = readArguments(['rates', 'delay', 'idle', 'recovery'])
@@ -19,43 +19,46 @@ const batchSize = 500
 const roundMs = args.quick ? 300 : 1_500
 const idleMs = args.quick ? 2_000 : 10_000
 /** The pools of node-postgres close a connection after ten idle seconds. */
-const coolMs = args.quick ? 0 : 11_000
-const recoveryMsMax = args.quick ? 3_000 : 70_000
+const cooldownMs = args.quick ? 0 : 11_000
+const recoveryTimeoutMs = args.quick ? 3_000 : 70_000
 
-const names = (['ours', 'bullmqPostgres', 'pgBoss', 'graphile'] as const).filter((name) => args.wants(name))
+const names = (['ours', 'bullmqPostgres', 'pgBoss', 'graphile'] as const).filter((name) => args.includesSystem(name))
 type Name = (typeof names)[number]
 type Process = Child<PostgresCommands>
-type Quantity = 'single' | 'batched' | 'statements' | 'delay' | 'idle' | 'connections' | 'recovery' | 'lock'
+type Metric = 'single' | 'batched' | 'statements' | 'delay' | 'idle' | 'connections' | 'recovery' | 'lock'
 
 const server = await startPostgres()
 
 const results = new Map<string, number[]>()
-const valuesOf = (name: Name, quantity: Quantity): number[] => results.get(`${name} ${quantity}`) ?? []
+const valuesOf = (name: Name, quantity: Metric): number[] => results.get(`${name} ${quantity}`) ?? []
 
-function note(name: Name, quantity: Quantity, value: number): void {
+function note(name: Name, quantity: Metric, value: number): void {
   results.set(`${name} ${quantity}`, [...valuesOf(name, quantity), value])
   log(`${name}: ${quantity} ${Number(value.toPrecision(3))}`)
 }
 
-async function hire(name: Name, url: string, isWorker: boolean, recoversSoon = false): Promise<Process> {
+async function startProcess(name: Name, url: string, isWorker: boolean, recoversSoon = false): Promise<Process> {
   const child = await spawnChild<PostgresCommands>('postgres')
   await child.call('open', name, url, isWorker, recoversSoon)
   return child
 }
 
 /** Asks from another database, so that the question does not count. */
-async function countIn(url: string, query: string): Promise<number> {
-  const row = await ask(server.url, query, [new URL(url).pathname.slice(1)])
+async function queryCount(url: string, query: string): Promise<number> {
+  const row = await queryOne(server.url, query, [new URL(url).pathname.slice(1)])
   return Number(row?.['count'])
 }
 
-const statementsIn = (url: string): Promise<number> =>
-  countIn(url, 'SELECT sum(calls) AS count FROM pg_stat_statements JOIN pg_database d ON d.oid = dbid AND datname = $1')
+const countStatements = (url: string): Promise<number> =>
+  queryCount(
+    url,
+    'SELECT sum(calls) AS count FROM pg_stat_statements JOIN pg_database d ON d.oid = dbid AND datname = $1',
+  )
 
-const connectionsTo = (url: string): Promise<number> =>
-  countIn(url, `SELECT count(*) FROM pg_stat_activity WHERE datname = $1 AND backend_type = 'client backend'`)
+const countConnections = (url: string): Promise<number> =>
+  queryCount(url, `SELECT count(*) FROM pg_stat_activity WHERE datname = $1 AND backend_type = 'client backend'`)
 
-interface Side {
+interface SystemUnderTest {
   readonly name: Name
   readonly url: string
   readonly producer: Process
@@ -63,33 +66,36 @@ interface Side {
   readonly jobs: { single: number; batched: number }
 }
 
-async function measureRate({ name, url, producer, worker, jobs }: Side, way: 'single' | 'batched'): Promise<void> {
+async function measureRate(
+  { name, url, producer, worker, jobs }: SystemUnderTest,
+  way: 'single' | 'batched',
+): Promise<void> {
   const count = jobs[way]
   // the pools have closed their connections while the other sides had their turns
   const warm = (await worker.call('done')) + inflight
   await producer.call('store', inflight, inflight)
   await until(`${name} is warm`, async () => (await worker.call('done')) >= warm, 120_000)
   await sleep(100)
-  const [before, statements] = [await worker.call('done'), await statementsIn(url)]
-  const begun = now()
+  const [before, statements] = [await worker.call('done'), await countStatements(url)]
+  const startedAt = now()
   await (way === 'single' ? producer.call('store', count, inflight) : producer.call('storeBatches', count, batchSize))
   await until(`${name} has done all`, async () => (await worker.call('done')) >= before + count, 120_000)
-  const perMs = count / ((await worker.call('last')).at - begun)
+  const perMs = count / ((await worker.call('last')).at - startedAt)
   jobs[way] = Math.max(batchSize, Math.round(perMs * roundMs))
   note(name, way, perMs * 1_000)
   // the last jobs are still being settled
   await sleep(200)
-  if (way === 'single') note(name, 'statements', ((await statementsIn(url)) - statements) / count)
+  if (way === 'single') note(name, 'statements', ((await countStatements(url)) - statements) / count)
 }
 
 /** Runs single jobs, so that V8 compiles their code and PostgreSQL caches their plans. */
-async function warmSingles({ name, producer, worker }: Side): Promise<void> {
+async function warmUpSingleJobs({ name, producer, worker }: SystemUnderTest): Promise<void> {
   const count = args.quick ? 20 : 500
   await producer.call('store', count, 1)
   await until(`${name} is warm`, async () => (await worker.call('done')) >= count, 120_000)
 }
 
-async function measureDelay({ name, producer, worker }: Side): Promise<void> {
+async function measureDelay({ name, producer, worker }: SystemUnderTest): Promise<void> {
   const delays: number[] = []
   for (let i = 0; i < (args.quick ? 3 : 15); i++) {
     const before = await worker.call('done')
@@ -99,88 +105,88 @@ async function measureDelay({ name, producer, worker }: Side): Promise<void> {
     await until(`${name} has begun the job`, async () => (await worker.call('done')) > before, 60_000)
     delays.push((await worker.call('last')).delayMs)
   }
-  note(name, 'delay', sample(delays)?.median ?? NaN)
+  note(name, 'delay', summarize(delays)?.median ?? NaN)
 }
 
-async function measureIdle({ name, url, producer, worker }: Side): Promise<void> {
+async function measureIdle({ name, url, producer, worker }: SystemUnderTest): Promise<void> {
   await producer.end()
-  await sleep(coolMs)
-  const [before, begun] = [await statementsIn(url), now()]
+  await sleep(cooldownMs)
+  const [before, startedAt] = [await countStatements(url), now()]
   await sleep(idleMs)
-  note(name, 'idle', (((await statementsIn(url)) - before) * 1_000) / (now() - begun))
-  note(name, 'connections', await connectionsTo(url))
+  note(name, 'idle', (((await countStatements(url)) - before) * 1_000) / (now() - startedAt))
+  note(name, 'connections', await countConnections(url))
   await worker.end()
 }
 
 /** Prepares a worker that runs a job, and an idle one. Returns a function that kills the first. */
 async function prepareRecovery(name: Name): Promise<() => Promise<void>> {
-  const url = await server.fresh()
-  const [producer, victim] = [await hire(name, url, false, true), await hire(name, url, true, true)]
+  const url = await server.createDatabase()
+  const [producer, victim] = [await startProcess(name, url, false, true), await startProcess(name, url, true, true)]
   await producer.call('storeEndless')
   await until(`${name} has begun the job`, async () => (await victim.call('done')) > 0, 60_000)
-  const heir = await hire(name, url, true, true)
+  const successor = await startProcess(name, url, true, true)
   return async () => {
     await sleep(1_000)
     const killedAt = now()
     victim.signal('SIGKILL')
-    while ((await heir.call('done')) === 0 && now() - killedAt < recoveryMsMax) await sleep(100)
-    if ((await heir.call('done')) > 0) note(name, 'recovery', (await heir.call('last')).at - killedAt)
-    await endAll([producer, heir])
+    while ((await successor.call('done')) === 0 && now() - killedAt < recoveryTimeoutMs) await sleep(100)
+    if ((await successor.call('done')) > 0) note(name, 'recovery', (await successor.call('last')).at - killedAt)
+    await endAll([producer, successor])
   }
 }
 
 async function measureLock(): Promise<void> {
-  const url = await server.fresh()
-  const [holder, heir] = [await hire('ours', url, false), await hire('ours', url, false)]
+  const url = await server.createDatabase()
+  const [holder, successor] = [await startProcess('ours', url, false), await startProcess('ours', url, false)]
   await holder.call('hold')
-  const taken = heir.call('hold')
+  const taken = successor.call('hold')
   await sleep(1_000)
   holder.signal('SIGKILL')
   await holder.end()
-  const lease = await ask(
+  const lease = await queryOne(
     url,
     'SELECT expires FROM telepathine.processes p, telepathine.locks WHERE process = p.id AND token > 0',
   )
   note('ours', 'lock', (await taken) - Number(lease?.['expires']))
-  await heir.end()
+  await successor.end()
 }
 
-const sides: Side[] = []
+const sides: SystemUnderTest[] = []
 for (const name of names) {
-  const url = await server.fresh()
-  const [worker, producer] = [await hire(name, url, true), await hire(name, url, false)]
+  const url = await server.createDatabase()
+  const [worker, producer] = [await startProcess(name, url, true), await startProcess(name, url, false)]
   sides.push({ name, url, worker, producer, jobs: { single: batchSize, batched: batchSize } })
 }
-if (args.runs('delay')) for (const side of sides) await warmSingles(side)
+if (args.runsPart('delay')) for (const side of sides) await warmUpSingleJobs(side)
 // the first round warms up; the sides take turns, and each round begins with another one
 for (let round = 0; round <= repetitions; round++) {
   for (const side of sides) {
-    if (args.runs('rates')) for (const way of ['single', 'batched'] as const) await measureRate(side, way)
-    if (args.runs('delay')) await measureDelay(side)
+    if (args.runsPart('rates')) for (const way of ['single', 'batched'] as const) await measureRate(side, way)
+    if (args.runsPart('delay')) await measureDelay(side)
   }
   sides.push(...sides.splice(0, 1))
   if (round === 0) results.clear()
 }
-if (args.runs('idle')) await Promise.all(sides.map(measureIdle))
+if (args.runsPart('idle')) await Promise.all(sides.map(measureIdle))
 await endAll(sides.flatMap(({ producer, worker }) => [producer, worker]))
 
 // The rivals take long to recover and are idle meanwhile, so they wait together, and beside our rounds.
-const recovering = args.runs('recovery') ? names : []
+const recovering = args.runsPart('recovery') ? names : []
 const kills = []
 for (const name of recovering) if (name !== 'ours') kills.push(await prepareRecovery(name))
-const rivalsRecovered = Promise.all(kills.map((kill) => kill()))
+const alternativesRecovered = Promise.all(kills.map((kill) => kill()))
 if (recovering.includes('ours')) {
   for (let i = 0; i < repetitions; i++) await (await prepareRecovery('ours'))()
   for (let i = 0; i < (args.quick ? 1 : 3); i++) await measureLock()
 }
-await rivalsRecovered
+await alternativesRecovered
 await server.end()
 
-function measured(quantity: Quantity): Pick<Figure, 'ours' | 'rivals'> {
+function measured(quantity: Metric): Pick<Figure, 'ours' | 'rivals'> {
   const rivals = names
     .filter((name) => name !== 'ours')
-    .map((name) => [name, sample(valuesOf(name, quantity))] as const)
-  return { ours: sample(valuesOf('ours', quantity)), rivals: Object.fromEntries(rivals) }
+    .map((name) => [name, summarize(valuesOf(name, quantity))] as const)
+  return { ours: summarize(valuesOf('ours', quantity)), rivals: Object.fromEntries(rivals) }
 }
 
 const unrecovered = recovering.filter((name) => name !== 'ours' && valuesOf(name, 'recovery').length === 0)
@@ -222,7 +228,7 @@ report(
       name: 'job of a killed worker begins again',
       unit: 'ms',
       ...measured('recovery'),
-      gaveUp: Object.fromEntries(unrecovered.map((name) => [name, `not within ${recoveryMsMax / 1_000} s`])),
+      gaveUp: Object.fromEntries(unrecovered.map((name) => [name, `not within ${recoveryTimeoutMs / 1_000} s`])),
       note:
         'BullMQ with its defaults; pg-boss with its shortest heartbeat of 10 s and a check every 5 s; ' +
         'Graphile Worker waits four hours',
@@ -230,7 +236,7 @@ report(
     {
       name: 'its lock passes on, after the end of the lease',
       unit: 'ms',
-      ours: sample(valuesOf('ours', 'lock')),
+      ours: summarize(valuesOf('ours', 'lock')),
     },
   ],
   args,

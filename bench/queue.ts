@@ -7,13 +7,13 @@
  */
 import type { QueueCommands } from './children/queue.js'
 import { spawnChildren, type Child } from './lib/child.js'
-import { scratchFolder } from './lib/folders.js'
-import { inTurns, type Contender, type Values } from './lib/in-turns.js'
+import { createTempDir } from './lib/folders.js'
+import { runInterleaved, type Contender, type RoundResults } from './lib/in-turns.js'
 import { freePorts } from './lib/peers.js'
 import { readArguments, report, type Figure } from './lib/report.js'
-import { start, startRedis, type Server } from './lib/servers.js'
+import { startServer, startRedis, type Server } from './lib/servers.js'
 import { now, sleep, until } from './lib/time.js'
-import { usageOf } from './lib/usage.js'
+import { readProcessUsage } from './lib/usage.js'
 
 const args = readArguments(['folder', 'jetstream'])
 const rounds = args.repetitions ?? 7
@@ -22,36 +22,44 @@ const jobs = args.quick ? 1_000 : 8_000
 const inflight = 64
 
 type Process = Child<QueueCommands>
-type Quantity = 'awaited' | 'cpu' | 'unawaited'
+type Metric = 'awaited' | 'cpu' | 'unawaited'
 
-async function measure(client: Process, worker: Process): Promise<Values<Quantity>> {
-  const cpuMs = (): number => usageOf(client.pid).cpuMs + usageOf(worker.pid).cpuMs
+async function measure(client: Process, worker: Process): Promise<RoundResults<Metric>> {
+  const cpuMs = (): number => readProcessUsage(client.pid).cpuMs + readProcessUsage(worker.pid).cpuMs
   const [cpuBefore, doneBefore] = [cpuMs(), await worker.call('done')]
   const { perSecond, failures } = await client.call('awaited', inflight, awaitedMs)
   if (Object.keys(failures).length > 0) throw new Error(`jobs failed: ${JSON.stringify(failures)}`)
   const cpu = ((cpuMs() - cpuBefore) * 1_000) / ((await worker.call('done')) - doneBefore)
   await sleep(200)
-  const [before, begun] = [await worker.call('done'), now()]
+  const [before, startedAt] = [await worker.call('done'), now()]
   await client.call('store', jobs, inflight)
   await until('all are done', async () => (await worker.call('done')) >= before + jobs, 120_000, 5)
-  return { awaited: perSecond, cpu, unawaited: (jobs * 1_000) / (now() - begun) }
+  return { awaited: perSecond, cpu, unawaited: (jobs * 1_000) / (now() - startedAt) }
 }
 
 const spawnPair = async () => (await spawnChildren<QueueCommands>(2, 'queue')) as [Process, Process]
 
-async function ours(url: string, ...servers: Server[]): Promise<Contender<Quantity>> {
+async function ours(url: string, ...servers: Server[]): Promise<Contender<Metric>> {
   const [client, worker] = await spawnPair()
   await client.call('ours', url, [await worker.call('ours', url, [], true)], false)
   return { measure: () => measure(client, worker), processes: [client, worker, ...servers] }
 }
 
-async function onJetStream(): Promise<Contender<Quantity>> {
+async function onJetStream(): Promise<Contender<Metric>> {
   const [port = 0] = await freePorts(1)
-  const nats = await start('nats-server', port, (data) => ['-a', '127.0.0.1', '-p', `${port}`, '-js', '-sd', data])
+  const nats = await startServer('nats-server', port, (data) => [
+    '-a',
+    '127.0.0.1',
+    '-p',
+    `${port}`,
+    '-js',
+    '-sd',
+    data,
+  ])
   return ours(`nats://127.0.0.1:${port}`, nats)
 }
 
-async function bullmq(): Promise<Contender<Quantity>> {
+async function bullmq(): Promise<Contender<Metric>> {
   const [redis, [client, worker]] = [await startRedis(), await spawnPair()]
   await worker.call('bullmq', redis.port, true)
   await client.call('bullmq', redis.port, false)
@@ -60,11 +68,11 @@ async function bullmq(): Promise<Contender<Quantity>> {
 
 const figures: Figure[] = []
 for (const [part, where, startOurs] of [
-  ['folder', 'in a folder', () => ours(`file://${scratchFolder()}/queue`)],
+  ['folder', 'in a folder', () => ours(`file://${createTempDir()}/queue`)],
   ['jetstream', 'on JetStream', onJetStream],
 ] as const) {
-  if (!args.runs(part)) continue
-  const columns = await inTurns(args, { ours: startOurs, bullmq }, { rounds, warmUps: 1 })
+  if (!args.runsPart(part)) continue
+  const columns = await runInterleaved(args, { ours: startOurs, bullmq }, { rounds, warmUps: 1 })
   figures.push(
     { id: part, name: `jobs ${where}, each waited for`, unit: '1/s', better: 'more', ...columns('awaited') },
     { name: `CPU of client and worker for each, ${where}`, unit: 'µs', ...columns('cpu') },

@@ -12,12 +12,12 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { Command } from 'commander'
 import { build } from './lib/build.js'
-import { benchFolder } from './lib/folders.js'
+import { benchDir } from './lib/folders.js'
 import { log } from './lib/report.js'
-import { installRivals } from './lib/rivals.js'
-import { plain } from './lib/table.js'
-import { groupsOf, measureGroup, presentCommit } from './results/measure.js'
-import { withFigures, writePage } from './results/pages.js'
+import { installAlternatives } from './lib/rivals.js'
+import { formatTextTable } from './lib/table.js'
+import { groupRows, measureGroup, currentCommit } from './results/measure.js'
+import { updateReadmeFigures, renderResultsPage } from './results/pages.js'
 import { rows } from './results/rows.js'
 import { readResults } from './results/stored.js'
 
@@ -32,28 +32,28 @@ const { pages, quick } = command.opts<{ pages?: true; quick?: true }>()
 const unknown = command.args.find((id) => !ids.includes(id))
 if (unknown !== undefined) command.error(`a row must be one of ${ids.join(', ')}, got ${unknown}`)
 
-const top = join(benchFolder, '..')
-const target = quick ? mkdtempSync(join(tmpdir(), 'bench-pages-')) : top
+const repoRoot = join(benchDir, '..')
+const target = quick ? mkdtempSync(join(tmpdir(), 'bench-pages-')) : repoRoot
 const results = quick ? {} : readResults()
 // without a handler, a signal would skip the 'exit' listener that ends the running script
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => process.exit(1))
-if (pages) write()
+if (pages) writeOutputs()
 else await measure(command.args.length > 0 ? command.args : ids)
 
 async function measure(chosen: readonly string[]): Promise<void> {
   // all rows run this one build, whatever happens to the sources meanwhile
-  const commit = presentCommit()
+  const commit = currentCommit()
   await build()
-  installRivals()
-  const groups = groupsOf(rows.filter(({ id }) => chosen.includes(id)))
+  installAlternatives()
+  const groups = groupRows(rows.filter(({ id }) => chosen.includes(id)))
   for (const [i, group] of groups.entries()) {
     log(`${i + 1} of ${groups.length}: ${group.map(({ id }) => id).join(', ')}`)
     Object.assign(results, await measureGroup(group, commit, quick ? ['--quick'] : []))
-    write()
+    writeOutputs()
     for (const { id } of group) {
       const { figure, failure, isLeftOut } = results[id] ?? {}
       if (figure === undefined) console.log(`${id} ${isLeftOut ? 'is left out' : 'failed'}: ${failure}`)
-      else console.log(plain([{ ...figure, name: id }]).join('\n'))
+      else console.log(formatTextTable([{ ...figure, name: id }]).join('\n'))
     }
   }
   log(`the pages are in ${target}`)
@@ -63,9 +63,12 @@ async function measure(chosen: readonly string[]): Promise<void> {
   process.exitCode = 1
 }
 
-function write(): void {
+function writeOutputs(): void {
   mkdirSync(join(target, 'bench'), { recursive: true })
   writeFileSync(join(target, 'bench/results.json'), `${JSON.stringify(results, undefined, 1)}\n`)
-  writeFileSync(join(target, 'bench/RESULTS.md'), writePage(results))
-  writeFileSync(join(target, 'README.md'), withFigures(readFileSync(join(top, 'README.md'), 'utf8'), results))
+  writeFileSync(join(target, 'bench/RESULTS.md'), renderResultsPage(results))
+  writeFileSync(
+    join(target, 'README.md'),
+    updateReadmeFigures(readFileSync(join(repoRoot, 'README.md'), 'utf8'), results),
+  )
 }

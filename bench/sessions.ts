@@ -9,7 +9,7 @@ import { text } from 'node:stream/consumers'
 import type { SessionsCommands } from './children/sessions.js'
 import { flood } from './lib/calling.js'
 import { spawnChild } from './lib/child.js'
-import { inTurns, type Contender } from './lib/in-turns.js'
+import { runInterleaved, type Contender } from './lib/in-turns.js'
 import { startPostgres } from './lib/postgres-server.js'
 import { readArguments, report, type Figure } from './lib/report.js'
 
@@ -17,7 +17,7 @@ const args = readArguments(['one', 'many'])
 const roundMs = args.quick ? 200 : 600
 const visitorCount = 200
 /** Reads and writes of each visitor before the rounds, so that V8 has compiled Express on all sides alike. */
-const warmRequests = args.quick ? 1 : 4
+const warmUpRequests = args.quick ? 1 : 4
 const agent = new Agent({ keepAlive: true })
 const server = await startPostgres()
 
@@ -41,7 +41,7 @@ async function visit(port: number, route: Route, visitor: Visitor): Promise<void
 
 async function contender(side: Parameters<SessionsCommands['listen']>[0], inflight: number): Promise<Contender<Route>> {
   const child = await spawnChild<SessionsCommands>('sessions')
-  const port = await child.call('listen', side, await server.fresh())
+  const port = await child.call('listen', side, await server.createDatabase())
   const waiting = Array.from({ length: visitorCount }, (): Visitor => ({ cookie: '', writes: 0 }))
   // a visitor has one request at a time, because the later of two saves would win
   const visitNext = async (route: Route): Promise<void> => {
@@ -54,7 +54,7 @@ async function contender(side: Parameters<SessionsCommands['listen']>[0], inflig
     if (failure !== undefined) throw new Error(`requests failed: ${failure}`)
     return perSecond
   }
-  for (let i = 0; i < warmRequests; i++) {
+  for (let i = 0; i < warmUpRequests; i++) {
     for (const route of ['write', 'read'] as const) await Promise.all(waiting.map((each) => visit(port, route, each)))
   }
   return { measure: async () => ({ read: await rate('read'), write: await rate('write') }), processes: [child] }
@@ -62,11 +62,14 @@ async function contender(side: Parameters<SessionsCommands['listen']>[0], inflig
 
 const figures: Figure[] = []
 for (const [part, inflight] of Object.entries({ one: 1, many: 64 })) {
-  if (!args.runs(part)) continue
+  if (!args.runsPart(part)) continue
   const sides = (['ours', 'pgSessions', 'pgSessionsUntouched'] as const).map(
     (side) => [side, () => contender(side, inflight)] as const,
   )
-  const columns = await inTurns<Route>(args, Object.fromEntries(sides), { rounds: args.repetitions ?? 5, warmUps: 2 })
+  const columns = await runInterleaved<Route>(args, Object.fromEntries(sides), {
+    rounds: args.repetitions ?? 5,
+    warmUps: 2,
+  })
   for (const id of ['read', 'write'] as const) {
     figures.push({
       id,

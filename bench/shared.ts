@@ -5,19 +5,19 @@
  *
  *     node --import tsx bench/shared.ts [--rivals] [spread join cost]
  */
-import type { SharedCommands, Way } from './children/shared.js'
+import type { SharedCommands, SharingMethod } from './children/shared.js'
 import { endAll, spawnChild, spawnChildren, type Child } from './lib/child.js'
-import { inTurns, type Contender } from './lib/in-turns.js'
+import { runInterleaved, type Contender } from './lib/in-turns.js'
 import { freePorts } from './lib/peers.js'
 import { readArguments, report, type Figure } from './lib/report.js'
-import { sample } from './lib/sample.js'
+import { summarize } from './lib/sample.js'
 import { startRedis } from './lib/servers.js'
 import { sleep, until, type Elapsed } from './lib/time.js'
 
 const args = readArguments(['spread', 'join', 'cost'])
 const size = args.quick ? 6 : 60
 /** A round counts as the median of so many writes. */
-const writes = 6
+const writesPerRound = 6
 
 async function startPeers(children: readonly Child<SharedCommands>[]): Promise<void> {
   const ports = await freePorts(children.length)
@@ -73,7 +73,7 @@ async function compareCosts(writers: number): Promise<Figure[]> {
   return costs.map((cost) => ({
     name: `${cost} of 5,000 entries relative to keys, ${writers} of 20 processes writing`,
     unit: 'times',
-    ours: sample(ratios[cost]),
+    ours: summarize(ratios[cost]),
     ...(cost === 'traffic' && { note: 'peers that lag get a part twice, so single rounds differ widely' }),
   }))
 }
@@ -85,25 +85,29 @@ async function measureJoins(
   prefix = '',
 ): Promise<Record<'set' | 'map', Elapsed[]> & { ratios: number[] }> {
   const count = 100_000
-  const taken = { set: [] as Elapsed[], map: [] as Elapsed[] }
+  const durations = { set: [] as Elapsed[], map: [] as Elapsed[] }
   for (let round = 0; round < (args.quick ? 1 : fullRounds); round++) {
     for (const way of round % 2 === 0 ? (['set', 'map'] as const) : (['map', 'set'] as const)) {
       const [ownerPort = 0, port = 0] = await freePorts(2)
       const owner = await spawnChild<SharedCommands>('shared')
       await owner.call('own', way, ownerPort, count, prefix)
-      const newcomer = await spawnChild<SharedCommands>('shared')
-      taken[way].push(await newcomer.call('join', way, port, `127.0.0.1:${ownerPort}`, count, listens))
-      await endAll([owner, newcomer])
+      const joiner = await spawnChild<SharedCommands>('shared')
+      durations[way].push(await joiner.call('join', way, port, `127.0.0.1:${ownerPort}`, count, listens))
+      await endAll([owner, joiner])
     }
   }
-  return { ...taken, ratios: taken.map.map(({ ms }, round) => ms / (taken.set[round]?.ms ?? NaN)) }
+  return { ...durations, ratios: durations.map.map(({ ms }, round) => ms / (durations.set[round]?.ms ?? NaN)) }
 }
 
-async function spreadMs(children: readonly Child<SharedCommands>[], way: Way, n: number): Promise<number> {
+async function measurePropagationMs(
+  children: readonly Child<SharedCommands>[],
+  way: SharingMethod,
+  n: number,
+): Promise<number> {
   const value = `${way} ${n} `.padEnd(100, '.')
   await Promise.all(children.map((child) => child.call('listenFor', value)))
   await sleep(20 + Math.random() * 100)
-  const begun = await (children[n % size] as Child<SharedCommands>).call('write', way, value)
+  const startedAt = await (children[n % size] as Child<SharedCommands>).call('write', way, value)
   await sleep(100)
   // a client of Redis hears its own message too
   const wanted = way === 'redis' ? size : size - 1
@@ -118,16 +122,17 @@ async function spreadMs(children: readonly Child<SharedCommands>[], way: Way, n:
     20_000,
     50,
   )
-  return last - begun
+  return last - startedAt
 }
 
 async function compareSpread(): Promise<Figure> {
   const children = await spawnChildren<SharedCommands>(size, 'shared')
   await startPeers(children)
-  const measureBy = (way: Way) => async (round: number) => {
+  const measureBy = (way: SharingMethod) => async (round: number) => {
     const times: number[] = []
-    for (let n = round * writes; times.length < writes; n++) times.push(await spreadMs(children, way, n))
-    return { ms: sample(times)?.median ?? NaN }
+    for (let n = round * writesPerRound; times.length < writesPerRound; n++)
+      times.push(await measurePropagationMs(children, way, n))
+    return { ms: summarize(times)?.median ?? NaN }
   }
   const redis = async (): Promise<Contender<'ms'>> => {
     const server = await startRedis()
@@ -136,7 +141,7 @@ async function compareSpread(): Promise<Figure> {
     return { measure: measureBy('redis'), processes: [{ end: () => endAll(children).then(() => server.end()) }] }
   }
   const ours = async (): Promise<Contender<'ms'>> => ({ measure: measureBy('map') })
-  const columns = await inTurns(args, { ours, redis }, { rounds: args.repetitions ?? 11, warmUps: 2 })
+  const columns = await runInterleaved(args, { ours, redis }, { rounds: args.repetitions ?? 11, warmUps: 2 })
   await endAll(children)
   return { id: 'spread', name: `an entry until the last of ${size} processes knows`, unit: 'ms', ...columns('ms') }
 }
@@ -146,17 +151,17 @@ async function compareJoins(): Promise<Figure[]> {
   const cyrillic = await measureJoins(11, false, 'ключ ')
   const heard = await measureJoins(11, true)
   return [
-    { name: 'start until 100,000 entries are known', unit: 'ms', ours: sample(joined.map.map(({ ms }) => ms)) },
-    { name: 'CPU of the newcomer', unit: 'ms', ours: sample(joined.map.map(({ cpuMs }) => cpuMs)) },
-    { name: 'time to join with entries, relative to keys', unit: 'times', ours: sample(joined.ratios) },
-    { name: 'the same with keys that are not ASCII', unit: 'times', ours: sample(cyrillic.ratios) },
-    { name: 'the same with a listener that hears each', unit: 'times', ours: sample(heard.ratios) },
+    { name: 'start until 100,000 entries are known', unit: 'ms', ours: summarize(joined.map.map(({ ms }) => ms)) },
+    { name: 'CPU of the newcomer', unit: 'ms', ours: summarize(joined.map.map(({ cpuMs }) => cpuMs)) },
+    { name: 'time to join with entries, relative to keys', unit: 'times', ours: summarize(joined.ratios) },
+    { name: 'the same with keys that are not ASCII', unit: 'times', ours: summarize(cyrillic.ratios) },
+    { name: 'the same with a listener that hears each', unit: 'times', ours: summarize(heard.ratios) },
   ]
 }
 
 const figures: Figure[] = []
-if (args.runs('spread')) figures.push(await compareSpread())
-if (args.runs('join')) figures.push(...(await compareJoins()))
-if (args.runs('cost')) figures.push(...(await compareCosts(1)), ...(await compareCosts(20)))
+if (args.runsPart('spread')) figures.push(await compareSpread())
+if (args.runsPart('join')) figures.push(...(await compareJoins()))
+if (args.runsPart('cost')) figures.push(...(await compareCosts(1)), ...(await compareCosts(20)))
 report('shared', figures, args)
 process.exit()

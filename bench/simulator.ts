@@ -5,14 +5,14 @@
  */
 import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
-import { benchFolder } from './lib/folders.js'
+import { benchDir } from './lib/folders.js'
 import { readArguments, report } from './lib/report.js'
-import { sample } from './lib/sample.js'
+import { summarize } from './lib/sample.js'
 
 const args = readArguments()
 const repetitions = args.repetitions ?? 3
 const peers = args.quick ? 100 : 1_000
-const many = `${peers.toLocaleString('en')} peers`
+const peersLabel = `${peers.toLocaleString('en')} peers`
 const command = ['--import', 'tsx', 'lib/cli/main.ts', 'simulate', 'idle', '--seconds', '10', '--json']
 
 /** The figures of the scenario that this benchmark uses. */
@@ -27,7 +27,7 @@ const outcomes = Array.from(
   () =>
     JSON.parse(
       execFileSync(process.execPath, [...command, '--peers', String(peers)], {
-        cwd: join(benchFolder, '..'),
+        cwd: join(benchDir, '..'),
         encoding: 'utf8',
         stdio: ['ignore', 'pipe', 'ignore'],
       }),
@@ -38,21 +38,21 @@ report(
   'simulator',
   [
     {
-      name: `virtual time of ${many} in a second, idle`,
+      name: `virtual time of ${peersLabel} in a second, idle`,
       unit: 's',
       better: 'more',
-      ours: sample(outcomes.map((each) => each.wallVirtualSecondsPerSecond)),
+      ours: summarize(outcomes.map((each) => each.wallVirtualSecondsPerSecond)),
     },
     {
       name: 'the same in a second of CPU time',
       unit: 's',
       better: 'more',
-      ours: sample(outcomes.map((each) => each.wallVirtualSecondsPerCpuSecond)),
+      ours: summarize(outcomes.map((each) => each.wallVirtualSecondsPerCpuSecond)),
     },
     {
-      name: `${many} started, and idle for 25 virtual seconds`,
+      name: `${peersLabel} started, and idle for 25 virtual seconds`,
       unit: 's',
-      ours: sample(outcomes.map((each) => each.wallMs / 1_000)),
+      ours: summarize(outcomes.map((each) => each.wallMs / 1_000)),
       note:
         'each simulated peer runs the real protocol, with 125 bytes of its own about every other. 10,000 peers are ' +
         '100 million pairs, which do not fit the goal of 8 GB and five minutes; see simulation/README.md',

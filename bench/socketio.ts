@@ -6,9 +6,9 @@
  */
 import type { SocketIOCommands } from './children/socketio.js'
 import { endAll, spawnChild, type Child } from './lib/child.js'
-import { inTurns, type Columns, type Contender, type Values } from './lib/in-turns.js'
+import { runInterleaved, type Columns, type Contender, type RoundResults } from './lib/in-turns.js'
 import { readArguments, report, type Figure } from './lib/report.js'
-import { sample } from './lib/sample.js'
+import { summarize } from './lib/sample.js'
 import { startRedis, type Server } from './lib/servers.js'
 import { sleep, until } from './lib/time.js'
 
@@ -18,19 +18,19 @@ const ticks = args.quick ? 50 : 200
 const stallMs = 2_000
 
 type Process = Child<SocketIOCommands>
-interface Site {
+interface Deployment {
   readonly clients: Process
   readonly servers: Process[]
   /** Starts a server that joins the others, and returns its port. */
   add(): Promise<number>
 }
-type Measure<Quantity extends string> = (site: Site) => Promise<Values<Quantity>>
+type Measure<Metric extends string> = (deployment: Deployment) => Promise<RoundResults<Metric>>
 
-async function startSite<Quantity extends string>(
+async function startDeployment<Metric extends string>(
   start: (server: Process) => Promise<{ port: number }>,
-  measure: Measure<Quantity>,
+  measure: Measure<Metric>,
   ...others: Server[]
-): Promise<Contender<Quantity>> {
+): Promise<Contender<Metric>> {
   const clients = await spawnChild<SocketIOCommands>('socketio')
   const servers: Process[] = []
   const add = async (): Promise<number> => {
@@ -47,27 +47,27 @@ async function startSite<Quantity extends string>(
   }
 }
 
-function compare<Quantity extends string>(measure: Measure<Quantity>, rounds: number): Promise<Columns<Quantity>> {
+function compare<Metric extends string>(measure: Measure<Metric>, rounds: number): Promise<Columns<Metric>> {
   const seeds: string[] = []
   const startOurs = async (server: Process): Promise<{ port: number }> => {
     const started = await server.call('ours', seeds)
     seeds.push(started.name)
     return started
   }
-  const redisAdapter = async (): Promise<Contender<Quantity>> => {
+  const redisAdapter = async (): Promise<Contender<Metric>> => {
     const redis = await startRedis()
-    return startSite((server) => server.call('redis', redis.port), measure, redis)
+    return startDeployment((server) => server.call('redis', redis.port), measure, redis)
   }
-  const sides = { ours: () => startSite(startOurs, measure), redisAdapter }
-  return inTurns(args, sides, { rounds: args.repetitions ?? rounds, warmUps: 1 })
+  const sides = { ours: () => startDeployment(startOurs, measure), redisAdapter }
+  return runInterleaved(args, sides, { rounds: args.repetitions ?? rounds, warmUps: 1 })
 }
 
 /** Broadcasts by one server until the clients of all have everything. */
-async function flood({ clients, servers }: Site): Promise<Values<'rate' | 'cpu'>> {
+async function measureThroughput({ clients, servers }: Deployment): Promise<RoundResults<'rate' | 'cpu'>> {
   const cpuMs = async (): Promise<number> =>
     (await Promise.all(servers.map((server) => server.call('cpuMs')))).reduce((sum, ms) => sum + ms, 0)
   const before = await cpuMs()
-  const { begun } = await servers[0]!.call('flood', packets)
+  const { startedAt } = await servers[0]!.call('flood', packets)
   await until(
     'all arrives',
     async () => (await clients.call('received')).every(({ count }) => count >= packets),
@@ -76,21 +76,21 @@ async function flood({ clients, servers }: Site): Promise<Values<'rate' | 'cpu'>
   const received = await clients.call('received')
   if (received.some(({ outOfOrder }) => outOfOrder > 0)) throw new Error('packets were out of order')
   return {
-    rate: (packets / (Math.max(...received.map(({ last }) => last)) - begun)) * 1_000,
+    rate: (packets / (Math.max(...received.map(({ last }) => last)) - startedAt)) * 1_000,
     cpu: (((await cpuMs()) - before) / packets) * 1_000,
   }
 }
 
 /** The delay of single packets to the clients of the other servers. */
-async function tick({ clients, servers }: Site): Promise<Values<'ms'>> {
+async function measureLatency({ clients, servers }: Deployment): Promise<RoundResults<'ms'>> {
   await servers[0]!.call('tick', ticks)
   await sleep(100)
   const delays = (await clients.call('received')).slice(1).flatMap((each) => each.delays)
-  return { ms: sample(delays)!.median }
+  return { ms: summarize(delays)!.median }
 }
 
 /** One server stands still while another broadcasts. */
-async function stall({ clients, servers }: Site): Promise<Values<'missed'>> {
+async function measureStall({ clients, servers }: Deployment): Promise<RoundResults<'missed'>> {
   servers[2]!.signal('SIGSTOP')
   const done = servers[0]!.call('tick', stallMs / 5)
   await sleep(stallMs)
@@ -102,7 +102,7 @@ async function stall({ clients, servers }: Site): Promise<Values<'missed'>> {
 }
 
 /** A server joins, and its client gets nothing old. Then it dies, and another one asks for all sockets at once. */
-async function die({ servers, add }: Site): Promise<Values<'old' | 'ms' | 'failed'>> {
+async function measureCrash({ servers, add }: Deployment): Promise<RoundResults<'old' | 'ms' | 'failed'>> {
   await servers[0]!.call('tick', 20)
   const client = await spawnChild<SocketIOCommands>('socketio')
   await client.call('connect', [await add()], 1)
@@ -117,8 +117,8 @@ async function die({ servers, add }: Site): Promise<Values<'old' | 'ms' | 'faile
 }
 
 const figures: Figure[] = []
-if (args.runs('flood')) {
-  const columns = await compare(flood, 9)
+if (args.runsPart('flood')) {
+  const columns = await compare(measureThroughput, 9)
   figures.push(
     {
       id: 'flood',
@@ -130,21 +130,21 @@ if (args.runs('flood')) {
     { name: 'CPU of the three servers for each', unit: 'µs', ...columns('cpu'), note: 'without that of Redis' },
   )
 }
-if (args.runs('delay')) {
-  const columns = await compare(tick, 5)
+if (args.runsPart('delay')) {
+  const columns = await compare(measureLatency, 5)
   figures.push({ name: 'one broadcast to a client of another server', unit: 'ms', ...columns('ms') })
 }
-if (args.runs('death')) {
-  const columns = await compare(die, 5)
+if (args.runsPart('death')) {
+  const columns = await compare(measureCrash, 5)
   figures.push(
     { name: 'fetchSockets right after a SIGKILL of another server', unit: 'ms', ...columns('ms') },
     { name: 'failures of that call, in each round', unit: 'count', ...columns('failed') },
     { name: 'old packets at a new server', unit: 'count', ...columns('old') },
   )
 }
-if (args.runs('stall')) {
+if (args.runsPart('stall')) {
   const name = `packets missed or out of order, when a server stood still for ${stallMs / 1_000} s`
-  figures.push({ name, unit: 'count', ...(await compare(stall, 1))('missed') })
+  figures.push({ name, unit: 'count', ...(await compare(measureStall, 1))('missed') })
 }
 report('socketio', figures, args)
 process.exit()

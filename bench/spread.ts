@@ -5,35 +5,35 @@
  *
  *     node --import tsx bench/spread.ts [--rivals] [new-8 new-32 new-60 warm-8 warm-32 apart-8]
  */
-import { anew, inTurns, type Contender, type Values } from './lib/in-turns.js'
+import { freshEachRound, runInterleaved, type Contender, type RoundResults } from './lib/in-turns.js'
 import { readArguments, report, type Figure } from './lib/report.js'
-import { sample } from './lib/sample.js'
+import { summarize } from './lib/sample.js'
 import { moleculerCluster, peerCluster, serfCluster, type SpreadCluster } from './lib/spread-clusters.js'
 import { now, sleep } from './lib/time.js'
 
 const args = readArguments(['new-8', 'new-32', 'new-60', 'warm-8', 'warm-32', 'apart-8'])
 /** A round counts as the median of so many values. */
-const sets = args.quick ? 2 : 6
+const setsPerRound = args.quick ? 2 : 6
 /** Number of values after which V8 has compiled the code that spreads them. */
-const warmSets = args.quick ? 100 : 2_000
-const joinMsMax = 30_000
+const warmUpSets = args.quick ? 100 : 2_000
+const joinTimeoutMs = 30_000
 /** The gossip of serf sometimes misses an agent, which then waits for a full exchange. That value ranks last. */
-const valueMsMax = 2_000
+const valueTimeoutMs = 2_000
 
 /** Calls `ask` until it returns a time; Infinity: it did not within `ms`. */
-async function timeOf(ask: () => Promise<number | undefined>, ms: number): Promise<number> {
+async function pollForTime(getTime: () => Promise<number | undefined>, ms: number): Promise<number> {
   for (const end = now() + ms; now() < end; await sleep(100)) {
-    const time = await ask()
+    const time = await getTime()
     if (time !== undefined) return time
   }
   return Infinity
 }
 
-async function form(cluster: SpreadCluster): Promise<Values<'join' | 'cpu'>> {
+async function formCluster(cluster: SpreadCluster): Promise<RoundResults<'join' | 'cpu'>> {
   const before = await cluster.cpuMs()
-  const begun = await cluster.join()
-  const join = (await timeOf(() => cluster.joinedAt(), joinMsMax)) - begun
-  if (join === Infinity) throw new Error(`not within ${joinMsMax / 1_000} s`)
+  const startedAt = await cluster.join()
+  const join = (await pollForTime(() => cluster.joinedAt(), joinTimeoutMs)) - startedAt
+  if (join === Infinity) throw new Error(`not within ${joinTimeoutMs / 1_000} s`)
   const cpu = (await cluster.cpuMs()) - before
   await sleep(2_000)
   return { join, cpu }
@@ -41,46 +41,46 @@ async function form(cluster: SpreadCluster): Promise<Values<'join' | 'cpu'>> {
 
 async function medianSetMs(cluster: SpreadCluster, first: number): Promise<number> {
   const times: number[] = []
-  for (let n = first; n < first + sets; n++) {
+  for (let n = first; n < first + setsPerRound; n++) {
     await cluster.prepare(n)
     // the same pause on all sides, because a core that has slept for longer answers more slowly
     await sleep(20 + Math.random() * 200)
     // waits for the usual duration first, because the processes need the cores for the value itself
     const said = await cluster.publish(n, 150)
-    times.push((await timeOf(() => cluster.receivedAt(n), valueMsMax)) - said)
+    times.push((await pollForTime(() => cluster.receivedAt(n), valueTimeoutMs)) - said)
   }
-  const median = sample(times)?.median ?? NaN
-  if (median === Infinity) throw new Error(`half of the values took over ${valueMsMax / 1_000} s`)
+  const median = summarize(times)?.median ?? NaN
+  if (median === Infinity) throw new Error(`half of the values took over ${valueTimeoutMs / 1_000} s`)
   return median
 }
 
-async function measureNew(cluster: SpreadCluster): Promise<Values<'join' | 'cpu' | 'set'>> {
+async function measureNew(cluster: SpreadCluster): Promise<RoundResults<'join' | 'cpu' | 'set'>> {
   try {
-    return { ...(await form(cluster)), set: await medianSetMs(cluster, 0) }
+    return { ...(await formCluster(cluster)), set: await medianSetMs(cluster, 0) }
   } finally {
     await cluster.end()
   }
 }
 
-async function warmUp(cluster: SpreadCluster, values = warmSets): Promise<Contender<'set'>> {
-  await form(cluster)
+async function warmUp(cluster: SpreadCluster, values = warmUpSets): Promise<Contender<'set'>> {
+  await formCluster(cluster)
   for (let n = 0; n < values; n++) await cluster.publish(n, 1)
   if (values > 0) await sleep(4_000)
   return {
-    measure: async (round) => ({ set: await medianSetMs(cluster, values + round * sets) }),
+    measure: async (round) => ({ set: await medianSetMs(cluster, values + round * setsPerRound) }),
     processes: [cluster],
   }
 }
 
 const figures: Figure[] = []
-for (const size of [8, 32, 60].filter((each) => args.runs(`new-${each}`))) {
-  const columns = await inTurns(
+for (const size of [8, 32, 60].filter((each) => args.runsPart(`new-${each}`))) {
+  const columns = await runInterleaved(
     args,
     {
-      ours: anew(() => peerCluster('ours', size).then(measureNew)),
-      original: anew(() => peerCluster('original', size).then(measureNew)),
-      moleculerTcp: anew(() => moleculerCluster(size).then(measureNew)),
-      serf: anew(() => serfCluster(size, 'first').then(measureNew)),
+      ours: freshEachRound(() => peerCluster('ours', size).then(measureNew)),
+      original: freshEachRound(() => peerCluster('original', size).then(measureNew)),
+      moleculerTcp: freshEachRound(() => moleculerCluster(size).then(measureNew)),
+      serf: freshEachRound(() => serfCluster(size, 'first').then(measureNew)),
     },
     { rounds: args.repetitions ?? 3 },
   )
@@ -95,17 +95,17 @@ for (const size of [8, 32, 60].filter((each) => args.runs(`new-${each}`))) {
     { id: `new-${size}`, name: `the first values, until the last of ${size} knows`, unit: 'ms', ...columns('set') },
   )
 }
-for (const size of [8, 32].filter((each) => args.runs(`warm-${each}`))) {
-  const columns = await inTurns(
+for (const size of [8, 32].filter((each) => args.runsPart(`warm-${each}`))) {
+  const columns = await runInterleaved(
     args,
     { ours: () => peerCluster('ours', size).then(warmUp), moleculerTcp: () => moleculerCluster(size).then(warmUp) },
     { rounds: args.repetitions ?? 15 },
   )
   figures.push({ id: `warm-${size}`, name: `a value until the last of ${size} knows`, unit: 'ms', ...columns('set') })
 }
-if (args.runs('apart-8')) {
+if (args.runsPart('apart-8')) {
   // no values beforehand, because 2,000 would still be in serf's queue during the rounds
-  const columns = await inTurns(
+  const columns = await runInterleaved(
     args,
     {
       ours: async () => warmUp(await peerCluster('ours', 8, 1), 0),

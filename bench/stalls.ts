@@ -8,9 +8,9 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import type { Holding } from './children/stalls.js'
+import type { StateKind } from './children/stalls.js'
 import { log, readArguments, report, type Figure } from './lib/report.js'
-import { sample } from './lib/sample.js'
+import { summarize } from './lib/sample.js'
 import { forgetAfterMs, StallCluster } from './lib/stall-cluster.js'
 import { sleep } from './lib/time.js'
 
@@ -38,13 +38,13 @@ async function keys(cluster: StallCluster, count: number, measure: Measure): Pro
   await measure('the owner returns', () => pauseWriter(cluster))
   await measure('the owner restarts', () => cluster.startWriter().then(() => cluster.untilRead(0, false)))
   await measure('they are broadcast', fill)
-  await measure('they expire together', () => cluster.skip(lifetimeMs))
-  await measure('their tombstones are collected', () => cluster.skip(tombstoneMs))
-  await unmeasured(cluster, fill)
+  await measure('they expire together', () => cluster.advanceClocks(lifetimeMs))
+  await measure('their tombstones are collected', () => cluster.advanceClocks(tombstoneMs))
+  await runUnmeasured(cluster, fill)
   await measure('a resync after half were deleted', async () => {
     await cluster.withoutReaders(async () => {
       await cluster.writer.call('remove', 'keys', 0, count / 2)
-      await cluster.skip(tombstoneMs, [cluster.writer])
+      await cluster.advanceClocks(tombstoneMs, [cluster.writer])
       await cluster.writer.call('idle')
     })
     await cluster.untilRead(count / 2 - 1, false)
@@ -59,7 +59,7 @@ async function keys(cluster: StallCluster, count: number, measure: Measure): Pro
   })
   await measure('the dead owner is forgotten, with half', async () => {
     await killWriter(cluster)
-    await cluster.skip(forgetAfterMs, cluster.readers)
+    await cluster.advanceClocks(forgetAfterMs, cluster.readers)
     await cluster.untilWriter('known', false)
   })
 }
@@ -76,7 +76,7 @@ async function map(cluster: StallCluster, count: number, measure: Measure): Prom
     await cluster.withoutReaders(() => fill(count, grown).then(() => sleep(500)))
     await cluster.untilRead(grown - 1)
   })
-  await measure('they expire together', () => cluster.skip(lifetimeMs))
+  await measure('they expire together', () => cluster.advanceClocks(lifetimeMs))
   await measure('they are broadcast, and leave the logs', async () => {
     await fill(0, count)
     await cluster.untilRead(count - 1)
@@ -87,7 +87,7 @@ async function map(cluster: StallCluster, count: number, measure: Measure): Prom
     await cluster.untilRead(count - 1, false)
     await sleep(2_500)
   })
-  await measure('the deletions are swept', () => cluster.skip(deletionMs))
+  await measure('the deletions are swept', () => cluster.advanceClocks(deletionMs))
 }
 
 async function presence(cluster: StallCluster, count: number, measure: Measure): Promise<void> {
@@ -126,9 +126,9 @@ async function killWriter(cluster: StallCluster): Promise<void> {
   await cluster.untilWriter('live', false)
 }
 
-async function unmeasured(cluster: StallCluster, run: () => Promise<void>): Promise<void> {
+async function runUnmeasured(cluster: StallCluster, run: () => Promise<void>): Promise<void> {
   await run()
-  await cluster.longestTurns()
+  await cluster.longestStalls()
 }
 
 const kinds = [
@@ -137,47 +137,53 @@ const kinds = [
   { holding: 'presence', what: 'presence entries', usual: 5_000, cases: presence },
   { holding: 'counters', what: 'counters', usual: 5_000, cases: counters },
   { holding: 'rooms', what: 'maps and presence lists', usual: 5_000, cases: rooms },
-] as const satisfies readonly { holding: Holding; [more: string]: unknown }[]
+] as const satisfies readonly { holding: StateKind; [more: string]: unknown }[]
 
-const folder = mkdtempSync(join(tmpdir(), 'stalls-'))
-process.on('exit', () => rmSync(folder, { recursive: true, force: true }))
+const dir = mkdtempSync(join(tmpdir(), 'stalls-'))
+process.on('exit', () => rmSync(dir, { recursive: true, force: true }))
 
 /** By the name of a case: the longest turn of each role, in each repetition. */
-type Taken = Map<string, Map<string, number>[]>
+type StallsByCase = Map<string, Map<string, number>[]>
 
-async function measureKind({ holding, what, cases }: (typeof kinds)[number], count: number, taken: Taken) {
+async function measureKind({ holding, what, cases }: (typeof kinds)[number], count: number, stalls: StallsByCase) {
   if (!`${holding}:${count}:`.startsWith(`${process.env['STALLS'] ?? holding}:`)) return
-  const cluster = new StallCluster(holding, mkdtempSync(join(folder, 'cluster-')))
+  const cluster = new StallCluster(holding, mkdtempSync(join(dir, 'cluster-')))
   await cluster.startWriter()
   await cases(cluster, count, async (title, run) => {
     await run()
-    const turns = await cluster.longestTurns()
+    const turns = await cluster.longestStalls()
     const name = `${count.toLocaleString('en')} ${what}: ${title}`
-    log(`${name}: ${byRole(turns)}`)
-    taken.set(name, [...(taken.get(name) ?? []), turns])
+    log(`${name}: ${formatByRole(turns)}`)
+    stalls.set(name, [...(stalls.get(name) ?? []), turns])
   })
   await cluster.end()
 }
 
-function byRole(turns: Map<string, number>): string {
+function formatByRole(turns: Map<string, number>): string {
   return [...turns].map(([role, ms]) => `${role} ${ms.toFixed(0)} ms`).join(', ')
 }
 
-function figureOf([name, repetitions]: [string, Map<string, number>[]]): Figure {
+function toFigure([name, repetitions]: [string, Map<string, number>[]]): Figure {
   const longest = repetitions.map((turns) => Math.max(...turns.values()))
   const worst = repetitions[longest.indexOf(Math.max(...longest))] as Map<string, number>
-  return { name, unit: 'ms', target: { atMost: 50 }, ours: sample(longest), note: `at worst: ${byRole(worst)}` }
+  return {
+    name,
+    unit: 'ms',
+    target: { atMost: 50 },
+    ours: summarize(longest),
+    note: `at worst: ${formatByRole(worst)}`,
+  }
 }
 
 const repetitions = args.quick ? 1 : (args.repetitions ?? 3)
 const figures: Figure[] = []
 for (const kind of kinds) {
   const counts = args.quick ? [kind.usual / 10] : [kind.usual, 10 * kind.usual]
-  const sizes = counts.map((count) => ({ count, taken: new Map() as Taken }))
+  const sizes = counts.map((count) => ({ count, stalls: new Map() as StallsByCase }))
   // Both sizes run side by side: the usual one mostly waits.
   for (let i = 0; i < repetitions; i++)
-    await Promise.all(sizes.map((size) => measureKind(kind, size.count, size.taken)))
-  figures.push(...sizes.flatMap(({ taken }) => [...taken].map(figureOf)))
+    await Promise.all(sizes.map((size) => measureKind(kind, size.count, size.stalls)))
+  figures.push(...sizes.flatMap(({ stalls }) => [...stalls].map(toFigure)))
 }
 report('stalls', figures, args)
 process.exit()

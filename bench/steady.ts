@@ -4,15 +4,15 @@
  *
  *     node --import tsx bench/steady.ts [--json] [--minutes 10]
  */
-import { Cluster } from './lib/cluster.js'
+import { ProcessCluster } from './lib/cluster.js'
 import { readArguments, report, log } from './lib/report.js'
-import { sample } from './lib/sample.js'
+import { summarize } from './lib/sample.js'
 import { now, sleep } from './lib/time.js'
 
 const args = readArguments()
 const minutes = args.minutes ?? 10
 
-const cluster = await Cluster.start('ours', 8)
+const cluster = await ProcessCluster.start('ours', 8)
 await cluster.all((child) => child.call('changes'))
 await cluster.all((child) => child.call('busy', 50))
 let stops = 0
@@ -25,16 +25,16 @@ while (now() < end) {
 }
 const after = await cluster.all((child) => child.call('usage'))
 const cpu = after.map((usage, i) => {
-  const begun = before[i] ?? usage
-  return ((usage.cpuMs - begun.cpuMs) / (usage.time - begun.time)) * 100
+  const initial = before[i] ?? usage
+  return ((usage.cpuMs - initial.cpuMs) / (usage.time - initial.time)) * 100
 })
 await cluster.end()
 
 report(
   'steady',
   [
-    { name: `false peer:stop in ${minutes} min`, unit: 'count', ours: sample([stops]) },
-    { name: 'CPU of each busy peer', unit: '% of a core', ours: sample(cpu) },
+    { name: `false peer:stop in ${minutes} min`, unit: 'count', ours: summarize([stops]) },
+    { name: 'CPU of each busy peer', unit: '% of a core', ours: summarize(cpu) },
   ],
   args,
 )

@@ -10,7 +10,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { StoresCommands } from './children/stores.js'
 import { spawnChild } from './lib/child.js'
-import { type Contender, inTurns, type Starters, type Values } from './lib/in-turns.js'
+import { type Contender, runInterleaved, type Starters, type RoundResults } from './lib/in-turns.js'
 import { startPostgres } from './lib/postgres-server.js'
 import { type Figure, readArguments, report } from './lib/report.js'
 import { startRedis } from './lib/servers.js'
@@ -18,7 +18,7 @@ import { startRedis } from './lib/servers.js'
 const args = readArguments(['postgres', 'keyv', 'folder', 'counts'])
 const roundMs = args.quick ? 200 : 500
 
-const quantities = {
+const metrics = {
   reads: ['reads, 64 at a time', 'reads', 64],
   writes: ['writes, 64 at a time', 'writes', 64],
   counts: ['increments, 64 at a time', 'counts', 64],
@@ -28,18 +28,18 @@ const quantities = {
   read: ['reads, one at a time', 'reads', 1],
   write: ['writes, one at a time', 'writes', 1],
 } as const
-type Quantity = keyof typeof quantities
-const names: Quantity[] = ['reads', 'writes', 'read', 'write']
-if (args.runs('keyv')) names.push('fourReads', 'fourWrites')
-if (args.runs('counts')) names.push('counts', 'hot')
+type Metric = keyof typeof metrics
+const names: Metric[] = ['reads', 'writes', 'read', 'write']
+if (args.runsPart('keyv')) names.push('fourReads', 'fourWrites')
+if (args.runsPart('counts')) names.push('counts', 'hot')
 
-async function contender(...opening: Parameters<StoresCommands['open']>): Promise<Contender<Quantity>> {
+async function contender(...openArgs: Parameters<StoresCommands['open']>): Promise<Contender<Metric>> {
   const child = await spawnChild<StoresCommands>('stores')
-  await child.call('open', ...opening)
-  const measure = async (): Promise<Values<Quantity>> => {
-    const values: Values<Quantity> = {}
+  await child.call('open', ...openArgs)
+  const measure = async (): Promise<RoundResults<Metric>> => {
+    const values: RoundResults<Metric> = {}
     for (const name of names) {
-      const [, operation, inflight] = quantities[name]
+      const [, operation, inflight] = metrics[name]
       const rate = await child.call('rate', operation, inflight, roundMs)
       if (rate !== undefined) values[name] = rate
     }
@@ -48,18 +48,18 @@ async function contender(...opening: Parameters<StoresCommands['open']>): Promis
   return { measure, processes: [child] }
 }
 
-const onRedis = (fsync: 'never' | 'always') => async (): Promise<Contender<Quantity>> => {
+const onRedis = (fsync: 'never' | 'always') => async (): Promise<Contender<Metric>> => {
   const server = await startRedis({ fsync })
   const { measure, processes = [] } = await contender('redis', String(server.port))
   return { measure, processes: [...processes, server] }
 }
 
-async function figuresOf(title: string, starters: Starters<Quantity>): Promise<Figure[]> {
-  const columns = await inTurns(args, starters, { rounds: args.repetitions ?? 5, warmUps: 2 })
+async function measureFigures(title: string, starters: Starters<Metric>): Promise<Figure[]> {
+  const columns = await runInterleaved(args, starters, { rounds: args.repetitions ?? 5, warmUps: 2 })
   return names
     .map((name): Figure => ({
       id: name,
-      name: `${title}: ${quantities[name][0]}`,
+      name: `${title}: ${metrics[name][0]}`,
       unit: '1/s',
       better: 'more',
       ...columns(name),
@@ -69,21 +69,21 @@ async function figuresOf(title: string, starters: Starters<Quantity>): Promise<F
 
 const figures: Figure[] = []
 const redis = { redis: onRedis('never'), redisOnDisk: onRedis('always') }
-const runsPostgres = args.runs('postgres') || args.runs('counts')
-if (runsPostgres || args.runs('keyv')) {
+const runsPostgres = args.runsPart('postgres') || args.runsPart('counts')
+if (runsPostgres || args.runsPart('keyv')) {
   const server = await startPostgres()
-  const on = (system: Parameters<typeof contender>[0]) => async () => contender(system, await server.fresh())
+  const on = (system: Parameters<typeof contender>[0]) => async () => contender(system, await server.createDatabase())
   const keyvPostgres = on('keyvPostgres')
-  if (runsPostgres) figures.push(...(await figuresOf('PostgreSQL', { ours: on('ours'), keyvPostgres, ...redis })))
-  if (args.runs('keyv') && args.wants('keyvPostgres')) {
-    figures.push(...(await figuresOf('under Keyv', { ours: on('oursByKeyv'), keyvPostgres })))
+  if (runsPostgres) figures.push(...(await measureFigures('PostgreSQL', { ours: on('ours'), keyvPostgres, ...redis })))
+  if (args.runsPart('keyv') && args.includesSystem('keyvPostgres')) {
+    figures.push(...(await measureFigures('under Keyv', { ours: on('oursByKeyv'), keyvPostgres })))
   }
   await server.end()
 }
-if (args.runs('folder')) {
-  const folder = mkdtempSync(join(tmpdir(), 'telepathine-bench-'))
-  process.on('exit', () => rmSync(folder, { recursive: true, force: true }))
-  figures.push(...(await figuresOf('folder', { ours: () => contender('ours', `file:${folder}`), ...redis })))
+if (args.runsPart('folder')) {
+  const dir = mkdtempSync(join(tmpdir(), 'telepathine-bench-'))
+  process.on('exit', () => rmSync(dir, { recursive: true, force: true }))
+  figures.push(...(await measureFigures('folder', { ours: () => contender('ours', `file:${dir}`), ...redis })))
 }
 report('stores', figures, args)
 process.exit()

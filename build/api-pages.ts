@@ -39,7 +39,7 @@ class SubpathRouter extends ModuleRouter {
   #nameAnchors(parent: Reflection, prefix: string, url: string, used: Set<string>): void {
     parent.traverse((child) => {
       const isNamed = !child.kindOf(ReflectionKind.SomeSignature | ReflectionKind.TypeLiteral)
-      let anchor = isNamed ? anchorBelow(prefix, child.name) : prefix
+      let anchor = isNamed ? childAnchor(prefix, child.name) : prefix
       if (isNamed && this.anchors.has(child) && !child.isTypeParameter()) {
         // names can differ in case alone, as `pubsub` and `PubSub` do
         while (used.has(anchor)) anchor += '_'
@@ -56,7 +56,7 @@ class SubpathRouter extends ModuleRouter {
 }
 
 /** The anchor of a name, from that of its parent. */
-export function anchorBelow(parent: string, name: string): string {
+export function childAnchor(parent: string, name: string): string {
   return [parent, ...(name.toLowerCase().match(/\w+/g) ?? [])].join('-')
 }
 
@@ -76,11 +76,11 @@ export function layOutPages(app: Application): void {
   app.options.setValue('router', 'subpath')
 
   const link = (target: Reflection): string => `[${target.name}](#${app.renderer.router?.getAnchor(target)})`
-  const contentsOf = ({ groups = [] }: DeclarationReflection): string =>
+  const tableOfContents = ({ groups = [] }: DeclarationReflection): string =>
     groups.map(({ title, children }) => `**${title}:**\n${children.map(link).join(',\n')}`).join('\n\n')
   app.renderer.on(MarkdownPageEvent.END, (page) => {
     const { model, contents = '' } = page
-    const opening = model instanceof Reflection && model.isDeclaration() ? contentsOf(model) : introduction
+    const opening = model instanceof Reflection && model.isDeclaration() ? tableOfContents(model) : introduction
     let text = contents.replace(/^(?=## )/m, () => `${opening}\n\n`)
     const classes =
       model instanceof Reflection && model.isDeclaration() ? model.getChildrenByKind(ReflectionKind.Class) : []

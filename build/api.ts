@@ -10,7 +10,7 @@ import { Application, type ProjectReflection } from 'typedoc'
 import { layOutPages } from './api-pages.js'
 import { subpaths } from './subpaths.js'
 
-const folder = 'docs/api'
+const outputDir = 'docs/api'
 const { check } = parseArgs({ options: { check: { type: 'boolean' } } }).values
 
 const app = await Application.bootstrapWithPlugins({
@@ -21,11 +21,11 @@ layOutPages(app)
 const project = await app.convert()
 if (project !== undefined) {
   app.validate(project)
-  if (!hasComplaints()) await (check ? compare(project) : write(project, folder))
+  if (!hasErrorsOrWarnings()) await (check ? compare(project) : write(project, outputDir))
 }
-if (project === undefined || hasComplaints()) process.exitCode = 1
+if (project === undefined || hasErrorsOrWarnings()) process.exitCode = 1
 
-function hasComplaints(): boolean {
+function hasErrorsOrWarnings(): boolean {
   return app.logger.hasErrors() || app.logger.hasWarnings()
 }
 
@@ -37,18 +37,18 @@ async function compare(model: ProjectReflection): Promise<void> {
   const scratch = mkdtempSync(join(tmpdir(), 'telepathine-api-'))
   try {
     await write(model, scratch)
-    const [fresh, stored] = [pagesIn(scratch), pagesIn(folder)]
+    const [fresh, stored] = [readPages(scratch), readPages(outputDir)]
     const stale = [...new Set([...fresh.keys(), ...stored.keys()])].filter(
       (name) => fresh.get(name) !== stored.get(name),
     )
     if (stale.length > 0)
-      app.logger.error(`${folder} is stale in ${stale.join(', ')}: run "npm run docs" and commit it`)
+      app.logger.error(`${outputDir} is stale in ${stale.join(', ')}: run "npm run docs" and commit it`)
   } finally {
     rmSync(scratch, { recursive: true, force: true })
   }
 }
 
-function pagesIn(path: string): Map<string, string> {
+function readPages(path: string): Map<string, string> {
   const names = existsSync(path) ? readdirSync(path).filter((name) => name.endsWith('.md')) : []
   return new Map(names.map((name) => [name, readFileSync(join(path, name), 'utf8')]))
 }

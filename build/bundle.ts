@@ -6,8 +6,8 @@ import { copyFileSync, mkdirSync, readdirSync, readFileSync, writeFileSync } fro
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { rolldown, type OutputChunk, type Plugin } from 'rolldown'
-import { inPage, programs } from './contents.js'
-import { packages, withoutImportMeta, writePackages } from './plugins.js'
+import { dashboardDependencies, programs } from './contents.js'
+import { dependenciesPlugin, withoutImportMeta, writePackages } from './plugins.js'
 import { subpaths } from './subpaths.js'
 
 interface Manifest {
@@ -19,7 +19,7 @@ interface Package {
   readonly name: string
   readonly version: string
   readonly license: string
-  readonly folder: string
+  readonly dir: string
 }
 
 const root = join(import.meta.dirname, '..')
@@ -32,13 +32,13 @@ const entries = [...published.map((file) => file.replace(/^(\.\/)?dist\//, '')),
 )
 
 /** Contains the files of the dashboard, so that bundlers of users include them. */
-const pageFiles: Plugin = {
+const embedDashboardPlugin: Plugin = {
   name: 'page-files',
   load: {
     filter: { id: /[\\/]lib[\\/]http[\\/]page-files\.ts$/ },
     handler() {
-      const folder = join(dist, 'dashboard')
-      const files = readdirSync(folder).map((name) => [name, readFileSync(join(folder, name), 'utf8')])
+      const dir = join(dist, 'dashboard')
+      const files = readdirSync(dir).map((name) => [name, readFileSync(join(dir, name), 'utf8')])
       return `const files = ${JSON.stringify(files)}
         export async function readPage() {
           return new Map(files.map(([name, text]) => [name, Buffer.from(text)]))
@@ -53,11 +53,11 @@ const bundle = await rolldown({
   platform: 'node',
   transform: { target: 'node20.19', ...withoutImportMeta },
   resolve: { symlinks: false },
-  plugins: [pageFiles, packages],
+  plugins: [embedDashboardPlugin, dependenciesPlugin],
   logLevel: 'warn',
 })
 /** What the threads of queues share with a peer. They would load all of the peer's chunk for one such module. */
-const forQueueThreads = new RegExp(
+const queueThreadModules = new RegExp(
   String.raw`[\\/](${[
     'common/(errors|debug|thrown|async/(retry|timers|wait)|pure/bounded|time/clock)',
     'lib/common/(arguments|disk/(stored|durable-file))',
@@ -80,7 +80,7 @@ const { output } = await bundle.write({
   polyfillRequire: false,
   codeSplitting: {
     groups: [
-      { name: 'basics', test: forQueueThreads, priority: 3 },
+      { name: 'basics', test: queueThreadModules, priority: 3 },
       { name: 'peer', test: /[\\/]lib[\\/]index\.ts$/, priority: 2 },
       { name: 'work', test: /[\\/]lib[\\/]work[\\/]index\.ts$/, priority: 1 },
     ],
@@ -90,29 +90,29 @@ const { output } = await bundle.write({
 writePackages(dist)
 mkdirSync(join(dist, 'lib/apps'), { recursive: true })
 copyFileSync(join(root, 'lib/apps/shim.cjs'), join(dist, 'lib/apps/shim.cjs'))
-const copies = copiedPackages(output.filter((file) => file.type === 'chunk'))
-writeFileSync(join(dist, 'licenses.txt'), copies.map(licenseOf).join('\n'))
+const copies = listInlinedPackages(output.filter((file) => file.type === 'chunk'))
+writeFileSync(join(dist, 'licenses.txt'), copies.map(formatLicense).join('\n'))
 const versions = Object.fromEntries(copies.map(({ name, version }) => [name, version]))
 if (!isDeepStrictEqual(versions, manifest.inlinedDependencies)) {
   throw new Error(`inlinedDependencies in package.json must name the copies in dist: ${JSON.stringify(versions)}`)
 }
 
 /** All packages with code in the bundle or in the page. */
-function copiedPackages(chunks: readonly OutputChunk[]): Package[] {
-  const folders = new Set(inPage.map((name) => join(root, 'node_modules', name)))
+function listInlinedPackages(chunks: readonly OutputChunk[]): Package[] {
+  const dirs = new Set(dashboardDependencies.map((name) => join(root, 'node_modules', name)))
   for (const { modules } of chunks) {
     for (const [id, { renderedLength }] of Object.entries(modules)) {
-      const [folder] = /^.*[\\/]node_modules[\\/](@[^\\/]+[\\/])?[^\\/]+/.exec(id) ?? []
-      if (folder !== undefined && renderedLength > 0) folders.add(folder)
+      const [dir] = /^.*[\\/]node_modules[\\/](@[^\\/]+[\\/])?[^\\/]+/.exec(id) ?? []
+      if (dir !== undefined && renderedLength > 0) dirs.add(dir)
     }
   }
-  return [...folders]
+  return [...dirs]
     .toSorted()
-    .map((folder) => ({ ...(JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8')) as Package), folder }))
+    .map((dir) => ({ ...(JSON.parse(readFileSync(join(dir, 'package.json'), 'utf8')) as Package), dir }))
 }
 
-function licenseOf({ name, version, license, folder }: Package): string {
-  const file = readdirSync(folder).find((each) => /^licen[cs]e/i.test(each))
-  const text = file === undefined ? '' : `\n${readFileSync(join(folder, file), 'utf8').trim()}\n`
+function formatLicense({ name, version, license, dir }: Package): string {
+  const file = readdirSync(dir).find((each) => /^licen[cs]e/i.test(each))
+  const text = file === undefined ? '' : `\n${readFileSync(join(dir, file), 'utf8').trim()}\n`
   return `=== ${name} ${version} (${license})\n${text}`
 }

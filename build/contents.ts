@@ -11,4 +11,4 @@ export const programs = ['lib/queue/thread/main.ts', 'lib/cli/demo/peer.ts', 'si
 export const bundled = ['debug', 'get-east-asian-width', 'msgpackr']
 
 /** Those in the page of the dashboard. */
-export const inPage = ['preact', 'uplot']
+export const dashboardDependencies = ['preact', 'uplot']

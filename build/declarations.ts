@@ -8,28 +8,28 @@ import { join } from 'node:path'
 import { subpaths } from './subpaths.js'
 
 const root = join(import.meta.dirname, '..')
-const folder = join(root, 'dist/types')
+const typesDir = join(root, 'dist/types')
 
-const needed = new Set<string>()
+const reachable = new Set<string>()
 for (const { types } of subpaths) {
-  addNeeded(join(root, types.require))
+  markReachable(join(root, types.require))
   const from = `'${types.require.replace('./dist/types/', './').replace(/\.d\.ts$/, '.js')}'`
   const [, main] = /(\w+) as default\b/.exec(readFileSync(join(root, types.require), 'utf8')) ?? []
-  const byDefault = main === undefined ? '' : `export { ${main} as default } from ${from}\n`
-  writeFileSync(join(root, types.import), `export * from ${from}\n${byDefault}`)
+  const defaultExport = main === undefined ? '' : `export { ${main} as default } from ${from}\n`
+  writeFileSync(join(root, types.import), `export * from ${from}\n${defaultExport}`)
 }
-writeFileSync(join(folder, 'package.json'), '{ "type": "commonjs" }\n')
+writeFileSync(join(typesDir, 'package.json'), '{ "type": "commonjs" }\n')
 
-for (const name of readdirSync(folder, { recursive: true, encoding: 'utf8' })) {
-  const file = join(folder, name)
-  if (name.endsWith('.d.ts') && !needed.has(file)) rmSync(file)
+for (const name of readdirSync(typesDir, { recursive: true, encoding: 'utf8' })) {
+  const file = join(typesDir, name)
+  if (name.endsWith('.d.ts') && !reachable.has(file)) rmSync(file)
 }
 
 /** Adds a declaration, and all that it imports. */
-function addNeeded(file: string): void {
-  if (needed.has(file)) return
-  needed.add(file)
+function markReachable(file: string): void {
+  if (reachable.has(file)) return
+  reachable.add(file)
   for (const [, path = ''] of readFileSync(file, 'utf8').matchAll(/['"](\.{1,2}\/[^'"]+)\.js['"]/g)) {
-    addNeeded(join(file, '..', `${path}.d.ts`))
+    markReachable(join(file, '..', `${path}.d.ts`))
   }
 }

@@ -17,7 +17,7 @@ const installed = Object.keys({ ...manifest.dependencies, ...manifest.peerDepend
  * 11 MB more. Not all bundlers of users find a `require` in an ES module. They take another file: see `imports` in
  * package.json.
  */
-const required = { eventemitter2: 'eventemitter2', ipaddr: 'ipaddr.js' }
+const loadedWithRequire = { eventemitter2: 'eventemitter2', ipaddr: 'ipaddr.js' }
 
 /**
  * Replaces `lib/common/debug-package.ts` with a copy of `debug` that runs at the first call. As a dependency, `debug`
@@ -29,14 +29,14 @@ const debugCopy = `export const loadDebug = () => require('debug/src/node.js')`
  * Decides what the bundle leaves out. CommonJS packages in it load modules of Node.js without `require`, which ES
  * modules lack.
  */
-export const packages: Plugin = {
+export const dependenciesPlugin: Plugin = {
   name: 'packages',
   resolveId(name, from, { kind }) {
     if (from?.startsWith('\0') || name === '#packages') return { id: name, external: true }
     // optional for `debug`, which has six colours without it
     if (name === 'supports-color') return '\0absent'
     if (kind === 'require-call' && isBuiltin(name)) return `\0builtin:${name.replace('node:', '')}`
-    const [variable] = Object.entries(required).find(([, each]) => each === name) ?? []
+    const [variable] = Object.entries(loadedWithRequire).find(([, each]) => each === name) ?? []
     if (variable !== undefined) return `\0required:${variable}`
     return installed.some((each) => name === each || name.startsWith(`${each}/`)) ? { id: name, external: true } : null
   },
@@ -66,7 +66,7 @@ export const withoutImportMeta = {
  * drivers through it. Bundlers do not see it, as they would demand each optional driver.
  */
 export function writePackages(dist: string): void {
-  const names = Object.entries(required)
+  const names = Object.entries(loadedWithRequire)
   const write = (file: string, lines: readonly string[]): void =>
     writeFileSync(join(dist, 'lib/common', file), `${lines.join('\n')}\n`)
   const meta = [

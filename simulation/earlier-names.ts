@@ -12,12 +12,12 @@ import type { GossipView } from '../lib/gossip/views.js'
 
 type Method = (...args: unknown[]) => unknown
 /** A `Gossip` instance from an earlier release. */
-type Flat = Readonly<Record<'join' | 'say' | 'drain' | 'nextWake', Method> & { takeEffects?: Method }>
+type LegacyGossip = Readonly<Record<'join' | 'say' | 'drain' | 'nextWake', Method> & { takeEffects?: Method }>
 
 /** Adapts any release's class to the names that this release uses. */
-export function withPresentNames(Machine: typeof Gossip): typeof Gossip {
+export function withCurrentNames(Machine: typeof Gossip): typeof Gossip {
   if (Object.hasOwn(new Machine(defaultConfig, seededRandom(0)), 'view')) return Machine
-  const flat = Machine.prototype as unknown as Flat
+  const flat = Machine.prototype as unknown as LegacyGossip
   class Mapped extends Machine {
     override readonly view = this as unknown as GossipView
     override readonly connections = this as unknown as Connections

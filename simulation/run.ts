@@ -1,11 +1,11 @@
 import type { Output, Request } from './request.js'
-import { choices as described, type Choice } from './scenarios/choices.js'
+import { choices as described, type ScenarioInfo } from './scenarios/choices.js'
 
 export type { Request } from './request.js'
 export type { Settings } from './scenarios/scenario.js'
 
 /** All scenarios, as the command line lists them. */
-export const choices: readonly Choice[] = Object.values(described)
+export const choices: readonly ScenarioInfo[] = Object.values(described)
 
 /**
  * Runs a scenario. Returns true if no invariant was violated and the cluster converged in every run.

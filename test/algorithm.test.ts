@@ -6,9 +6,9 @@ import { Gossip } from '../lib/gossip/gossip.js'
 import { Message } from '../lib/gossip/wire/message.js'
 import { seededRandom } from '../lib/common/pure/random.js'
 import { decodeHello, encodeHello } from '../lib/net/tcp/hello.js'
-import { Stamps, stampBytes } from '../lib/peer/stamps.js'
+import { HybridLogicalClock, stampBytes } from '../lib/peer/stamps.js'
 import { decodeValue, encodeValue } from '../lib/common/codec/values.js'
-import { addressAttempt, callMessage } from '../lib/work/wire/call-message.js'
+import { writeAttemptFields, callMessage } from '../lib/work/wire/call-message.js'
 import { frameHead, incarnation32, MessageKind, replyMessage } from '../lib/work/wire/frame.js'
 import { runExchange } from './fixtures/exchange.js'
 import { readPage } from './fixtures/markdown.js'
@@ -69,7 +69,7 @@ class Pair {
 
 function stamped(value: unknown): Uint8Array {
   const bytes = Uint8Array.from(encodeValue(value, 1_000, stampBytes))
-  new Stamps(() => began).write(bytes)
+  new HybridLogicalClock(() => began).write(bytes)
   return bytes
 }
 
@@ -133,7 +133,7 @@ t.test('the hello in ALGORITHM.md is valid', async (t) => {
 t.test('a caller and a worker send the call in ALGORITHM.md and its response', async (t) => {
   const [a, b] = [incarnation32(began), incarnation32(began + 1)]
   const call = callMessage(0, Buffer.from('wordcount'), undefined, Uint8Array.from(encodeValue('to be', 1_000)))
-  addressAttempt(call, 7, 1, 30_000)
+  writeAttemptFields(call, 7, 1, 30_000)
   t.equal(shown[6], Buffer.concat([frameHead(b, a), call]).toString('hex'))
   const output = Uint8Array.from(encodeValue(2, 1_000))
   const reply = replyMessage(MessageKind.result, 7, { stamp: 1, inflight: 0 }, 0, output.length)

@@ -11,7 +11,7 @@ import { Telepathine } from '../lib/index.js'
 import { Dispatcher } from '../lib/work/index.js'
 import { Cluster, counter, keysOf } from './entities/fixtures/cluster.js'
 import { answerOf, clientOn, longPattern, overTCP, serviceOn } from './fixtures/nest-service.js'
-import { Newcomer } from './fixtures/newcomer.js'
+import { GuideRunner } from './fixtures/newcomer.js'
 import type { Running } from './fixtures/newcomer.js'
 import { RawClient } from './fixtures/raw-client.js'
 import { freePorts, Script, scriptFile, sourceOf, top } from './fixtures/script.js'
@@ -127,7 +127,7 @@ t.test('the event bus example of the original README runs unchanged', async (t) 
 })
 
 t.test('a chat line reaches the others, and those who join later', async (t) => {
-  const newcomer = await Newcomer.create(t)
+  const newcomer = await GuideRunner.create(t)
   await newcomer.bring('examples')
   const port = await freePorts(1)
   const enter = (name: string): Running => newcomer.start(`node examples/chat.js ${name} :${port}`)
@@ -152,7 +152,7 @@ t.test('a chat line reaches the others, and those who join later', async (t) => 
 })
 
 t.test('all pages of the counter show one number, and no click is lost', async (t) => {
-  const newcomer = await Newcomer.create(t)
+  const newcomer = await GuideRunner.create(t)
   await newcomer.bring('examples')
   const port = await freePorts(2)
   const open = async (...args: string[]): Promise<{ running: Running; page: string }> => {
@@ -189,7 +189,7 @@ async function shows(page: string, wanted: number): Promise<boolean> {
 }
 
 t.test('the cron runs each time once while membership is stable', async (t) => {
-  const newcomer = await Newcomer.create(t, { EVERY_SECONDS: '0.5', PATIENCE_SECONDS: '60' })
+  const newcomer = await GuideRunner.create(t, { EVERY_SECONDS: '0.5', PATIENCE_SECONDS: '60' })
   await newcomer.bring('examples')
   const port = await freePorts(1)
   const peers: Running[] = []
@@ -296,7 +296,7 @@ async function member(t: Test, ...seeds: Telepathine[]): Promise<[Telepathine, D
 
 /** Starts a recipe twice, each with a web server on its port, and returns the addresses. */
 async function startTwo(t: Test, file: string, packages: string[] = []): Promise<[Running, Running, string[]]> {
-  const newcomer = await Newcomer.create(t)
+  const newcomer = await GuideRunner.create(t)
   await newcomer.bring('examples')
   for (const name of packages) await newcomer.link(name)
   const port = await freePorts(2)
@@ -490,7 +490,7 @@ t.test('the services of Nest exchange messages, streams and events', async (t) =
 })
 
 t.test('the jobs of Nest end before their services close, and the queue closes last', async (t) => {
-  const newcomer = await Newcomer.create(t)
+  const newcomer = await GuideRunner.create(t)
   await newcomer.bring('examples')
   for (const name of ['@nestjs/core', '@nestjs/common', 'reflect-metadata']) await newcomer.link(name)
   const port = await freePorts(1)
@@ -635,7 +635,7 @@ t.test('the server of topics survives bad requests, and drops a client that does
 
 t.test('the workers form a cluster, and one that dies is replaced', async (t) => {
   const port = await freePorts(2)
-  const newcomer = await Newcomer.create(t, { WEB_PORT: String(port), PORT: String(port + 1), WORKERS: '3' })
+  const newcomer = await GuideRunner.create(t, { WEB_PORT: String(port), PORT: String(port + 1), WORKERS: '3' })
   await newcomer.bring('examples')
   const workers = newcomer.start('exec node examples/workers.js')
   const isUp =
@@ -657,7 +657,7 @@ t.test('the workers form a cluster, and one that dies is replaced', async (t) =>
 })
 
 t.test('the thumbnail farm makes thumbnails, and reports files that are no pictures', async (t) => {
-  const newcomer = await Newcomer.create(t, { PORT: String(await freePorts(1)) })
+  const newcomer = await GuideRunner.create(t, { PORT: String(await freePorts(1)) })
   await newcomer.bring('examples')
   const pictures = join(newcomer.folder, 'examples')
   const red = { width: 400, height: 300, data: Buffer.from('ff0000ff'.repeat(400 * 300), 'hex') }
@@ -674,7 +674,7 @@ t.test('the thumbnail farm makes thumbnails, and reports files that are no pictu
 })
 
 t.test('the workers of a thumbnail farm end with it', async (t) => {
-  const newcomer = await Newcomer.create(t, { PORT: String(await freePorts(1)) })
+  const newcomer = await GuideRunner.create(t, { PORT: String(await freePorts(1)) })
   await newcomer.bring('examples')
   const farm = newcomer.start('exec node examples/thumbnails/farm.js')
   t.ok(await farm.says((text) => text.includes('thumbnail')), farm.output)
@@ -683,7 +683,7 @@ t.test('the workers of a thumbnail farm end with it', async (t) => {
 })
 
 t.test('a worker of the farm ends if its farm is gone before it has started', async (t) => {
-  const newcomer = await Newcomer.create(t)
+  const newcomer = await GuideRunner.create(t)
   await newcomer.bring('examples')
   const farm = `require('node:child_process').fork('examples/thumbnails/worker.js', { execArgv: [] }); process.exit()`
   t.equal(await newcomer.start(`node -e "${farm}"`).ended, 0, 'no worker keeps the output open')

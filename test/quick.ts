@@ -6,8 +6,8 @@
  */
 import { pathToFileURL } from 'node:url'
 import { parseArgs } from 'node:util'
-import { applyChecksVariable } from '../lib/common/self-check.js'
-import { forgetWarnings } from '../lib/common/warnings.js'
+import { enableSelfCheckFromEnv } from '../lib/common/self-check.js'
+import { resetWarnings } from '../lib/common/warnings.js'
 import { fileMs } from './fixtures/limits.js'
 import { fileMark } from './runner/report.js'
 import { folderOf, hasLongCases, quickFiles, testEnv, top } from './runner/suites.js'
@@ -31,11 +31,11 @@ const { longCases } = await import('./fixtures/long.js')
 longCases.areOn = t.runOnly = values.long
 Object.assign(process.env, testEnv)
 if (!values.long) process.env['TELEPATHINE_RELEASES'] = 'none'
-applyChecksVariable()
+enableSelfCheckFromEnv()
 
 for (const file of files) {
   t.setTimeout(fileMs)
-  forgetWarnings()
+  resetWarnings()
   t.comment(`${fileMark}${file}`)
   await import(new URL(file, pathToFileURL(`${top}/`)).href).catch((error: unknown) => t.error(error, 'the file loads'))
   while (!t.idle) await new Promise((resolve) => t.once('idle', resolve))

@@ -7,7 +7,7 @@ import { promisify } from 'node:util'
 import t from 'tap'
 import { fileMs } from './fixtures/limits.js'
 import { readPage } from './fixtures/markdown.js'
-import { Newcomer } from './fixtures/newcomer.js'
+import { GuideRunner } from './fixtures/newcomer.js'
 import { top } from './fixtures/script.js'
 
 const run = promisify(execFile)
@@ -38,7 +38,7 @@ t.test('README.md leads from an empty folder to peers that share a key, an event
   await run('bash', ['-euc', installation!.code], { cwd: project, env })
 
   process.env['TELEPATHINE_INSTALLED'] = project
-  const newcomer = await Newcomer.create(t)
+  const newcomer = await GuideRunner.create(t)
   t.ok(core!.prints && caller!.prints, 'both programs have an expected output')
   await newcomer.follow(core!)
   await newcomer.follow(program!)

@@ -1,7 +1,7 @@
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { withFigures, writePage } from '../bench/results/pages.js'
+import { updateReadmeFigures, renderResultsPage } from '../bench/results/pages.js'
 import { rows } from '../bench/results/rows.js'
 import { readResults } from '../bench/results/stored.js'
 import { readPage } from './fixtures/markdown.js'
@@ -33,8 +33,8 @@ t.test('all links of README.md lead somewhere', async (t) => {
 })
 
 t.test('README.md and bench/RESULTS.md show the figures of bench/results.json', async (t) => {
-  t.equal(withFigures(readme.text, stored), readme.text)
-  t.equal(writePage(stored), readPage('bench/RESULTS.md').text)
+  t.equal(updateReadmeFigures(readme.text, stored), readme.text)
+  t.equal(renderResultsPage(stored), readPage('bench/RESULTS.md').text)
 })
 
 t.test('the published results have each row', async (t) => {

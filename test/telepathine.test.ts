@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs'
 import { connect, createServer } from 'node:net'
 import t, { type Test } from 'tap'
 import { type SayOptions, Telepathine, TelepathineError, type TelepathineOptions } from '../lib/index.js'
-import { portOf } from '../lib/peer/port.js'
+import { getPeerPort } from '../lib/peer/port.js'
 import { withIPv6First } from './fixtures/machine.js'
 import { until } from './fixtures/until.js'
 import { MemoryTransport, World } from './fixtures/world.js'
@@ -48,7 +48,7 @@ t.test('seeds may be one string, with commas between several', async (t) => {
   const seedsOf = async (seeds: string | undefined): Promise<readonly string[]> => {
     const peer = world.peer(0, seeds).start()
     await world.settle(peer.ready())
-    return portOf(peer).state.seeds()
+    return getPeerPort(peer).state.seeds()
   }
   t.strictSame(await seedsOf(':9000'), ['127.0.0.1:9000'])
   t.strictSame(await seedsOf('a.example:1, [::1]:2,:3,\r\n'), ['a.example:1', '[::1]:2', '127.0.0.1:3'])

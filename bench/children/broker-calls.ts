@@ -1,8 +1,8 @@
 /** Calls through a server: a NATS request, or a BullMQ job whose result the caller waits for. */
-import { flood, type MakeCall, type Run } from '../lib/calling.js'
+import { flood, type MakeCall, type LoadResult } from '../lib/calling.js'
 import { connectNats } from '../lib/nats.js'
 import { payload } from '../lib/payload.js'
-import { requireRival } from '../lib/rivals.js'
+import { requireAlternative } from '../lib/rivals.js'
 import { serve } from '../lib/serve.js'
 
 /** The part of BullMQ that this benchmark uses. */
@@ -40,7 +40,7 @@ const commands = {
   },
 
   async bullmq(port: number, isWorker: boolean): Promise<void> {
-    const { Queue, QueueEvents, Worker } = requireRival<BullMq>('bullmq')
+    const { Queue, QueueEvents, Worker } = requireAlternative<BullMq>('bullmq')
     const connection = { host: '127.0.0.1', port }
     if (isWorker) {
       await new Worker('echo', async (job) => job.data.text, { connection, concurrency: 256 }).waitUntilReady()
@@ -56,7 +56,7 @@ const commands = {
     }
   },
 
-  flood: (inflight: number, ms: number): Promise<Run> => flood(call, inflight, ms),
+  flood: (inflight: number, ms: number): Promise<LoadResult> => flood(call, inflight, ms),
 }
 
 /** Commands for the parent process. */

@@ -1,23 +1,23 @@
 /** A publisher or subscriber of many events, through a Redis or NATS server. */
 import { connectNats } from '../lib/nats.js'
-import { numberOf, payload } from '../lib/payload.js'
+import { payloadNumber, payload } from '../lib/payload.js'
 import { connectRedis } from '../lib/redis.js'
 import { serve } from '../lib/serve.js'
 import { cpuMs, now } from '../lib/time.js'
-import type { Reception } from './events.js'
+import type { ReceiveStats } from './events.js'
 
 /** A connection to the server. `flushed` resolves when the server has received all events. */
 interface EventClient {
   say(text: string): void
   flushed(): Promise<unknown>
-  hear(each: (text: string) => void): Promise<void>
+  hear(onEvent: (text: string) => void): Promise<void>
 }
 
 /** Number of events between two waits for the server, so that they do not pile up. */
-const window = 2_000
+const flushWindow = 2_000
 
 let client: EventClient
-let received: Reception = { count: 0, outOfOrder: 0, last: 0, cpuMs: 0 }
+let received: ReceiveStats = { count: 0, outOfOrder: 0, last: 0, cpuMs: 0 }
 
 async function redisClient(port: number): Promise<EventClient> {
   const redis = await connectRedis(port)
@@ -27,8 +27,8 @@ async function redisClient(port: number): Promise<EventClient> {
       last = redis.publish('tick', text)
     },
     flushed: () => last,
-    async hear(each) {
-      redis.on('message', (_channel, text) => each(text))
+    async hear(onEvent) {
+      redis.on('message', (_channel, text) => onEvent(text))
       await redis.subscribe('tick')
     },
   }
@@ -40,9 +40,9 @@ async function natsClient(port: number): Promise<EventClient> {
   return {
     say: (text) => nats.publish('tick', Buffer.from(text)),
     flushed: () => nats.flush(),
-    async hear(each) {
+    async hear(onEvent) {
       nats.subscribe('tick', {
-        callback: (error, { data }) => each(error === null ? decoder.decode(data) : `${error}`),
+        callback: (error, { data }) => onEvent(error === null ? decoder.decode(data) : `${error}`),
       })
       await nats.flush()
     },
@@ -56,7 +56,7 @@ const commands = {
 
   hear: () =>
     client.hear((text) => {
-      const n = numberOf(text)
+      const n = payloadNumber(text)
       if (n !== received.count) received.outOfOrder += 1
       received.count += 1
       received.last = now()
@@ -66,22 +66,22 @@ const commands = {
     received = { count: 0, outOfOrder: 0, last: 0, cpuMs: 0 }
   },
 
-  async say(count: number): Promise<{ begun: number }> {
-    const begun = now()
+  async say(count: number): Promise<{ startedAt: number }> {
+    const startedAt = now()
     let previous: Promise<unknown> = Promise.resolve()
     for (let n = 0; n < count; n++) {
       client.say(payload(n))
-      if (n % window !== window - 1) continue
+      if (n % flushWindow !== flushWindow - 1) continue
       // one window stays under way, so that the sender works while the server does
       const flushed = client.flushed()
       await previous
       previous = flushed
     }
     await client.flushed()
-    return { begun }
+    return { startedAt }
   },
 
-  received: (): Reception => ({ ...received, cpuMs: cpuMs() }),
+  received: (): ReceiveStats => ({ ...received, cpuMs: cpuMs() }),
 }
 
 /** Commands for the parent process. */

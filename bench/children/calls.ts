@@ -4,7 +4,7 @@ import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { Telepathine } from '../../lib/index.js'
 import { Dispatcher, type CallOptions } from '../../lib/work/index.js'
-import { flood, quantile, steady, type Run } from '../lib/calling.js'
+import { flood, quantile, steady, type LoadResult } from '../lib/calling.js'
 import { payload } from '../lib/payload.js'
 import { serve } from '../lib/serve.js'
 import { now, sleep } from '../lib/time.js'
@@ -47,9 +47,10 @@ const commands = {
     await work.waitFor(name, { count })
   },
 
-  flood: (inflight: number, ms: number): Promise<Run> => flood((n) => work.request('echo', payload(n)), inflight, ms),
+  flood: (inflight: number, ms: number): Promise<LoadResult> =>
+    flood((n) => work.request('echo', payload(n)), inflight, ms),
 
-  steady: (perSecond: number, seconds: number, options: CallOptions): Promise<Run> =>
+  steady: (perSecond: number, seconds: number, options: CallOptions): Promise<LoadResult> =>
     steady((n) => work.request('echo', payload(n), options), perSecond, seconds),
 
   /** Measures an echo of `bytes`, and the latency of small calls at the same time. */
@@ -65,9 +66,9 @@ const commands = {
       }
     })()
     await sleep(50)
-    const begun = now()
+    const startedAt = now()
     const back = await work.request<Uint8Array>('echo', value)
-    const ms = now() - begun
+    const ms = now() - startedAt
     done.abort()
     await calling
     await sleep(50)

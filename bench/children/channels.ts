@@ -1,16 +1,16 @@
 /** A channel server, or an agent that sends or receives. */
 import { once } from 'node:events'
 import { NCAgent, NCServer } from '../../lib/netcluster/index.js'
-import { numberOf, payload } from '../lib/payload.js'
+import { payloadNumber, payload } from '../lib/payload.js'
 import { serve } from '../lib/serve.js'
 import { cpuMs, now } from '../lib/time.js'
-import type { Reception } from './events.js'
+import type { ReceiveStats } from './events.js'
 
-let received: Reception = { count: 0, outOfOrder: 0, last: 0, cpuMs: 0 }
+let received: ReceiveStats = { count: 0, outOfOrder: 0, last: 0, cpuMs: 0 }
 let agent: NCAgent
 
-function hear(text: string): void {
-  const n = numberOf(text)
+function recordMessage(text: string): void {
+  const n = payloadNumber(text)
   if (n !== received.count) received.outOfOrder += 1
   received.count += 1
   received.last = now()
@@ -31,7 +31,7 @@ const commands = {
 
   async join(socketdir: string, channel: string): Promise<void> {
     agent = new NCAgent({ socketdir })
-    agent.on<string>('tick', (packet) => hear(packet.data))
+    agent.on<string>('tick', (packet) => recordMessage(packet.data))
     await agent.connect(channel)
   },
 
@@ -41,17 +41,17 @@ const commands = {
     return now()
   },
 
-  async say(count: number): Promise<{ begun: number }> {
-    const begun = now()
+  async say(count: number): Promise<{ startedAt: number }> {
+    const startedAt = now()
     for (let n = 0; n < count; n++) if (!agent.emit('tick', payload(n))) await once(agent.events, 'drain')
-    return { begun }
+    return { startedAt }
   },
 
   clear(): void {
     received = { count: 0, outOfOrder: 0, last: 0, cpuMs: 0 }
   },
 
-  received: (): Reception => ({ ...received, cpuMs: cpuMs() }),
+  received: (): ReceiveStats => ({ ...received, cpuMs: cpuMs() }),
 }
 
 /** Commands for the parent process. */

@@ -1,7 +1,7 @@
 /** A peer that holds a shared map, or a peer that joins it and times its initial sync. */
 import { deepStrictEqual, strictEqual } from 'node:assert'
 import { Telepathine } from '../../lib/index.js'
-import { portOf } from '../../lib/peer/port.js'
+import { getPeerPort } from '../../lib/peer/port.js'
 import { loadEntries } from '../lib/entries.js'
 import { serve } from '../lib/serve.js'
 import { cpuMs, stopwatch } from '../lib/time.js'
@@ -30,7 +30,7 @@ const commands = {
     peer = createPeer(address, [seed], compress)
     const elapsed = stopwatch()
     await peer.start().joined()
-    const { datagramBytesIn, frameBytesIn } = portOf(peer).counters.traffic
+    const { datagramBytesIn, frameBytesIn } = getPeerPort(peer).counters.traffic
     return { ...elapsed(), size: peer.map('bench').size, received: datagramBytesIn + frameBytesIn }
   },
 

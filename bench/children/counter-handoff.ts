@@ -1,7 +1,7 @@
 /** A peer with many counters, which times its own join and shutdown. */
 import { Telepathine } from '../../lib/index.js'
-import { Shared } from '../../lib/maps/shared.js'
-import { portOf } from '../../lib/peer/port.js'
+import { SharedRegistry } from '../../lib/maps/shared.js'
+import { getPeerPort } from '../../lib/peer/port.js'
 import { serve } from '../lib/serve.js'
 import { now, sleep, stopwatch, type Elapsed } from '../lib/time.js'
 
@@ -22,7 +22,7 @@ const commands = {
     await peer.start().joined()
     const taken = elapsed()
     if (!peer.isComplete) throw new Error('joined() resolved before the initial sync had finished')
-    const { datagramBytesIn, frameBytesIn, datagramBytesOut, frameBytesOut } = portOf(peer).counters.traffic
+    const { datagramBytesIn, frameBytesIn, datagramBytesOut, frameBytesOut } = getPeerPort(peer).counters.traffic
     return {
       name: peer.name,
       ...taken,
@@ -63,7 +63,7 @@ const commands = {
     return { ...elapsed(), added }
   },
 
-  shares: (): number => (portOf(peer).owned(Shared) as Shared).census().counter,
+  shares: (): number => (getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry).census().counter,
 
   /** Returns the sum of all counters. */
   total: (): number => peer.counterNames().reduce((sum, name) => sum + peer.counter(name).value, 0),

@@ -1,13 +1,13 @@
 /** A peer or a client of Redis with many counters, to measure their memory. */
 import { Telepathine, type Counter } from '../../lib/index.js'
-import { connectRedis, usedMemoryOf } from '../lib/redis.js'
+import { connectRedis, redisUsedMemory } from '../lib/redis.js'
 import { serve } from '../lib/serve.js'
 import { sleep } from '../lib/time.js'
 import { usedBytes } from '../lib/usage.js'
 
 let peer: Telepathine
 
-const nameOf = (i: number): string => `views:${i}`
+const counterName = (i: number): string => `views:${i}`
 
 const commands = {
   /** Returns the peer's name once it has joined. */
@@ -16,13 +16,13 @@ const commands = {
     return peer.name
   },
 
-  add: (count: number) => eachCounter(count, (counter) => counter.add()),
-  delete: (count: number) => eachCounter(count, (counter) => counter.delete()),
+  add: (count: number) => forEachCounter(count, (counter) => counter.add()),
+  delete: (count: number) => forEachCounter(count, (counter) => counter.delete()),
 
   /** Returns the sum of all counters. */
   async read(count: number): Promise<number> {
     let sum = 0
-    await eachCounter(count, (counter) => (sum += counter.value))
+    await forEachCounter(count, (counter) => (sum += counter.value))
     return sum
   },
 
@@ -35,18 +35,18 @@ const commands = {
   /** Adds 1 to each counter in Redis. Returns the bytes by which its memory has grown. */
   async addInRedis(port: number, count: number): Promise<number> {
     const redis = await connectRedis(port, { enableAutoPipelining: false })
-    const before = await usedMemoryOf(redis)
-    for (let i = 0; i < count; i++) await redis.incr(nameOf(i))
-    return (await usedMemoryOf(redis)) - before
+    const before = await redisUsedMemory(redis)
+    for (let i = 0; i < count; i++) await redis.incr(counterName(i))
+    return (await redisUsedMemory(redis)) - before
   },
 }
 
 /** Commands for the parent process. */
 export type CountersCommands = typeof commands
 
-async function eachCounter(count: number, use: (counter: Counter) => unknown): Promise<void> {
+async function forEachCounter(count: number, use: (counter: Counter) => unknown): Promise<void> {
   for (let i = 0; i < count; i++) {
-    use(peer.counter(nameOf(i)))
+    use(peer.counter(counterName(i)))
     if (i % 100 === 0) await sleep(1)
   }
 }

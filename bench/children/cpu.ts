@@ -6,26 +6,26 @@ import { serve } from '../lib/serve.js'
 import { cpuMs } from '../lib/time.js'
 
 /** What the sender writes. */
-export type Write = 'event' | 'key' | 'entry'
+export type WriteKind = 'event' | 'key' | 'entry'
 
 const burstSize = 500
 const replacedKeys = 2_000
-const callsAtOnce = 64
+const callConcurrency = 64
 /** Their number is prime, so that a write changes the value of its key. */
-const texts = Array.from({ length: 997 }, (_, n) => Buffer.from(payload(n)).toString())
-const text = (n: number): string => texts[n % texts.length] as string
+const payloads = Array.from({ length: 997 }, (_, n) => Buffer.from(payload(n)).toString())
+const payloadFor = (n: number): string => payloads[n % payloads.length] as string
 
 let library: typeof Root & typeof Work
 let peer: Root.Telepathine
 let work: Work.Dispatcher
 let written = 0
 
-function writerOf(write: Write): (n: number) => unknown {
-  if (write === 'event') return (n) => peer.say('tick', text(n))
-  if (write === 'key') return (n) => peer.set(keyName(n % replacedKeys), text(n))
+function createWriter(write: WriteKind): (n: number) => unknown {
+  if (write === 'event') return (n) => peer.say('tick', payloadFor(n))
+  if (write === 'key') return (n) => peer.set(keyName(n % replacedKeys), payloadFor(n))
   const [map, marks] = [peer.map('bench'), peer.map('marks')]
   return (n) => {
-    map.set(keyName(n % replacedKeys), text(n))
+    map.set(keyName(n % replacedKeys), payloadFor(n))
     if ((n + 1) % burstSize === 0) marks.set('last', n)
   }
 }
@@ -41,7 +41,7 @@ const commands = {
   },
 
   /** Confirms each burst of writes. The entries have no listener: a second map marks the end of their burst. */
-  receive(write: Write): void {
+  receive(write: WriteKind): void {
     let count = 0
     const confirm = (): void => void peer.say('arrived', null)
     const countOne = (): void => void (++count % burstSize === 0 && confirm())
@@ -51,15 +51,15 @@ const commands = {
       const map = peer.map('bench')
       peer.map('marks').on('change', (_key, last) => {
         const n = Number(last)
-        if (map.get(keyName(n % replacedKeys)) !== text(n)) throw new Error(`entry ${n} has not arrived`)
+        if (map.get(keyName(n % replacedKeys)) !== payloadFor(n)) throw new Error(`entry ${n} has not arrived`)
         confirm()
       })
     }
   },
 
   /** Waits for each burst to arrive. Otherwise a later write could replace an earlier one before it is sent. */
-  async send(write: Write, count: number): Promise<void> {
-    const writeOne = writerOf(write)
+  async send(write: WriteKind, count: number): Promise<void> {
+    const writeOne = createWriter(write)
     for (const end = written + count; written < end;) {
       const arrived = new Promise((resolve) => peer.hearOnce('arrived', resolve))
       for (let i = 0; i < burstSize; i++) writeOne(written++)
@@ -69,13 +69,14 @@ const commands = {
 
   async fill(count: number): Promise<void> {
     for (let n = 0; n < count; n++) {
-      if (!peer.set(keyName(n), text(n))) await new Promise((resolve) => peer.once('drain', resolve))
+      if (!peer.set(keyName(n), payloadFor(n))) await new Promise((resolve) => peer.once('drain', resolve))
     }
   },
 
   /** Fails unless the last key of `fill` has arrived. Keys arrive in their order. */
   has(owner: string, count: number): void {
-    if (peer.getRemote(owner, keyName(count - 1)) !== text(count - 1)) throw new Error('the last key has not arrived')
+    if (peer.getRemote(owner, keyName(count - 1)) !== payloadFor(count - 1))
+      throw new Error('the last key has not arrived')
   },
 
   /** Lists the keys of a peer so many times, and fails unless they are `count`. */
@@ -97,13 +98,13 @@ const commands = {
 
   async callEcho(count: number): Promise<void> {
     let next = 0
-    const lane = async (): Promise<void> => {
+    const runCalls = async (): Promise<void> => {
       while (next < count) {
-        const input = text(next++)
+        const input = payloadFor(next++)
         if ((await work.request('echo', input)) !== input) throw new Error('echo must return its input')
       }
     }
-    await Promise.all(Array.from({ length: callsAtOnce }, lane))
+    await Promise.all(Array.from({ length: callConcurrency }, runCalls))
   },
 
   cpuMs,

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { getHeapSpaceStatistics, getHeapStatistics, writeHeapSnapshot } from 'node:v8'
 import { Telepathine } from '../../lib/index.js'
 import { Dispatcher, openQueue, type CallError, type Queue } from '../../lib/work/index.js'
-import { attemptsMax, idOf, textOf } from '../endurance/operations.js'
+import { maxAttempts, parseValueId, valueForId } from '../endurance/operations.js'
 import type { Call, Job, Observation, Operation, Outcome, View, Write } from '../endurance/operations.js'
 import { serve } from '../lib/serve.js'
 import { sleep } from '../lib/time.js'
@@ -20,29 +20,29 @@ interface Setup {
   port: number
   seeds: string[]
   /** Contains the journal, the queue and the `persistShared` directories. */
-  folder: string
+  runDir: string
   directory: string | undefined
 }
 
 let peer: Telepathine
 let work: Dispatcher
 let queue: Queue
-let note: (observation: Observation) => void
+let record: (observation: Observation) => void
 /** Calls and enqueues under way, which a graceful shutdown awaits first. */
 const pending = new Set<Promise<unknown>>()
 
 async function handle({ text, failures }: Task, attempt: number): Promise<{ text: string; attempt: number }> {
-  const id = idOf(text)
-  note({ kind: 'began', id, attempt })
+  const id = parseValueId(text)
+  record({ kind: 'began', id, attempt })
   await sleep(id % 300)
   if (attempt <= failures) throw new Error('planned')
   return { text, attempt }
 }
 
-async function outcomeOf(running: Promise<unknown>): Promise<Outcome> {
+async function awaitOutcome(running: Promise<unknown>): Promise<Outcome> {
   try {
     const { text, attempt } = (await running) as Awaited<ReturnType<typeof handle>>
-    return { result: idOf(text), attempt }
+    return { result: parseValueId(text), attempt }
   } catch (error) {
     const { code, peer, maybeExecuted } = error as CallError
     return { code, peer, maybeExecuted }
@@ -55,16 +55,20 @@ function track<T>(running: Promise<T>): Promise<T> {
 }
 
 async function call({ id, throws, idempotent }: Call): Promise<void> {
-  const task: Task = { text: textOf(id), failures: throws ? 1 : 0 }
-  note({ kind: 'ended', id, outcome: await outcomeOf(work.request('call', task, { idempotent, timeout: 20_000 })) })
+  const task: Task = { text: valueForId(id), failures: throws ? 1 : 0 }
+  record({
+    kind: 'ended',
+    id,
+    outcome: await awaitOutcome(work.request('call', task, { idempotent, timeout: 20_000 })),
+  })
 }
 
 async function job({ id, failures, token }: Job): Promise<void> {
-  const task: Task = { text: textOf(id), failures }
-  token ??= await track(work.enqueue('job', task, { key: `${id}`, attempts: attemptsMax, backoff: 20 }))
-  note({ kind: 'stored', id, token })
-  const outcome = await outcomeOf(work.outcome(token))
-  if (outcome.code !== 'ERR_STOPPED') note({ kind: 'ended', id, outcome })
+  const task: Task = { text: valueForId(id), failures }
+  token ??= await track(work.enqueue('job', task, { key: `${id}`, attempts: maxAttempts, backoff: 20 }))
+  record({ kind: 'stored', id, token })
+  const outcome = await awaitOutcome(work.outcome(token))
+  if (outcome.code !== 'ERR_STOPPED') record({ kind: 'ended', id, outcome })
 }
 
 function write(operation: Write): void {
@@ -76,7 +80,7 @@ function write(operation: Write): void {
     const table = kind === 'map' ? peer.map(name) : peer
     if (operation.kind === 'delete') return void table.delete(operation.key)
     const { id, key, lifetimeMs } = operation
-    table.set(key, textOf(id), lifetimeMs === undefined ? undefined : Date.now() + lifetimeMs)
+    table.set(key, valueForId(id), lifetimeMs === undefined ? undefined : Date.now() + lifetimeMs)
   }
 }
 
@@ -84,13 +88,13 @@ function read(table: string): View[string] {
   const [kind, name = ''] = table.split(' ')
   if (kind === 'counter') return { sum: peer.counter(name).value }
   const entries = kind === 'map' ? peer.map(name) : peer.entries(name)
-  return Object.fromEntries([...entries].map(([key, text]) => [key, idOf(text)]))
+  return Object.fromEntries([...entries].map(([key, text]) => [key, parseValueId(text)]))
 }
 
-const noteError = (error: unknown): void => note({ kind: 'error', message: String(error) })
+const recordError = (error: unknown): void => record({ kind: 'error', message: String(error) })
 
 /** The parts of resident memory that no heap snapshot shows. Only Linux counts the mapped files. */
-function residentParts(): Record<string, number> {
+function residentMemoryBreakdown(): Record<string, number> {
   const young = getHeapSpaceStatistics().find(({ space_name }) => space_name === 'new_space')?.physical_space_size ?? 0
   const status = process.platform === 'linux' ? readFileSync('/proc/self/status', 'utf8') : ''
   const fileKb = /^RssFile:\s*(\d+)/m.exec(status)?.[1]
@@ -103,19 +107,19 @@ function residentParts(): Record<string, number> {
 
 const commands = {
   /** Joins the cluster, and reads `tables` at once. */
-  async start({ serial, port, seeds, folder, directory }: Setup, tables: string[]): Promise<View> {
-    const journal = openSync(join(folder, 'journal'), 'a')
-    note = (observation) => void writeSync(journal, `${JSON.stringify([serial, observation])}\n`)
-    queue = await openQueue(`file:${join(folder, 'queue')}`)
+  async start({ serial, port, seeds, runDir, directory }: Setup, tables: string[]): Promise<View> {
+    const journal = openSync(join(runDir, 'journal'), 'a')
+    record = (observation) => void writeSync(journal, `${JSON.stringify([serial, observation])}\n`)
+    queue = await openQueue(`file:${join(runDir, 'queue')}`)
     peer = new Telepathine(port, seeds, {
       http: serial === 0 && { processMetrics: false },
-      ...(directory !== undefined && { persistShared: join(folder, directory) }),
+      ...(directory !== undefined && { persistShared: join(runDir, directory) }),
     })
-    peer.on('error', noteError)
-    peer.on('events:missed', (sender, count) => noteError(`missed ${count} events of ${sender}`))
-    peer.know('*', (owner, text) => note({ kind: 'saw', owner, id: idOf(text) }))
+    peer.on('error', recordError)
+    peer.on('events:missed', (sender, count) => recordError(`missed ${count} events of ${sender}`))
+    peer.know('*', (owner, text) => record({ kind: 'saw', owner, id: parseValueId(text) }))
     peer.hear<{ sender: number; serial: number; text: string }>('news', ({ sender, serial, text }) =>
-      note({ kind: 'heard', sender, serial, isIntact: idOf(text) > 0 }),
+      record({ kind: 'heard', sender, serial, isIntact: parseValueId(text) > 0 }),
     )
     work = new Dispatcher(peer, { queue })
     work.serve('call', (task: Task) => handle(task, 1))
@@ -127,8 +131,8 @@ const commands = {
   run(operations: Operation[]): void {
     for (const each of operations) {
       if (each.kind === 'call') void track(call(each))
-      else if (each.kind === 'job') job(each).catch(noteError)
-      else if (each.kind === 'say') peer.say('news', { ...each, text: textOf(each.id) })
+      else if (each.kind === 'job') job(each).catch(recordError)
+      else if (each.kind === 'say') peer.say('news', { ...each, text: valueForId(each.id) })
       else write(each)
     }
   },
@@ -167,7 +171,7 @@ const commands = {
     const { heapUsed, external, rss } = process.memoryUsage()
     const spaces = getHeapSpaceStatistics().map((space) => [space.space_name, space.space_used_size] as const)
     const used = Object.fromEntries(spaces.filter(([, bytes]) => bytes > 0))
-    return { heap: heapUsed, ...used, external, rss, ...residentParts() }
+    return { heap: heapUsed, ...used, external, rss, ...residentMemoryBreakdown() }
   },
 
   snapshot: (file: string): string => writeHeapSnapshot(file),

@@ -1,11 +1,11 @@
 /** A peer that hosts counters, or one that calls them. */
 import { defineEntity, Entities } from '../../lib/entities/index.js'
-import { groupsOf } from '../../lib/entities/store/formats.js'
-import { servicesOf } from '../../lib/entities/wire.js'
+import { getGroupNames } from '../../lib/entities/store/formats.js'
+import { getServiceNames } from '../../lib/entities/wire.js'
 import { Telepathine } from '../../lib/index.js'
-import { portOf } from '../../lib/peer/port.js'
+import { getPeerPort } from '../../lib/peer/port.js'
 import type { EngineValues } from '../../lib/queue/engine.js'
-import { partsOf } from '../../lib/work/dispatcher.js'
+import { getDispatcherInternals } from '../../lib/work/dispatcher.js'
 import { type CallError, Dispatcher, openQueue } from '../../lib/work/index.js'
 import { flood } from '../lib/calling.js'
 import { payload } from '../lib/payload.js'
@@ -13,7 +13,7 @@ import { serve } from '../lib/serve.js'
 import { cpuMs, now } from '../lib/time.js'
 import { usedBytes } from '../lib/usage.js'
 
-const Counter = defineEntity('counter', {
+const CounterEntity = defineEntity('counter', {
   state: () => ({ n: 0 }),
   idleMS: 600_000,
   methods: {
@@ -23,26 +23,26 @@ const Counter = defineEntity('counter', {
     where: (): string => peer.name,
   },
 })
-const entitiesOf = (isHost: boolean) => new Entities(work, Counter, { host: isHost })
+const createEntities = (isHost: boolean) => new Entities(work, CounterEntity, { host: isHost })
 
 let peer: Telepathine
 let work: Dispatcher
-let counters: ReturnType<typeof entitiesOf>
+let counters: ReturnType<typeof createEntities>
 let engineRequests = 0
 
-const keyOf = (n: number): string => `counter ${n}`
-const ways = {
+const counterKey = (n: number): string => `counter ${n}`
+const callers = {
   request: (n: number) => work.request('echo', payload(n)),
-  read: (n: number, keys: number) => counters.get(keyOf(n % keys)).read(payload(n)),
-  change: (n: number, keys: number) => counters.get(keyOf(n % keys)).add(),
+  read: (n: number, keys: number) => counters.get(counterKey(n % keys)).read(payload(n)),
+  change: (n: number, keys: number) => counters.get(counterKey(n % keys)).add(),
 }
 
 /** A kind of call. */
-export type Way = keyof typeof ways
+export type CallKind = keyof typeof callers
 
 /** Counts all requests but those that a host makes by the clock. */
 function countRequests(values: EngineValues): void {
-  const { leases, keptShards } = groupsOf('counter')
+  const { leases, keptShards } = getGroupNames('counter')
   for (const name of ['get', 'replace', 'all'] as const) {
     const request = values[name].bind(values) as (group: string, ...rest: unknown[]) => unknown
     const counted: typeof request = (group, ...rest) => {
@@ -54,11 +54,11 @@ function countRequests(values: EngineValues): void {
 }
 
 /** Calls `ask` for the numbers below `count`, 512 at a time. */
-async function forEach<T>(count: number, ask: (n: number) => Promise<T>): Promise<T[]> {
+async function mapConcurrently<T>(count: number, fn: (n: number) => Promise<T>): Promise<T[]> {
   const results: T[] = []
   let next = 0
   const one = async (): Promise<void> => {
-    for (let n; (n = next++) < count;) results[n] = await ask(n)
+    for (let n; (n = next++) < count;) results[n] = await fn(n)
   }
   await Promise.all(Array.from({ length: 512 }, one))
   return results
@@ -71,21 +71,26 @@ const commands = {
     if (queue?.engine.values !== undefined) countRequests(queue.engine.values)
     peer = await new Telepathine(port, seeds).start().ready()
     work = new Dispatcher(peer, { queue })
-    counters = entitiesOf(queue !== undefined)
+    counters = createEntities(queue !== undefined)
     if (queue !== undefined) work.serve('echo', (input: unknown) => input)
     return peer.name
   },
 
-  hosts: (): number => partsOf(work).router.registry.endpoints(servicesOf('counter').hosts).length,
+  hosts: (): number => getDispatcherInternals(work).router.registry.endpoints(getServiceNames('counter').hosts).length,
 
   /** Opens the entities with a first change. */
-  create: async (keys: number): Promise<void> => void (await forEach(keys, (n) => ways.change(n, keys))),
+  create: async (keys: number): Promise<void> => void (await mapConcurrently(keys, (n) => callers.change(n, keys))),
 
-  owners: (keys: number): Promise<string[]> => forEach(keys, (n) => counters.get(keyOf(n)).where()),
+  owners: (keys: number): Promise<string[]> => mapConcurrently(keys, (n) => counters.get(counterKey(n)).where()),
 
-  async flood(way: Way, keys: number, inflight: number, ms: number): Promise<{ perSecond: number; count: number }> {
+  async flood(
+    kind: CallKind,
+    keys: number,
+    inflight: number,
+    ms: number,
+  ): Promise<{ perSecond: number; count: number }> {
     let count = 0
-    const { perSecond, failures } = await flood((n) => (count++, ways[way](n, keys)), inflight, ms)
+    const { perSecond, failures } = await flood((n) => (count++, callers[kind](n, keys)), inflight, ms)
     if (Object.keys(failures).length > 0) throw new Error(`calls have failed: ${JSON.stringify(failures)}`)
     return { perSecond, count }
   },
@@ -93,12 +98,12 @@ const commands = {
   /** Kills a host. Resolves to the time until these entities have all answered with their stored state. */
   async kill(pid: number, keys: number[]): Promise<number> {
     const read = async (n: number): Promise<void> => {
-      const counter = counters.get(keyOf(n))
+      const counter = counters.get(counterKey(n))
       const text = await counter.read('stored').catch((error: CallError) => {
         if (error.code !== 'ERR_PEER_LOST') throw error
         return counter.read('stored')
       })
-      if (text !== 'stored') throw new Error(`${keyOf(n)} has lost its state`)
+      if (text !== 'stored') throw new Error(`${counterKey(n)} has lost its state`)
     }
     const killedAt = now()
     process.kill(pid, 'SIGKILL')
@@ -110,7 +115,7 @@ const commands = {
 
   /** The entries of this peer's log and its bytes of gossip, both so far. */
   gossip(): { entries: number; bytes: number } {
-    const { state } = portOf(peer)
+    const { state } = getPeerPort(peer)
     const { news, repair, liveness } = state.view.stats.sent
     return { entries: state.detail(peer.name)?.maxVersion ?? NaN, bytes: news.bytes + repair.bytes + liveness.bytes }
   },

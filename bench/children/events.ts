@@ -1,22 +1,22 @@
 /** One peer that publishes or receives many events, or one large value or event. */
 import { createHash, randomBytes } from 'node:crypto'
-import { loadPeer, type BenchPeer, type Kind } from '../lib/peers.js'
-import { numberOf, payload } from '../lib/payload.js'
+import { loadPeer, type BenchPeer, type PeerKind } from '../lib/peers.js'
+import { payloadNumber, payload } from '../lib/payload.js'
 import { serve } from '../lib/serve.js'
 import { cpuMs, now } from '../lib/time.js'
 
 let peer: BenchPeer
-let received: Reception = { count: 0, outOfOrder: 0, last: 0, cpuMs: 0 }
+let received: ReceiveStats = { count: 0, outOfOrder: 0, last: 0, cpuMs: 0 }
 let arrived = { hash: '', time: 0 }
 const hash = (text: string): string => createHash('sha256').update(text).digest('hex')
 
 const commands = {
   /** Starts the peer and subscribes to all events. */
-  async start(kind: Kind, port: number, seeds: string[]): Promise<void> {
+  async start(kind: PeerKind, port: number, seeds: string[]): Promise<void> {
     const Peer = await loadPeer(kind)
     peer = new Peer(port, seeds, {})
     peer.hear('tick', (data: unknown) => {
-      const n = numberOf(data as string)
+      const n = payloadNumber(data as string)
       if (n !== received.count) received.outOfOrder += 1
       received.count += 1
       received.last = now()
@@ -41,30 +41,30 @@ const commands = {
   },
 
   /** Publishes numbered events of 100 bytes as fast as possible. Returns the start time and the number of waits. */
-  async say(count: number, name = 'tick'): Promise<{ begun: number; waits: number }> {
-    const begun = now()
+  async say(count: number, name = 'tick'): Promise<{ startedAt: number; waits: number }> {
+    const startedAt = now()
     let waits = 0
     for (let n = 0; n < count; n++) {
       if (peer.say(name, payload(n)) !== false) continue
       waits += 1
       await new Promise((resolve) => peer.once('drain', resolve))
     }
-    return { begun, waits }
+    return { startedAt, waits }
   },
 
   /** Publishes all events with the next exchange. Without a buffer, the original starts an exchange for each event. */
-  sayBuffered(count: number): { begun: number } {
-    const begun = now()
+  sayBuffered(count: number): { startedAt: number } {
+    const startedAt = now()
     for (let n = 0; n < count; n++) peer.say('tick', payload(n), 20_000, true)
-    return { begun }
+    return { startedAt }
   },
 
-  received: (): Reception => ({ ...received, cpuMs: cpuMs() }),
+  received: (): ReceiveStats => ({ ...received, cpuMs: cpuMs() }),
 
   /** Sends a random text of this size. Returns its hash and the time before sending. */
-  large(how: 'set' | 'say', bytes: number): { hash: string; begun: number } {
+  large(how: 'set' | 'say', bytes: number): { hash: string; startedAt: number } {
     const text = randomBytes(bytes / 2).toString('hex')
-    const sent = { hash: hash(text), begun: now() }
+    const sent = { hash: hash(text), startedAt: now() }
     if (how === 'set') peer.set('large', text)
     else peer.say('large', text)
     return sent
@@ -88,7 +88,7 @@ const commands = {
  * Events that a subscriber has received. An event without the next number counts as out of order, also after a loss.
  * `cpuMs` is the CPU time of the process so far.
  */
-export interface Reception {
+export interface ReceiveStats {
   count: number
   outOfOrder: number
   last: number

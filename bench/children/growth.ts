@@ -5,9 +5,9 @@ import { serve } from '../lib/serve.js'
 import { sleep, until } from '../lib/time.js'
 
 /** A scheduler looks for changes at this interval. */
-const lookMs = 5_000
+const schedulerPollIntervalMs = 5_000
 
-async function cpuMsOf(act: () => Promise<unknown>): Promise<number> {
+async function measureCpuMs(act: () => Promise<unknown>): Promise<number> {
   const before = process.cpuUsage()
   await act()
   const { user, system } = process.cpuUsage(before)
@@ -18,15 +18,15 @@ async function cpuMsOf(act: () => Promise<unknown>): Promise<number> {
  * Measures several rounds, after one more for the compiler. Each result is the mean of `steps` steps: the first dozens
  * of a short step cost up to ten times as much as later ones, at any size.
  */
-async function repeated(rounds: number, steps: number, act: (at: number) => Promise<unknown>): Promise<number[]> {
-  const taken: number[] = []
+async function measureRounds(rounds: number, steps: number, act: (at: number) => Promise<unknown>): Promise<number[]> {
+  const results: number[] = []
   for (let round = 0; round <= rounds; round++) {
-    const ms = await cpuMsOf(async () => {
+    const ms = await measureCpuMs(async () => {
       for (let step = 0; step < steps; step++) await act(round * steps + step)
     })
-    taken.push(ms / steps)
+    results.push(ms / steps)
   }
-  return taken.slice(1)
+  return results.slice(1)
 }
 
 async function inBatches(count: number, act: (at: number) => Promise<unknown>): Promise<void> {
@@ -35,7 +35,7 @@ async function inBatches(count: number, act: (at: number) => Promise<unknown>): 
   }
 }
 
-async function dispatcher(url: string): Promise<Dispatcher> {
+async function createDispatcher(url: string): Promise<Dispatcher> {
   return new Dispatcher(await new Telepathine(0).start().ready(), { queue: await openQueue(url) })
 }
 
@@ -48,9 +48,9 @@ function schedule(work: Dispatcher, at: number): Promise<void> {
 const commands = {
   /** For each schedule. */
   async define(url: string, count: number): Promise<number[]> {
-    const work = await dispatcher(url)
+    const work = await createDispatcher(url)
     await schedule(work, count)
-    const ms = await cpuMsOf(async () => {
+    const ms = await measureCpuMs(async () => {
       for (let at = 0; at < count; at++) await schedule(work, at)
     })
     return [ms / count]
@@ -58,23 +58,23 @@ const commands = {
 
   /** For each look of the scheduler, with all else that an idle peer does meanwhile. */
   async idle(url: string, count: number, repetitions: number): Promise<number[]> {
-    const work = await dispatcher(url)
+    const work = await createDispatcher(url)
     await inBatches(count, (at) => schedule(work, at))
-    await sleep(lookMs)
-    return repeated(Math.min(repetitions, 3), 1, () => sleep(lookMs))
+    await sleep(schedulerPollIntervalMs)
+    return measureRounds(Math.min(repetitions, 3), 1, () => sleep(schedulerPollIntervalMs))
   },
 
   async delayed(url: string, names: number, repetitions: number): Promise<number[]> {
-    const work = await dispatcher(url)
+    const work = await createDispatcher(url)
     for (let at = 0; at < names; at++) work.serve(`job-${at}`, () => 1, { durable: true })
     await work.outcome(await work.enqueue(`job-${names - 1}`, 0))
     await sleep(1_000)
-    return repeated(repetitions, 5, async () => work.outcome(await work.enqueue('job-0', 0, { delay: 100 })))
+    return measureRounds(repetitions, 5, async () => work.outcome(await work.enqueue('job-0', 0, { delay: 100 })))
   },
 
   /** The cancelled jobs wait for their second attempts, behind all others. */
   async cancel(url: string, jobs: number, repetitions: number): Promise<number[]> {
-    const work = await dispatcher(url)
+    const work = await createDispatcher(url)
     await inBatches(jobs, () => work.enqueue('other', 0, { delay: 120_000 }))
     work.serve('failing', () => Promise.reject(new Error('as planned')), { durable: true })
     const steps = 20
@@ -84,7 +84,7 @@ const commands = {
     const isDelayed = async (): Promise<boolean> =>
       (await work.queues()).some(({ name, delayed }) => name === 'failing' && delayed === tokens.length)
     await until('the jobs have failed once', isDelayed, 20_000, 50)
-    return repeated(repetitions, steps, async (at) => {
+    return measureRounds(repetitions, steps, async (at) => {
       if (!(await work.cancel(tokens[at] as string))) throw new Error('the job was not cancelled')
     })
   },
@@ -95,7 +95,7 @@ const commands = {
     const receiver = await new Telepathine(0, [sender.name]).start().joined()
     let heard = (): void => undefined
     for (let at = 0; at < count; at++) receiver.hear(`room:${at}:*`, () => heard())
-    return repeated(repetitions, 5, async () => {
+    return measureRounds(repetitions, 5, async () => {
       let left = 500
       for (let at = 0; at < left; at++) sender.say(`room:${at % count}:message`, at, 600_000)
       await new Promise<void>((resolve) => (heard = () => void (--left === 0 && resolve())))
@@ -107,7 +107,7 @@ const commands = {
     const sender = await new Telepathine(0).start().ready()
     const receiver = await new Telepathine(0, [sender.name]).start().joined()
     for (let at = 0; at < count; at++) receiver.on(`say:reply:open-${at}`, () => undefined)
-    return repeated(repetitions, 5, (step) =>
+    return measureRounds(repetitions, 5, (step) =>
       inBatches(500, (at) => {
         sender.say(`reply:${step}-${at}`, at, 600_000)
         return new Promise((resolve) => receiver.once(`say:reply:${step}-${at}`, resolve))

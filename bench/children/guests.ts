@@ -11,7 +11,7 @@ interface Member {
 }
 
 /** How many of the passing peers run at a time. */
-const passingMax = 4
+const maxGuests = 4
 const lifetimeMs = 30_000
 const maxSharedBytes = 4 * 2 ** 20
 
@@ -51,7 +51,7 @@ const commands = {
   /** Starts a new peer under a new name, and stops the oldest. */
   async replace(seed: string, forgetAfterMS: number): Promise<void> {
     await use(await join([seed], forgetAfterMS, false), `user-${process.pid}-${serial}`)
-    const oldest = members.length > passingMax ? members.shift() : undefined
+    const oldest = members.length > maxGuests ? members.shift() : undefined
     await oldest?.work.stop()
     await oldest?.peer.stop()
   },

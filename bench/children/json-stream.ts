@@ -17,7 +17,7 @@ const chunkBytes = thresholds.transferBatchBytes
 const params = { [constants.BROTLI_PARAM_QUALITY]: 1, [constants.BROTLI_PARAM_LGWIN]: 16 }
 const received: Buffer[] = []
 
-const contentOf = (file: string): Buffer => Buffer.from(loadEntries(file).map(toJsonLine).join(''))
+const toJsonLines = (file: string): Buffer => Buffer.from(loadEntries(file).map(toJsonLine).join(''))
 
 function* compressChunks(content: Buffer): Generator<Buffer> {
   for (let at = 0; at < content.length; at += chunkBytes) {
@@ -44,7 +44,7 @@ async function* decompressChunks(reads: AsyncIterable<Buffer>): AsyncGenerator<B
 const commands = {
   /** Serves the entries in `file`. Like a peer, it encodes them in advance and compresses them while it sends. */
   async listen(address: string, file: string, brotli: boolean): Promise<void> {
-    const content = contentOf(file)
+    const content = toJsonLines(file)
     const server = createServer((socket) => Readable.from(brotli ? compressChunks(content) : [content]).pipe(socket))
     await once(server.listen(port, address), 'listening')
   },
@@ -58,7 +58,7 @@ const commands = {
   },
 
   verify(file: string): void {
-    if (!Buffer.concat(received).equals(contentOf(file))) throw new Error(`the stream differs from ${file}`)
+    if (!Buffer.concat(received).equals(toJsonLines(file))) throw new Error(`the stream differs from ${file}`)
   },
 }
 

@@ -1,12 +1,12 @@
 /** A peer with many keys, or a new peer that receives them. */
 import type { Telepathine } from '../../lib/index.js'
 import { loadPeer, type BenchPeer } from '../lib/peers.js'
-import { keyName, numberOf, payload } from '../lib/payload.js'
-import { connectRedis, usedMemoryOf } from '../lib/redis.js'
-import { requireRival } from '../lib/rivals.js'
+import { keyName, payloadNumber, payload } from '../lib/payload.js'
+import { connectRedis, redisUsedMemory } from '../lib/redis.js'
+import { requireAlternative } from '../lib/rivals.js'
 import { serve } from '../lib/serve.js'
 import { now, stopwatch, type Elapsed } from '../lib/time.js'
-import { usageOf } from '../lib/usage.js'
+import { readProcessUsage } from '../lib/usage.js'
 
 const options = { maxStateBytes: 1 << 30 }
 let peer: BenchPeer
@@ -39,29 +39,29 @@ const commands = {
       peer.start()
       if (!listening) return resolve((peer as Telepathine).joined())
       peer.on('set', (_peer: string, _key: string, value: string) => {
-        if (numberOf(value) >= 0 && ++received === count) resolve(undefined)
+        if (payloadNumber(value) >= 0 && ++received === count) resolve(undefined)
       })
     })
-    const taken = watch()
+    const elapsed = watch()
     // the original has one more key, for its heartbeat
     const known = peer.getRemoteKeys(owner).filter((key) => key.startsWith('key:')).length
     if (known !== count) throw new Error(`${known} of ${count} keys`)
     if (peer.getRemote(owner, keyName(7)) !== payload(7)) throw new Error('a value is wrong')
-    return taken
+    return elapsed
   },
 
   /** Like `fill`, for Redis. */
-  async fillRedis(port: number, pid: number, count: number): Promise<Filled> {
+  async fillRedis(port: number, pid: number, count: number): Promise<FillResult> {
     const redis = await connectRedis(port)
-    const [before, residentBefore] = [await usedMemoryOf(redis), usageOf(pid).privateBytes]
-    const begun = now()
+    const [before, residentBefore] = [await redisUsedMemory(redis), readProcessUsage(pid).privateBytes]
+    const startedAt = now()
     await setInRedis((key, value) => redis.set(key, value), count)
-    const takenMs = now() - begun
+    const elapsedMs = now() - startedAt
     if ((await redis.get(keyName(count - 1))) !== payload(count - 1)) throw new Error('a key is missing')
     return {
-      takenMs,
-      bytes: (await usedMemoryOf(redis)) - before,
-      residentBytes: usageOf(pid).privateBytes - residentBefore,
+      elapsedMs,
+      bytes: (await redisUsedMemory(redis)) - before,
+      residentBytes: readProcessUsage(pid).privateBytes - residentBefore,
     }
   },
 
@@ -74,26 +74,26 @@ const commands = {
   /** Reads all keys of the Redis hash. Returns the duration, including the connection. */
   async joinRedis(port: number, count: number): Promise<Elapsed> {
     // a peer's time leaves out the loading of its package too
-    requireRival('ioredis')
+    requireAlternative('ioredis')
     const watch = stopwatch()
     const redis = await connectRedis(port)
     const keys = await redis.hgetall('keys')
-    const taken = watch()
+    const elapsed = watch()
     if (Object.keys(keys).length !== count) throw new Error('keys are missing')
-    return taken
+    return elapsed
   },
 
   /** Sets `count` keys in a single peer. Returns the time and the memory. */
-  async fill(kind: 'ours' | 'original', port: number, count: number): Promise<Filled> {
+  async fill(kind: 'ours' | 'original', port: number, count: number): Promise<FillResult> {
     const collect = globalThis.gc
     if (collect === undefined) throw new Error('needs --expose-gc')
     await startAlone(kind, port)
     collect()
     collect()
     const before = process.memoryUsage()
-    const begun = now()
+    const startedAt = now()
     await setAll(peer, count)
-    const takenMs = now() - begun
+    const elapsedMs = now() - startedAt
     // the original has a pending timer with a closure per key
     await new Promise((resolve) => setTimeout(resolve, 2_000))
     collect()
@@ -101,7 +101,7 @@ const commands = {
     const after = process.memoryUsage()
     if (peer.get(keyName(count - 1)) !== payload(count - 1)) throw new Error('a key is missing')
     return {
-      takenMs,
+      elapsedMs,
       // `external` includes `arrayBuffers`
       bytes: after.heapUsed - before.heapUsed + after.external - before.external,
       residentBytes: after.rss - before.rss,
@@ -110,8 +110,8 @@ const commands = {
 }
 
 /** Time to set the keys, and their memory after a garbage collection. */
-export interface Filled {
-  takenMs: number
+export interface FillResult {
+  elapsedMs: number
   bytes: number
   residentBytes: number
 }

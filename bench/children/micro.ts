@@ -7,9 +7,9 @@ import { readEntries, writeEntries } from '../../lib/gossip/wire/digest.js'
 import { Kind } from '../../lib/gossip/state/entry.js'
 import { Expiry } from '../../lib/gossip/state/expiry.js'
 import { Gossip } from '../../lib/gossip/gossip.js'
-import { identify } from '../../lib/gossip/identity.js'
-import type { KeySpaceListener } from '../../lib/gossip/state/keyspace.js'
-import { OwnKeySpace } from '../../lib/gossip/state/own-keyspace.js'
+import { getIdentity } from '../../lib/gossip/identity.js'
+import type { KeyLogListener } from '../../lib/gossip/state/keyspace.js'
+import { LocalKeyLog } from '../../lib/gossip/state/own-keyspace.js'
 import { Member } from '../../lib/gossip/membership/member.js'
 import { MerkleTree } from '../../lib/gossip/signing/merkle.js'
 import { clusterTag, Message, readHeader, writeHeader } from '../../lib/gossip/wire/message.js'
@@ -26,37 +26,37 @@ import { keyName, payload } from '../lib/payload.js'
 import { serve } from '../lib/serve.js'
 
 /** Runs a part once. `n` rises with each call. Its result is stored, so that the compiler cannot omit the work. */
-type Work = (n: number) => unknown
+type Operation = (n: number) => unknown
 
-const ignoreChanges: KeySpaceListener = {
+const ignoreChanges: KeyLogListener = {
   changed() {},
   removed() {},
   expired() {},
   event() {},
   eventsMissed() {},
   omitted() {},
-  aboutPeer() {},
-  shared() {},
-  sharedMissed() {},
+  peerEntry() {},
+  tableRecord() {},
+  tableRecordMissed() {},
 }
-const nameOf = (n: number): string => `10.0.${n >> 8}.${n & 255}:9000`
-const memberOf = (n: number): Member => new Member(identify(nameOf(n), 1_700_000_000_000 + n))
-const membersOf = (count: number): Member[] => Array.from({ length: count }, (_, n) => memberOf(n))
-const space = (): OwnKeySpace => new OwnKeySpace(nameOf(0), defaultConfig, new Expiry(), ignoreChanges)
+const peerName = (n: number): string => `10.0.${n >> 8}.${n & 255}:9000`
+const createMember = (n: number): Member => new Member(getIdentity(peerName(n), 1_700_000_000_000 + n))
+const createMembers = (count: number): Member[] => Array.from({ length: count }, (_, n) => createMember(n))
+const createLog = (): LocalKeyLog => new LocalKeyLog(peerName(0), defaultConfig, new Expiry(), ignoreChanges)
 const value = Uint8Array.from(encodeValue(payload(7), 1_000))
 
 /** Returns a copy of the bytes that `write` produces. */
-const written = (write: (writer: Writer) => void): Uint8Array => {
+const captureBytes = (write: (writer: Writer) => void): Uint8Array => {
   const writer = new Writer()
   write(writer)
   return writer.take().slice()
 }
 
-const parts: Record<PartName, () => Work> = {
+const parts: Record<PartName, () => Operation> = {
   'codec: write': () => {
     const writer = new Writer()
     const tag = clusterTag('telepathine')
-    const sender = { name: nameOf(1), incarnation: 1_700_000_000_000, beat: 4_711 }
+    const sender = { name: peerName(1), incarnation: 1_700_000_000_000, beat: 4_711 }
     return () => {
       writer.truncate(0)
       writeHeader(writer, Message.news, tag, sender)
@@ -65,8 +65,8 @@ const parts: Record<PartName, () => Work> = {
   },
   'codec: read': () => {
     const tag = clusterTag('telepathine')
-    const sender = { name: nameOf(1), incarnation: 1_700_000_000_000, beat: 4_711 }
-    const bytes = written((writer) => writeHeader(writer, Message.news, tag, sender))
+    const sender = { name: peerName(1), incarnation: 1_700_000_000_000, beat: 4_711 }
+    const bytes = captureBytes((writer) => writeHeader(writer, Message.news, tag, sender))
     return () => readHeader(new Reader(bytes), tag)
   },
   'value: encode': () => {
@@ -94,7 +94,7 @@ const parts: Record<PartName, () => Work> = {
   },
   'digest: write': () => {
     const writer = new Writer()
-    const members = membersOf(100)
+    const members = createMembers(100)
     return (n) => {
       writer.truncate(0)
       writeEntries(writer, members, n)
@@ -102,11 +102,11 @@ const parts: Record<PartName, () => Work> = {
     }
   },
   'digest: read': () => {
-    const bytes = written((writer) => writeEntries(writer, membersOf(100), 0))
+    const bytes = captureBytes((writer) => writeEntries(writer, createMembers(100), 0))
     return () => readEntries(new Reader(bytes))
   },
   'delta: write': () => {
-    const owner = space()
+    const owner = createLog()
     for (let n = 0; n < 1_000; n++) owner.write(Kind.set, keyName(n), value, Infinity, 0)
     const writer = new Writer()
     return (n) => {
@@ -115,16 +115,16 @@ const parts: Record<PartName, () => Work> = {
     }
   },
   'delta: read': () => {
-    const owner = space()
+    const owner = createLog()
     const deltas: { from: number; bytes: Uint8Array }[] = []
     for (let from = 0; from < 10_000; from += 10) {
       for (let n = 0; n < 10; n++) owner.write(Kind.set, keyName((from + n) % 1_000), value, Infinity, 0)
-      deltas.push({ from, bytes: written((writer) => owner.writeRecords(writer, from, 1 << 16, true, 0)) })
+      deltas.push({ from, bytes: captureBytes((writer) => owner.writeRecords(writer, from, 1 << 16, true, 0)) })
     }
-    let reader = space()
+    let reader = createLog()
     return (n) => {
       const { from, bytes } = deltas[n % deltas.length] as (typeof deltas)[number]
-      if (from === 0) reader = space()
+      if (from === 0) reader = createLog()
       reader.readRecords(new Reader(bytes), from, 0)
       return reader.maxVersion
     }
@@ -138,11 +138,11 @@ const parts: Record<PartName, () => Work> = {
   },
   'arcs: cut': () => {
     const ring = new Ring(0)
-    const members = membersOf(1_000)
+    const members = createMembers(1_000)
     for (const member of members) ring.add(member)
     return (n) => {
       const self = members[n % 1_000] as Member
-      return ring.arcs(self, self.identity.places[0], 8, () => true)
+      return ring.arcs(self, self.identity.positions[0], 8, () => true)
     }
   },
   'arc broadcast': () => {
@@ -160,18 +160,18 @@ const parts: Record<PartName, () => Work> = {
     }
   },
   'keys: set': () => {
-    const owner = space()
+    const owner = createLog()
     return (n) => owner.write(Kind.set, keyName(n % 10_000), value, Infinity, 0).version
   },
   'keys: get': () => {
-    const owner = space()
+    const owner = createLog()
     const keys = Array.from({ length: 10_000 }, (_, n) => keyName(n))
     for (const key of keys) owner.write(Kind.set, key, value, Infinity, 0)
     return (n) => owner.get(keys[n % 10_000] ?? '', 0)
   },
   'keys: set and expire': () => {
     const expiry = new Expiry()
-    const owner = new OwnKeySpace(nameOf(0), defaultConfig, expiry, ignoreChanges)
+    const owner = new LocalKeyLog(peerName(0), defaultConfig, expiry, ignoreChanges)
     return (n) => {
       owner.write(Kind.set, keyName(n % 10_000), value, n + 500, n)
       expiry.run(n)
@@ -224,9 +224,9 @@ function formCluster(count: number): { peers: Gossip[]; now: number; deliver(): 
       return messages
     },
   }
-  for (const [n, peer] of cluster.peers.entries()) peer.start(nameOf(n), 1_700_000_000_000 + n, cluster.now)
+  for (const [n, peer] of cluster.peers.entries()) peer.start(peerName(n), 1_700_000_000_000 + n, cluster.now)
   const byName = new Map(cluster.peers.map((peer) => [peer.view.name, peer]))
-  for (const peer of cluster.peers.slice(1)) peer.seeds.add(nameOf(0))
+  for (const peer of cluster.peers.slice(1)) peer.seeds.add(peerName(0))
   for (let i = 0; i < 400; i++) {
     cluster.now += 10
     for (const peer of cluster.peers) if (peer.planWake() <= cluster.now) peer.tick(cluster.now)
@@ -241,10 +241,10 @@ function formCluster(count: number): { peers: Gossip[]; now: number; deliver(): 
 const sink: { kept: unknown } = { kept: undefined }
 
 /** Returns the mean duration of `count` runs, in nanoseconds. */
-function time(work: Work, from: number, count: number): number {
-  const begun = process.hrtime.bigint()
+function measureNs(work: Operation, from: number, count: number): number {
+  const startedAt = process.hrtime.bigint()
   for (let n = from; n < from + count; n++) sink.kept = work(n)
-  return Number(process.hrtime.bigint() - begun) / count
+  return Number(process.hrtime.bigint() - startedAt) / count
 }
 
 const commands = {
@@ -257,11 +257,11 @@ const commands = {
     let done = 0
     const run = (count: number): number => {
       done += count
-      return time(work, done - count, count)
+      return measureNs(work, done - count, count)
     }
     // warm up the compiler, then estimate the number of runs per sample
-    const warmMs = 30
-    for (let count = 1; run(count) * count < warmMs * 1e6;) count *= 2
+    const warmUpMs = 30
+    for (let count = 1; run(count) * count < warmUpMs * 1e6;) count *= 2
     const count = Math.max(1, Math.round((sampleMs * 1e6) / run(Math.max(1, done >> 3))))
     let ns = Infinity
     for (let i = 0; i < samples; i++) ns = Math.min(ns, run(count))

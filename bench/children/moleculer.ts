@@ -1,11 +1,11 @@
 /** Several moleculer nodes in one process, for calls, events, joining and failure detection. */
-import { flood, type Run } from '../lib/calling.js'
-import { numberOf, payload } from '../lib/payload.js'
-import { requireRival } from '../lib/rivals.js'
+import { flood, type LoadResult } from '../lib/calling.js'
+import { payloadNumber, payload } from '../lib/payload.js'
+import { requireAlternative } from '../lib/rivals.js'
 import { serve } from '../lib/serve.js'
-import { cpuMs, now, timeQuietly } from '../lib/time.js'
-import type { Change } from './peers.js'
-import type { Reception } from './events.js'
+import { cpuMs, now, sendAndStayQuiet } from '../lib/time.js'
+import type { MembershipChange } from './peers.js'
+import type { ReceiveStats } from './events.js'
 
 /** The part of moleculer that the benchmarks use. */
 interface Broker {
@@ -23,23 +23,23 @@ type BrokerClass = new (options: object) => Broker
 export type MoleculerTransport = { readonly tcp: readonly number[] } | { readonly nats: number }
 
 const brokers: Broker[] = []
-const stops: Change[] = []
+const stops: MembershipChange[] = []
 const greeters = new Set<string>()
 let BrokerClass: BrokerClass
 let lastChange = 0
-let received: Reception = { count: 0, outOfOrder: 0, last: 0, cpuMs: 0 }
+let received: ReceiveStats = { count: 0, outOfOrder: 0, last: 0, cpuMs: 0 }
 
 const commands = {
   /** Loads the package, so that `start` does not include that time. */
   load(): void {
-    BrokerClass = requireRival<{ ServiceBroker: BrokerClass }>('moleculer').ServiceBroker
+    BrokerClass = requireAlternative<{ ServiceBroker: BrokerClass }>('moleculer').ServiceBroker
   },
 
   /** Starts the nodes with these numbers, and returns the start time. Node 0 serves an echo. */
   async start(numbers: number[], transport: MoleculerTransport): Promise<number> {
-    const begun = now()
+    const startedAt = now()
     await Promise.all(numbers.map((n) => startNode(n, transport)))
-    return begun
+    return startedAt
   },
 
   waitForEcho: () => brokers[0]?.waitForServices(['bench']),
@@ -59,7 +59,7 @@ const commands = {
     return greeters.size
   },
 
-  flood: (inflight: number, ms: number): Promise<Run> =>
+  flood: (inflight: number, ms: number): Promise<LoadResult> =>
     flood((n) => (brokers[0] as Broker).call('bench.echo', payload(n)), inflight, ms),
 
   clear(): void {
@@ -67,8 +67,8 @@ const commands = {
   },
 
   /** Publishes numbered events. Yields regularly, because moleculer has no backpressure to wait for. */
-  async say(count: number): Promise<{ begun: number }> {
-    const begun = now()
+  async say(count: number): Promise<{ startedAt: number }> {
+    const startedAt = now()
     for (let n = 0; n < count; n++) {
       const done = (brokers[0] as Broker).broadcast('tick', payload(n))
       if (n % 500 === 499) {
@@ -76,14 +76,14 @@ const commands = {
         await new Promise((resolve) => setImmediate(resolve))
       }
     }
-    return { begun }
+    return { startedAt }
   },
 
   /** Publishes one event, and returns the time before that. */
   sayOnce: (index: number, n: number, quietMs: number): Promise<number> =>
-    timeQuietly(() => void brokers[index]?.broadcast('tick', payload(n)), quietMs),
+    sendAndStayQuiet(() => void brokers[index]?.broadcast('tick', payload(n)), quietMs),
 
-  received: (): Reception => ({ ...received, cpuMs: cpuMs() }),
+  received: (): ReceiveStats => ({ ...received, cpuMs: cpuMs() }),
 
   /** Returns the CPU time of this process so far. */
   usage: () => ({ cpuMs: cpuMs(), time: now() }),
@@ -96,7 +96,7 @@ async function startNode(n: number, transport: MoleculerTransport): Promise<void
   const broker = new BrokerClass({ nodeID: `node-${n}`, logger: false, transporter: transporter(n, transport) })
   const echo = (context: { params: string }): unknown => context.params
   const tick = (context: { params: string }): void => {
-    if (numberOf(context.params) !== received.count) received.outOfOrder += 1
+    if (payloadNumber(context.params) !== received.count) received.outOfOrder += 1
     received.count += 1
     received.last = now()
   }

@@ -8,14 +8,14 @@ import { now, until } from '../lib/time.js'
 
 /** The process has a network of its own, so all ports are free. */
 const firstPort = 9_000
-const settleMsMax = 60_000
-const valueOf = (n: number): string => payload(n).repeat(10)
+const settleTimeoutMs = 60_000
+const valueFor = (n: number): string => payload(n).repeat(10)
 const peers: Telepathine[] = []
 let arrival: Promise<Arrival>
 
 /** The times at which the returning peer saw a writer again, and had the last key. */
 export interface Arrival {
-  metAt: number
+  reconnectedAt: number
   completeAt: number
 }
 
@@ -29,27 +29,27 @@ const commands = {
 
   /** Resolves when each peer of this process lists `count` others as alive. */
   sees: (count: number): Promise<void> =>
-    until(`${count} live peers`, () => peers.every((peer) => peer.livePeers().length === count), settleMsMax),
+    until(`${count} live peers`, () => peers.every((peer) => peer.livePeers().length === count), settleTimeoutMs),
 
   /** Each peer writes `count` keys. Resolves when the peers of this process have them all. */
   async write(count: number): Promise<void> {
-    for (const peer of peers) for (let n = 0; n < count; n++) peer.set(keyName(n), valueOf(n))
+    for (const peer of peers) for (let n = 0; n < count; n++) peer.set(keyName(n), valueFor(n))
     const hasAll = (peer: Telepathine): boolean =>
       peers.every((writer) => writer === peer || peer.getRemoteKeys(writer.name).length === count)
-    await until('the writers agree', () => peers.every(hasAll), settleMsMax)
+    await until('the writers agree', () => peers.every(hasAll), settleTimeoutMs)
   },
 
   /** Prepares {@link commands.arrival} for the keys of `writers` peers, each with `count`. */
   expect(writers: number, count: number): void {
     const [peer] = peers as [Telepathine]
-    const values = new Map(Array.from({ length: count }, (_, n) => [keyName(n), valueOf(n)]))
+    const values = new Map(Array.from({ length: count }, (_, n) => [keyName(n), valueFor(n)]))
     const received = new Set<string>()
-    let metAt = NaN
-    peer.once('peer:start', () => (metAt = now()))
+    let reconnectedAt = NaN
+    peer.once('peer:start', () => (reconnectedAt = now()))
     arrival = new Promise((resolve) =>
       peer.on('set', (writer: string, key: string, value: unknown) => {
         if (value === values.get(key)) received.add(`${writer} ${key}`)
-        if (received.size === writers * count) resolve({ metAt, completeAt: now() })
+        if (received.size === writers * count) resolve({ reconnectedAt, completeAt: now() })
       }),
     )
   },
@@ -58,7 +58,7 @@ const commands = {
 
   /** Offers the keys and values of {@link commands.write} as one stream. Returns its length. */
   async offerStream(address: string, writers: number, count: number): Promise<number> {
-    const entries = Array.from({ length: count }, (_, n) => `${keyName(n)}${valueOf(n)}`)
+    const entries = Array.from({ length: count }, (_, n) => `${keyName(n)}${valueFor(n)}`)
     const bytes = Buffer.from(entries.join('').repeat(writers))
     await once(createServer((socket) => socket.end(bytes)).listen(firstPort, address), 'listening')
     return bytes.length
@@ -66,11 +66,11 @@ const commands = {
 
   /** Returns the duration, including the connection. */
   async readStream(host: string, length: number): Promise<number> {
-    const begun = now()
+    const startedAt = now()
     const socket = connect(firstPort, host).resume()
     await once(socket, 'end')
     if (socket.bytesRead !== length) throw new Error(`the stream must have ${length} bytes, got ${socket.bytesRead}`)
-    return now() - begun
+    return now() - startedAt
   },
 }
 

@@ -3,7 +3,7 @@ import { randomUUID } from 'node:crypto'
 import { Telepathine } from '../../lib/index.js'
 import { Dispatcher, openQueue } from '../../lib/work/index.js'
 import { connectRedis } from '../lib/redis.js'
-import { requireRival } from '../lib/rivals.js'
+import { requireAlternative } from '../lib/rivals.js'
 import { serve } from '../lib/serve.js'
 import { sleep } from '../lib/time.js'
 
@@ -30,10 +30,10 @@ export interface Tick {
   at: number
 }
 
-const lockMs = 10_000
-const retryMs = 2
-const everyMs = 1_000
-const release = "if redis.call('get', KEYS[1]) == ARGV[1] then redis.call('del', KEYS[1]) end"
+const lockTtlMs = 10_000
+const lockRetryDelayMs = 2
+const scheduleIntervalMs = 1_000
+const releaseScript = "if redis.call('get', KEYS[1]) == ARGV[1] then redis.call('del', KEYS[1]) end"
 
 const ticks: Tick[] = []
 /** Runs a function while this process holds the lock. */
@@ -50,7 +50,7 @@ const commands = {
     }
     work.serve('tick', tick, { durable: true })
     lock = (act) => queue.lock('bench', act, { wait: Infinity })
-    schedule = () => work.schedule('tick', everyMs)
+    schedule = () => work.schedule('tick', scheduleIntervalMs)
     return peer.name
   },
 
@@ -58,18 +58,18 @@ const commands = {
     const redis = await connectRedis(port, { enableAutoPipelining: false })
     lock = async (act) => {
       const token = randomUUID()
-      while ((await redis.set('bench', token, 'PX', lockMs, 'NX')) === null) await sleep(retryMs)
+      while ((await redis.set('bench', token, 'PX', lockTtlMs, 'NX')) === null) await sleep(lockRetryDelayMs)
       await act()
-      await redis.eval(release, 1, 'bench', token)
+      await redis.eval(releaseScript, 1, 'bench', token)
     }
-    const { Queue, Worker } = requireRival<BullMq>('bullmq')
+    const { Queue, Worker } = requireAlternative<BullMq>('bullmq')
     const connection = { host: '127.0.0.1', port }
     const work = async ({ id }: { id: string }): Promise<void> => {
       ticks.push({ due: Number(id.split(':').at(-1)), at: Date.now() })
     }
     await new Worker('tick', work, { connection }).waitUntilReady()
     const queue = new Queue('tick', { connection })
-    schedule = () => queue.upsertJobScheduler('tick', { every: everyMs }, {})
+    schedule = () => queue.upsertJobScheduler('tick', { every: scheduleIntervalMs }, {})
   },
 
   /** Takes and releases the lock until the time is over. Returns how often. */

@@ -1,15 +1,15 @@
 /** The thread of an `Onlooker`. */
 import { parentPort } from 'node:worker_threads'
-import { cpuMsAt, mainThreadClock, readTogether, type Reading } from '../lib/thread-time.js'
+import { cpuMsAt, mainThreadClock, readBothClocks, type Reading } from '../lib/thread-time.js'
 
 const threadMs = mainThreadClock()
 const readings: Reading[] = []
-const read = (): number => readings.push(readTogether(threadMs))
+const read = (): number => readings.push(readBothClocks(threadMs))
 
 setInterval(read, 4)
 parentPort?.on('message', (moments: number[]) => {
   read()
-  const answer = moments.map((at) => cpuMsAt(readings, at))
-  parentPort?.postMessage(answer, [])
+  const cpuTimes = moments.map((at) => cpuMsAt(readings, at))
+  parentPort?.postMessage(cpuTimes, [])
   readings.splice(0, readings.length - 1)
 })

@@ -1,6 +1,6 @@
 /** Many peers in one process, to measure the memory of each. */
 import { loadPeer, type BenchPeer } from '../lib/peers.js'
-import { requireRival } from '../lib/rivals.js'
+import { requireAlternative } from '../lib/rivals.js'
 import { serve } from '../lib/serve.js'
 import { sleep, until } from '../lib/time.js'
 import { usedBytes } from '../lib/usage.js'
@@ -11,17 +11,17 @@ interface Broker {
 }
 
 /** Returns how many others a peer knows. */
-type Known = () => number
+type CountKnownPeers = () => number
 /** Starts peer number `i`. */
-type Start = (i: number) => Promise<Known>
+type StartPeer = (i: number) => Promise<CountKnownPeers>
 
-const kept: unknown[] = []
+const retained: unknown[] = []
 
 const commands = {
   /** Starts a cluster with a peer on each port. Returns the memory per peer once all know each other. */
   async gather(kind: 'ours' | 'original' | 'moleculerTcp', ports: readonly number[]): Promise<number> {
     const before = await usedBytes()
-    await join(kind === 'moleculerTcp' ? moleculerStarter(ports) : await peerStarter(kind, ports), ports.length)
+    await formCluster(kind === 'moleculerTcp' ? moleculerStarter(ports) : await peerStarter(kind, ports), ports.length)
     await sleep(5_000)
     return ((await usedBytes()) - before) / ports.length
   },
@@ -29,7 +29,7 @@ const commands = {
   /** Returns the memory per peer of peers that know no other. */
   async alone(ports: readonly number[]): Promise<number> {
     const before = await usedBytes()
-    for (const port of ports) await join(await peerStarter('ours', [port]), 1)
+    for (const port of ports) await formCluster(await peerStarter('ours', [port]), 1)
     return ((await usedBytes()) - before) / ports.length
   },
 }
@@ -37,17 +37,17 @@ const commands = {
 /** Commands for the parent process. */
 export type PeerMemoryCommands = typeof commands
 
-async function join(start: Start, size: number): Promise<void> {
-  const known: Known[] = []
+async function formCluster(start: StartPeer, size: number): Promise<void> {
+  const known: CountKnownPeers[] = []
   for (let i = 0; i < size; i++) known.push(await start(i))
   await until('all know each other', () => known.every((count) => count() === size - 1), 120_000, 250)
 }
 
-async function peerStarter(kind: 'ours' | 'original', ports: readonly number[]): Promise<Start> {
+async function peerStarter(kind: 'ours' | 'original', ports: readonly number[]): Promise<StartPeer> {
   const Peer = await loadPeer(kind)
   return async (i) => {
     const peer: BenchPeer = new Peer(ports[i] ?? 0, i === 0 ? [] : [`127.0.0.1:${ports[0]}`], {})
-    kept.push(peer)
+    retained.push(peer)
     await new Promise((resolve) => {
       peer.once('start', resolve)
       peer.start()
@@ -56,13 +56,13 @@ async function peerStarter(kind: 'ours' | 'original', ports: readonly number[]):
   }
 }
 
-function moleculerStarter(ports: readonly number[]): Start {
-  const { ServiceBroker } = requireRival<{ ServiceBroker: new (options: object) => Broker }>('moleculer')
+function moleculerStarter(ports: readonly number[]): StartPeer {
+  const { ServiceBroker } = requireAlternative<{ ServiceBroker: new (options: object) => Broker }>('moleculer')
   const urls = ports.map((port, i) => `tcp://127.0.0.1:${port}/node-${i}`)
   return async (i) => {
     const transporter = { type: 'TCP', options: { udpDiscovery: false, urls, port: ports[i] } }
     const broker = new ServiceBroker({ nodeID: `node-${i}`, logger: false, transporter })
-    kept.push(broker)
+    retained.push(broker)
     await broker.start()
     return () => broker.registry.getNodeList({ onlyAvailable: true }).length - 1
   }

@@ -1,10 +1,10 @@
 /** Several peers in one process, for joining, setting keys and failure detection. */
-import { loadPeer, type BenchPeer, type Kind } from '../lib/peers.js'
+import { loadPeer, type BenchPeer, type PeerKind } from '../lib/peers.js'
 import { serve } from '../lib/serve.js'
-import { cpuMs, now, timeQuietly } from '../lib/time.js'
+import { cpuMs, now, sendAndStayQuiet } from '../lib/time.js'
 
 /** A `peer:stop` or `peer:start` event. `at` is the index of the observer in this process. */
-export interface Change {
+export interface MembershipChange {
   at: number
   peer: string
   time: number
@@ -17,8 +17,8 @@ interface Member {
 }
 
 const members: Member[] = []
-const stops: Change[] = []
-const starts: Change[] = []
+const stops: MembershipChange[] = []
+const starts: MembershipChange[] = []
 /** The value that is spreading, the number of peers here that have received it, and the last time. */
 let received = { value: '', count: 0, last: 0 }
 /** Time of the last `peer:start` or `peer:stop` at any peer here. */
@@ -26,13 +26,13 @@ let lastChange = 0
 
 const commands = {
   /** Loads the class, so that `start` does not include that time. */
-  async load(kind: Kind): Promise<void> {
+  async load(kind: PeerKind): Promise<void> {
     PeerClass = await loadPeer(kind)
   },
 
   /** Starts a peer on each port, all with the same seeds, and returns the start time. */
   start(ports: number[], seeds: string[], options: Record<string, unknown> = {}): number {
-    const begun = now()
+    const startedAt = now()
     for (const port of ports) {
       const name = `127.0.0.1:${port}`
       const peer = new PeerClass(
@@ -40,10 +40,10 @@ const commands = {
         seeds.filter((seed) => seed !== name),
         options,
       )
-      members.push(follow({ peer, name, live: 0 }))
+      members.push(trackEvents({ peer, name, live: 0 }))
       peer.start()
     }
-    return begun
+    return startedAt
   },
 
   /** Returns the lowest number of live peers that a peer here knows, and the time of the last change. */
@@ -53,7 +53,7 @@ const commands = {
 
   set(index: number, key: string, value: string, quietMs: number = 0): Promise<number> {
     received = { value, count: 0, last: 0 }
-    return timeQuietly(() => void members[index]?.peer.set(key, value), quietMs)
+    return sendAndStayQuiet(() => void members[index]?.peer.set(key, value), quietMs)
   },
 
   /** Prepares `received` for this value. */
@@ -64,7 +64,7 @@ const commands = {
   received: () => ({ count: received.count, last: received.last }),
 
   /** Returns all changes since the last call. */
-  changes(): { stops: Change[]; starts: Change[] } {
+  changes(): { stops: MembershipChange[]; starts: MembershipChange[] } {
     return { stops: stops.splice(0), starts: starts.splice(0) }
   },
 
@@ -95,7 +95,7 @@ export type PeersCommands = typeof commands
 
 let PeerClass: Awaited<ReturnType<typeof loadPeer>>
 
-function follow(member: Member): Member {
+function trackEvents(member: Member): Member {
   const { peer } = member
   const at = members.length
   peer.on('peer:start', (name: string) => {

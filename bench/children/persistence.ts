@@ -5,17 +5,17 @@ import { keyName, payload } from '../lib/payload.js'
 import { connectRedis } from '../lib/redis.js'
 import { serve } from '../lib/serve.js'
 import { sleep, stopwatch, until, type Elapsed } from '../lib/time.js'
-import { Turns } from '../lib/turns.js'
+import { StallMonitor } from '../lib/turns.js'
 import { peakBytes, usedBytes } from '../lib/usage.js'
 import { verify, type Writes } from '../lib/writes.js'
 
 /** Small enough that the benchmark's own loop doesn't block the event loop. */
-const writesPerTurn = 100
+const writesPerIteration = 100
 const redisWritesInFlight = 1_000
 
 let peer: Telepathine
 let isPersistent = false
-let turns: Turns
+let turns: StallMonitor
 
 const commands = {
   /** Returns the time until the peer is ready, which includes loading the directory. */
@@ -29,13 +29,13 @@ const commands = {
   joined: async () => (await peer.joined()).name,
 
   /** Returns the time until the last write is on disk. With `pauseMs`, it sleeps after every write. */
-  async write({ first, count, keys }: Writes, pauseMs = 0): Promise<Elapsed> {
+  async write({ first, count, keys }: Writes, delayMs = 0): Promise<Elapsed> {
     const map = peer.map('bench')
     const watch = stopwatch()
     for (let n = first; n < first + count; n++) {
       if (!map.set(keyName(n % keys), payload(n))) await new Promise((resolve) => peer.once('drain', resolve))
-      if (pauseMs > 0) await sleep(pauseMs)
-      else if ((n + 1) % writesPerTurn === 0) await nextTurn()
+      if (delayMs > 0) await sleep(delayMs)
+      else if ((n + 1) % writesPerIteration === 0) await nextTurn()
     }
     await commands.flush()
     return watch()
@@ -49,8 +49,8 @@ const commands = {
 
   usedBytes,
   peakBytes,
-  watchTurns: () => void (turns = new Turns()),
-  longestTurn: () => turns.longest(),
+  watchTurns: () => void (turns = new StallMonitor()),
+  longestStall: () => turns.longest(),
 
   /** Returns the time until the last response, which Redis sends before it syncs. */
   async writeToRedis(port: number, { first, count, keys }: Writes): Promise<Elapsed> {
@@ -61,12 +61,12 @@ const commands = {
       for (let n = next++; n < first + count; n = next++) await redis.hset('bench', keyName(n % keys), payload(n))
     }
     await Promise.all(Array.from({ length: redisWritesInFlight }, writeRest))
-    const taken = watch()
+    const elapsed = watch()
     // Redis buffers writes while a sync is in progress, and the kill that follows would lose them.
     const isWritten = async (): Promise<boolean> => /^aof_buffer_length:0\b/m.test(await redis.info('persistence'))
     await until('Redis writes its buffer', isWritten, 60_000)
     redis.disconnect()
-    return taken
+    return elapsed
   },
 
   async verifyRedis(port: number, writes: Writes): Promise<void> {

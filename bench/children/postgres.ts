@@ -2,7 +2,7 @@
 import { Telepathine } from '../../lib/index.js'
 import { Dispatcher, openQueue, type Queue } from '../../lib/work/index.js'
 import { payload } from '../lib/payload.js'
-import { type Data, type Producer, postgresRivals, type Setup } from '../lib/postgres-rivals.js'
+import { type JobData, type Producer, postgresAlternatives, type Setup } from '../lib/postgres-rivals.js'
 import { serve } from '../lib/serve.js'
 import { now } from '../lib/time.js'
 
@@ -13,7 +13,7 @@ let done = 0
 /** When the last job began, and how long after its call. */
 let last = { at: 0, delayMs: 0 }
 
-async function handle({ sentAt, isEndless }: Data): Promise<void> {
+async function handle({ sentAt, isEndless }: JobData): Promise<void> {
   done++
   const at = now()
   last = { at, delayMs: at - sentAt }
@@ -26,23 +26,23 @@ async function ours({ url, handle: handler }: Setup): Promise<Producer> {
   const work = new Dispatcher(peer, { queue })
   if (handler !== undefined) work.serve('echo', handler, { durable: true, concurrency })
   await peer.start().joined()
-  const add = (data: Data): Promise<unknown> => work.enqueue('echo', data)
+  const add = (data: JobData): Promise<unknown> => work.enqueue('echo', data)
   return { add, addAll: (all) => Promise.all(all.map(add)) }
 }
 
-const systems = { ours, ...postgresRivals }
-const dataOf = (n: number, isEndless = false): Data => ({ text: payload(n), sentAt: now(), isEndless })
+const systems = { ours, ...postgresAlternatives }
+const createJobData = (n: number, isEndless = false): JobData => ({ text: payload(n), sentAt: now(), isEndless })
 
 const commands = {
-  async open(system: keyof typeof systems, url: string, isWorker: boolean, recoversSoon: boolean): Promise<void> {
-    producer = await systems[system]({ url, concurrency, recoversSoon, handle: isWorker ? handle : undefined })
+  async open(system: keyof typeof systems, url: string, isWorker: boolean, fastRecovery: boolean): Promise<void> {
+    producer = await systems[system]({ url, concurrency, fastRecovery, handle: isWorker ? handle : undefined })
   },
 
   /** Stores `count` jobs with a call for each, `inflight` at a time. */
   async store(count: number, inflight: number): Promise<void> {
     let next = 0
     const one = async (): Promise<void> => {
-      while (next < count) await producer.add(dataOf(next++))
+      while (next < count) await producer.add(createJobData(next++))
     }
     await Promise.all(Array.from({ length: inflight }, one))
   },
@@ -50,11 +50,11 @@ const commands = {
   /** Stores `count` jobs in batches, one batch at a time. */
   async storeBatches(count: number, size: number): Promise<void> {
     for (let next = 0; next < count; next += size) {
-      await producer.addAll(Array.from({ length: Math.min(size, count - next) }, (_, i) => dataOf(next + i)))
+      await producer.addAll(Array.from({ length: Math.min(size, count - next) }, (_, i) => createJobData(next + i)))
     }
   },
 
-  storeEndless: async (): Promise<void> => void (await producer.add(dataOf(0, true))),
+  storeEndless: async (): Promise<void> => void (await producer.add(createJobData(0, true))),
 
   /** Takes a lock for good. Resolves to the unix time at which it got it. */
   hold: (): Promise<number> =>

@@ -1,9 +1,9 @@
 /** Client or worker of durable jobs, with a queue of this library or with BullMQ. */
 import { Telepathine } from '../../lib/index.js'
 import { Dispatcher, openQueue } from '../../lib/work/index.js'
-import { flood, type Run } from '../lib/calling.js'
+import { flood, type LoadResult } from '../lib/calling.js'
 import { payload } from '../lib/payload.js'
-import { requireRival } from '../lib/rivals.js'
+import { requireAlternative } from '../lib/rivals.js'
 import { serve } from '../lib/serve.js'
 import { now } from '../lib/time.js'
 
@@ -53,7 +53,7 @@ const commands = {
   },
 
   async bullmq(port: number, isWorker: boolean): Promise<void> {
-    const { Queue, QueueEvents, Worker } = requireRival<BullMq>('bullmq')
+    const { Queue, QueueEvents, Worker } = requireAlternative<BullMq>('bullmq')
     const connection = { host: '127.0.0.1', port }
     if (isWorker) {
       const work = async ({ data }: Job): Promise<string> => {
@@ -71,17 +71,17 @@ const commands = {
     call = async (n) => ((await add(n)) as Job).waitUntilFinished(events)
   },
 
-  awaited: (inflight: number, ms: number): Promise<Run> => flood(call, inflight, ms),
+  awaited: (inflight: number, ms: number): Promise<LoadResult> => flood(call, inflight, ms),
 
   /** Stores `count` jobs, `inflight` at a time. Returns the duration in milliseconds. */
   async store(count: number, inflight: number): Promise<number> {
-    const begun = now()
+    const startedAt = now()
     let next = 0
     const one = async (): Promise<void> => {
       while (next < count) await add(next++)
     }
     await Promise.all(Array.from({ length: inflight }, one))
-    return now() - begun
+    return now() - startedAt
   },
 
   done: (): number => done,

@@ -7,12 +7,12 @@ import type Session from 'express-session'
 import { sessionStore } from '../../lib/stores/index.js'
 import { openQueue } from '../../lib/work/index.js'
 import { payload } from '../lib/payload.js'
-import { requireRival } from '../lib/rivals.js'
+import { requireAlternative } from '../lib/rivals.js'
 import { serve } from '../lib/serve.js'
 
 type ConnectPg = (base: typeof Session) => new (options: object) => Session.Store
 
-interface Content {
+interface SessionData {
   text?: string
   writes?: number
 }
@@ -23,7 +23,11 @@ const express = load('express') as typeof Express
 const session = load('express-session') as typeof Session
 
 const connectPg = (disableTouch: boolean) => async (conString: string) =>
-  new (requireRival<ConnectPg>('connect-pg-simple')(session))({ conString, disableTouch, createTableIfMissing: true })
+  new (requireAlternative<ConnectPg>('connect-pg-simple')(session))({
+    conString,
+    disableTouch,
+    createTableIfMissing: true,
+  })
 
 const stores = {
   ours: async (url: string) => sessionStore(session, (await openQueue(url)).store('sessions')),
@@ -38,9 +42,9 @@ const commands = {
     app.use(
       session({ store, secret: 'bench', resave: false, saveUninitialized: false, cookie: { maxAge: 86_400_000 } }),
     )
-    app.get('/read', (request, response) => void response.send(`${(request.session as Content).writes} writes`))
+    app.get('/read', (request, response) => void response.send(`${(request.session as SessionData).writes} writes`))
     app.get('/write', (request, response) => {
-      const content = request.session as Content
+      const content = request.session as SessionData
       content.writes = (content.writes ?? 0) + 1
       content.text = payload(content.writes)
       response.send(`${content.writes} writes`)

@@ -4,14 +4,14 @@ import { connectRedis, type Redis } from '../lib/redis.js'
 import { serve } from '../lib/serve.js'
 import { keyName, payload } from '../lib/payload.js'
 import { now, stopwatch, type Elapsed } from '../lib/time.js'
-import { countTraffic, type Sent } from '../lib/traffic.js'
+import { countTraffic, type SentTraffic } from '../lib/traffic.js'
 import { usedBytes } from '../lib/usage.js'
 
 /** How a value is shared: in a shared map, or in a hash of Redis with a message for all. */
-export type Way = 'map' | 'redis'
+export type SharingMethod = 'map' | 'redis'
 
 /** The part of a peer that only this release has. */
-interface Sharing extends BenchPeer {
+interface PeerWithMaps extends BenchPeer {
   readonly name: string
   joined(): Promise<unknown>
   map(name: string): {
@@ -21,13 +21,13 @@ interface Sharing extends BenchPeer {
   }
 }
 
-const roomy = { maxStateBytes: 1 << 30 }
-let peer: Sharing
+const largeStateOptions = { maxStateBytes: 1 << 30 }
+let peer: PeerWithMaps
 let client: Redis | undefined
-let sent: Sent | undefined
+let sent: SentTraffic | undefined
 let received = { value: '', count: 0, last: 0 }
 
-function note(value: unknown): void {
+function recordValue(value: unknown): void {
   if (value !== received.value) return
   received.count++
   received.last = now()
@@ -41,8 +41,8 @@ const commands = {
       port,
       seeds.filter((seed) => seed !== name),
       {},
-    ) as Sharing
-    peer.map('bench').on('change', (_key, value, by) => by === name || note(value))
+    ) as PeerWithMaps
+    peer.map('bench').on('change', (_key, value, by) => by === name || recordValue(value))
     peer.start()
     await peer.joined()
   },
@@ -50,7 +50,7 @@ const commands = {
   /** Connects to a Redis server: once for a subscription, and once for commands. */
   async connect(port: number): Promise<void> {
     const subscriber = await connectRedis(port)
-    subscriber.on('message', (_channel, value) => note(value))
+    subscriber.on('message', (_channel, value) => recordValue(value))
     await subscriber.subscribe('bench')
     client = await connectRedis(port)
   },
@@ -58,7 +58,7 @@ const commands = {
   /** Starts a peer that shares many values. Their keys begin with `prefix`. */
   async own(way: 'set' | 'map', port: number, count: number, prefix: string): Promise<void> {
     const Peer = await loadPeer('ours')
-    peer = new Peer(port, [], roomy) as Sharing
+    peer = new Peer(port, [], largeStateOptions) as PeerWithMaps
     await new Promise((resolve) => {
       peer.once('start', resolve)
       peer.start()
@@ -89,7 +89,7 @@ const commands = {
   /** Starts a peer that receives them, with or without a listener for each. Returns how long that took. */
   async join(way: 'set' | 'map', port: number, owner: string, count: number, listens: boolean): Promise<Elapsed> {
     const Peer = await loadPeer('ours')
-    peer = new Peer(port, [owner], roomy) as Sharing
+    peer = new Peer(port, [owner], largeStateOptions) as PeerWithMaps
     const map = peer.map('bench')
     let heard = 0
     if (listens && way === 'map') map.on('change', () => heard++)
@@ -97,10 +97,10 @@ const commands = {
     const watch = stopwatch()
     peer.start()
     await peer.joined()
-    const taken = watch()
+    const elapsed = watch()
     const known = listens ? heard : way === 'map' ? map.size : peer.getRemoteKeys(owner).length
     if (known !== count) throw new Error(`${known} of ${count} values`)
-    return taken
+    return elapsed
   },
 
   known: () => peer.livePeers().length,
@@ -110,14 +110,14 @@ const commands = {
   },
 
   /** Shares a value. Returns the time before it did. */
-  write(way: Way, value: string): number {
-    const begun = now()
+  write(way: SharingMethod, value: string): number {
+    const startedAt = now()
     if (way === 'map') peer.map('bench').set('bench', value)
     else {
       void client?.hset('bench', 'bench', value)
       void client?.publish('bench', value)
     }
-    return begun
+    return startedAt
   },
 
   received: () => ({ count: received.count, last: received.last }),

@@ -6,9 +6,9 @@ import { Server, type ServerOptions } from 'socket.io'
 import { Telepathine } from '../../lib/index.js'
 import { createAdapter } from '../../lib/socketio/index.js'
 import { payload } from '../lib/payload.js'
-import { requireRival } from '../lib/rivals.js'
+import { requireAlternative } from '../lib/rivals.js'
 import { serve } from '../lib/serve.js'
-import { countPackets, type ClientCount } from '../lib/socketio-client.js'
+import { countPackets, type ClientStats } from '../lib/socketio-client.js'
 import { cpuMs, now, sleep, until } from '../lib/time.js'
 
 /** The part of a Redis client that this benchmark uses. */
@@ -25,11 +25,11 @@ interface RedisAdapter {
 }
 
 /** Time between two packets when a server is not to be busy. */
-const pauseMs = 5
+const tickIntervalMs = 5
 
 let io: Server
 let peer: Telepathine | undefined
-const counts: ClientCount[] = []
+const counts: ClientStats[] = []
 
 async function listen(adapter: ServerOptions['adapter']): Promise<number> {
   const http = createServer()
@@ -48,13 +48,16 @@ const commands = {
   async redis(redisPort: number): Promise<{ port: number; name: string }> {
     // by default, the client spends CPU time on a timer for each command
     const commandOptions = { timeout: undefined }
-    const pub = requireRival<Redis>('redis').createClient({ url: `redis://127.0.0.1:${redisPort}`, commandOptions })
+    const pub = requireAlternative<Redis>('redis').createClient({
+      url: `redis://127.0.0.1:${redisPort}`,
+      commandOptions,
+    })
     const sub = pub.duplicate()
     for (const client of [pub, sub]) {
       client.on('error', () => {})
       await client.connect()
     }
-    const adapter = requireRival<RedisAdapter>('@socket.io/redis-adapter').createAdapter(pub, sub)
+    const adapter = requireAlternative<RedisAdapter>('@socket.io/redis-adapter').createAdapter(pub, sub)
     return { port: await listen(adapter), name: '' }
   },
 
@@ -67,35 +70,35 @@ const commands = {
     for (const port of ports) for (let i = 0; i < each; i++) counts.push(await countPackets(port))
   },
 
-  received: (): ClientCount[] => counts,
+  received: (): ClientStats[] => counts,
   clear: (): void => counts.forEach((each) => Object.assign(each, { count: 0, outOfOrder: 0, last: 0, delays: [] })),
 
   /** Broadcasts so many packets as fast as the event loop takes them. */
-  async flood(count: number): Promise<{ begun: number }> {
-    const begun = now()
+  async flood(count: number): Promise<{ startedAt: number }> {
+    const startedAt = now()
     for (let n = 0; n < count; n++) {
       io.emit('tick', payload(n), 0)
       if (n % 20 === 19) await new Promise((resolve) => setImmediate(resolve))
     }
-    return { begun }
+    return { startedAt }
   },
 
   /** Broadcasts packets with a pause after each, and the time in them. */
   async tick(count: number): Promise<void> {
     for (let n = 0; n < count; n++) {
       io.emit('tick', payload(n), now())
-      await sleep(pauseMs)
+      await sleep(tickIntervalMs)
     }
   },
 
   /** Time until `fetchSockets` has ended, and the number of sockets; -1: it failed. */
   async fetch(): Promise<{ ms: number; sockets: number }> {
-    const begun = now()
+    const startedAt = now()
     const sockets = await io.fetchSockets().then(
       ({ length }) => length,
       () => -1,
     )
-    return { ms: now() - begun, sockets }
+    return { ms: now() - startedAt, sockets }
   },
 
   cpuMs,

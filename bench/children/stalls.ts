@@ -4,10 +4,10 @@ import { systemClock, type Clock } from '../../lib/common/time/clock.js'
 import { Telepathine } from '../../lib/index.js'
 import { keyName, payload } from '../lib/payload.js'
 import { serve } from '../lib/serve.js'
-import { Turns } from '../lib/turns.js'
+import { StallMonitor } from '../lib/turns.js'
 
 /** What a peer holds. Rooms are maps and presence lists in turns, with one entry each. */
-export type Holding = 'keys' | 'map' | 'presence' | 'counters' | 'rooms'
+export type StateKind = 'keys' | 'map' | 'presence' | 'counters' | 'rooms'
 
 /** Settings of a peer. */
 export interface Setup {
@@ -19,9 +19,9 @@ export interface Setup {
 }
 
 /** Writes of the program in one turn. They are its own cost, so they are few. */
-const writesPerTurn = 100
+const writesPerIteration = 100
 
-const turns = new Turns()
+const turns = new StallMonitor()
 let peer: Telepathine
 let skippedMs = 0
 
@@ -34,7 +34,7 @@ const clock: Clock = {
 async function write(first: number, end: number, one: (n: number) => unknown): Promise<void> {
   for (let n = first; n < end; n++) {
     if (one(n) === false) await new Promise((resolve) => peer.once('drain', resolve))
-    if (n % writesPerTurn === 0) await nextTurn()
+    if (n % writesPerIteration === 0) await nextTurn()
   }
 }
 
@@ -57,26 +57,26 @@ const commands = {
   },
 
   /** Writes numbered entries. Those of keys and maps expire together. */
-  fill(holding: Holding, first: number, end: number, lifetimeMs: number): Promise<void> {
+  fill(kind: StateKind, first: number, end: number, lifetimeMs: number): Promise<void> {
     const expiresAt = clock.wall() + lifetimeMs
-    if (holding === 'presence') return write(first, end, (n) => peer.presence('bench').track(keyName(n), { n }))
-    if (holding === 'counters') return write(first, end, (n) => peer.counter(keyName(n)).add(n + 1))
-    if (holding === 'rooms') return write(first, end, enterRoom)
-    const to = holding === 'map' ? peer.map('bench') : peer
+    if (kind === 'presence') return write(first, end, (n) => peer.presence('bench').track(keyName(n), { n }))
+    if (kind === 'counters') return write(first, end, (n) => peer.counter(keyName(n)).add(n + 1))
+    if (kind === 'rooms') return write(first, end, enterRoom)
+    const to = kind === 'map' ? peer.map('bench') : peer
     return write(first, end, (n) => to.set(keyName(n), payload(n), expiresAt))
   },
 
-  remove(holding: Holding, first: number, end: number): Promise<void> {
-    const from = holding === 'map' ? peer.map('bench') : peer
+  remove(kind: StateKind, first: number, end: number): Promise<void> {
+    const from = kind === 'map' ? peer.map('bench') : peer
     return write(first, end, (n) => void from.delete(keyName(n)))
   },
 
   /** Whether an entry can be read. */
-  has(holding: Holding, owner: string, n: number): boolean {
-    if (holding === 'presence') return peer.presence('bench').get(keyName(n)).length > 0
-    if (holding === 'counters') return peer.counter(keyName(n)).value > 0
-    if (holding === 'rooms') return peer.map(keyName(n)).has('topic')
-    return holding === 'map' ? peer.map('bench').has(keyName(n)) : peer.getRemote(owner, keyName(n)) !== undefined
+  has(kind: StateKind, owner: string, n: number): boolean {
+    if (kind === 'presence') return peer.presence('bench').get(keyName(n)).length > 0
+    if (kind === 'counters') return peer.counter(keyName(n)).value > 0
+    if (kind === 'rooms') return peer.map(keyName(n)).has('topic')
+    return kind === 'map' ? peer.map('bench').has(keyName(n)) : peer.getRemote(owner, keyName(n)) !== undefined
   },
 
   believe: (pattern: string) => void peer.believe(pattern),

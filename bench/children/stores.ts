@@ -3,7 +3,7 @@ import { keyvStore } from '../../lib/stores/index.js'
 import { openQueue } from '../../lib/work/index.js'
 import { payload } from '../lib/payload.js'
 import { connectRedis } from '../lib/redis.js'
-import { requireRival } from '../lib/rivals.js'
+import { requireAlternative } from '../lib/rivals.js'
 import { serve } from '../lib/serve.js'
 import { now } from '../lib/time.js'
 
@@ -14,13 +14,13 @@ interface Client {
   count?(key: string): Promise<unknown>
 }
 
-const keys = 2_000
+const keyCount = 2_000
 const lifetimeMs = 3_600_000
 let client: Client
 let isOneAtATime = false
 
-const keyvOn = (adapter: unknown): Client =>
-  new (requireRival<{ Keyv: new (adapter: unknown) => Client }>('keyv').Keyv)(adapter)
+const createKeyv = (adapter: unknown): Client =>
+  new (requireAlternative<{ Keyv: new (adapter: unknown) => Client }>('keyv').Keyv)(adapter)
 
 const clients = {
   async ours(url: string): Promise<Client> {
@@ -31,17 +31,17 @@ const clients = {
       count: (key) => store.update(key, (old = 0) => Number(old) + 1),
     }
   },
-  oursByKeyv: async (url: string): Promise<Client> => keyvOn(keyvStore((await openQueue(url)).store('bench'))),
+  oursByKeyv: async (url: string): Promise<Client> => createKeyv(keyvStore((await openQueue(url)).store('bench'))),
   async keyvPostgres(uri: string): Promise<Client> {
-    const { KeyvPostgres } = requireRival<{ KeyvPostgres: new (options: object) => unknown }>('@keyv/postgres')
-    return keyvOn(new KeyvPostgres({ uri }))
+    const { KeyvPostgres } = requireAlternative<{ KeyvPostgres: new (options: object) => unknown }>('@keyv/postgres')
+    return createKeyv(new KeyvPostgres({ uri }))
   },
   async redis(port: string): Promise<Client> {
-    const [alone, together] = [
+    const [unpipelined, pipelined] = [
       await connectRedis(Number(port), { enableAutoPipelining: false }),
       await connectRedis(Number(port)),
     ]
-    const redis = () => (isOneAtATime ? alone : together)
+    const redis = () => (isOneAtATime ? unpipelined : pipelined)
     return {
       get: (key) => redis().get(key),
       set: (key, value, ms) => redis().set(key, value, 'PX', ms),
@@ -52,18 +52,18 @@ const clients = {
 
 const operations = {
   async reads(n: number): Promise<void> {
-    if ((await client.get(`key${n % keys}`)) !== payload(n % keys)) throw new Error('a read has a wrong value')
+    if ((await client.get(`key${n % keyCount}`)) !== payload(n % keyCount)) throw new Error('a read has a wrong value')
   },
-  writes: (n: number) => client.set(`key${n % keys}`, payload(n % keys), lifetimeMs),
-  counts: (n: number) => client.count?.(`count${n % keys}`),
+  writes: (n: number) => client.set(`key${n % keyCount}`, payload(n % keyCount), lifetimeMs),
+  counts: (n: number) => client.count?.(`count${n % keyCount}`),
   hot: () => client.count?.('hot'),
 }
 
-async function repeat(operation: keyof typeof operations, inflight: number, goesOn: (n: number) => boolean) {
+async function repeat(operation: keyof typeof operations, inflight: number, shouldContinue: (n: number) => boolean) {
   isOneAtATime = inflight === 1
   let n = 0
   const one = async (): Promise<void> => {
-    while (goesOn(n)) await operations[operation](n++)
+    while (shouldContinue(n)) await operations[operation](n++)
   }
   await Promise.all(Array.from({ length: inflight }, one))
   return n
@@ -72,14 +72,14 @@ async function repeat(operation: keyof typeof operations, inflight: number, goes
 const commands = {
   async open(system: keyof typeof clients, address: string): Promise<void> {
     client = await clients[system](address)
-    await repeat('writes', 64, (n) => n < keys)
+    await repeat('writes', 64, (n) => n < keyCount)
   },
 
   /** Operations a second; undefined if the system lacks the operation. */
   async rate(operation: keyof typeof operations, inflight: number, ms: number): Promise<number | undefined> {
     if (client.count === undefined && operation !== 'reads' && operation !== 'writes') return undefined
-    const begun = now()
-    return ((await repeat(operation, inflight, () => now() - begun < ms)) * 1_000) / (now() - begun)
+    const startedAt = now()
+    return ((await repeat(operation, inflight, () => now() - startedAt < ms)) * 1_000) / (now() - startedAt)
   },
 }
 

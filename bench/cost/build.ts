@@ -3,9 +3,9 @@ import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writ
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { buildSync } from 'esbuild'
-import { releaseFolder } from '../lib/release.js'
+import { releaseDir } from '../lib/release.js'
 
-const top = join(import.meta.dirname, '../..')
+const repoRoot = join(import.meta.dirname, '../..')
 
 interface Manifest {
   readonly inlinedDependencies: Readonly<Record<string, string>>
@@ -21,7 +21,7 @@ export interface Builds {
 export function buildAll(version: string): Builds {
   const scratch = mkdtempSync(join(tmpdir(), 'telepathine-cost-'))
   process.on('exit', () => rmSync(scratch, { recursive: true, force: true }))
-  symlinkSync(join(top, 'node_modules'), join(scratch, 'node_modules'))
+  symlinkSync(join(repoRoot, 'node_modules'), join(scratch, 'node_modules'))
   writeFileSync(join(scratch, 'package.json'), '{ "type": "module" }')
   buildSync({
     entryPoints: [join(import.meta.dirname, 'probe/main.ts')],
@@ -35,26 +35,26 @@ export function buildAll(version: string): Builds {
   return {
     probe: join(scratch, 'main.js'),
     // Paths of equal length give both processes the same heap.
-    released: bundle(releaseFolder(version), join(scratch, 'old')),
-    present: bundle(top, join(scratch, 'new')),
+    released: bundle(releaseDir(version), join(scratch, 'old')),
+    present: bundle(repoRoot, join(scratch, 'new')),
   }
 }
 
 /** Bundles sources as their package does, with the installed dependencies and an empty dashboard. */
-function bundle(sources: string, folder: string): string {
-  mkdirSync(join(folder, 'dist/dashboard'), { recursive: true })
+function bundle(sources: string, dir: string): string {
+  mkdirSync(join(dir, 'dist/dashboard'), { recursive: true })
   for (const name of ['lib', 'simulation', 'build', 'tsconfig.json']) {
-    cpSync(join(sources, name), join(folder, name), { recursive: true })
+    cpSync(join(sources, name), join(dir, name), { recursive: true })
   }
-  symlinkSync(join(top, 'node_modules'), join(folder, 'node_modules'))
-  const manifest = manifestIn(sources)
-  const installed = Object.entries(manifestIn(top).inlinedDependencies)
+  symlinkSync(join(repoRoot, 'node_modules'), join(dir, 'node_modules'))
+  const manifest = readManifest(sources)
+  const installed = Object.entries(readManifest(repoRoot).inlinedDependencies)
   const inlinedDependencies = Object.fromEntries(installed.filter(([name]) => name in manifest.inlinedDependencies))
-  writeFileSync(join(folder, 'package.json'), JSON.stringify({ ...manifest, inlinedDependencies }))
-  execFileSync(process.execPath, ['--import', 'tsx', 'build/bundle.ts'], { cwd: folder, stdio: 'inherit' })
-  return folder
+  writeFileSync(join(dir, 'package.json'), JSON.stringify({ ...manifest, inlinedDependencies }))
+  execFileSync(process.execPath, ['--import', 'tsx', 'build/bundle.ts'], { cwd: dir, stdio: 'inherit' })
+  return dir
 }
 
-function manifestIn(folder: string): Manifest {
-  return JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8')) as Manifest
+function readManifest(dir: string): Manifest {
+  return JSON.parse(readFileSync(join(dir, 'package.json'), 'utf8')) as Manifest
 }

@@ -3,7 +3,7 @@ import { spawnSync } from 'node:child_process'
 import { readFileSync, renameSync } from 'node:fs'
 
 /** The command to put before that of the measured process. */
-export function cachegrind(file: string): string[] {
+export function cachegrindCommand(file: string): string[] {
   if (spawnSync('valgrind', ['--version']).status !== 0) {
     throw new Error('valgrind must be on the path to count instructions: apt-get install valgrind')
   }
@@ -17,11 +17,11 @@ export function takeReading(file: string, point: 'first' | 'last'): void {
 }
 
 export function instructionsBetweenReadings(file: string): number {
-  return instructionsIn(`${file}.last`) - instructionsIn(`${file}.first`)
+  return readInstructionCount(`${file}.last`) - readInstructionCount(`${file}.first`)
 }
 
 /** Leaves out V8's optimizing compiler, whose work does not grow with the operations. */
-function instructionsIn(file: string): number {
+function readInstructionCount(file: string): number {
   let sum = 0
   let isCompiler = false
   for (const line of readFileSync(file, 'utf8').split('\n')) {

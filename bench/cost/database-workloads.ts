@@ -7,46 +7,46 @@ import express from 'express'
 import expressSession from 'express-session'
 import type { Dispatcher } from '../../lib/work/index.js'
 import { CountedDatabase } from './probe/counted-database.js'
-import type { Stage } from './probe/stage.js'
+import type { WorkloadCluster } from './probe/stage.js'
 import type { Counts } from './workload.js'
 
 const runs = 15
 const input = 'v'.repeat(100)
 /** Two peers know each other's queues after this time. A queue's first periodic work comes later. */
-const meetingMs = 500
+const discoveryMs = 500
 
-export async function job(stage: Stage, url: string): Promise<Counts> {
+export async function job(cluster: WorkloadCluster, url: string): Promise<Counts> {
   const database = new CountedDatabase(url)
-  const work = await dispatcherOn(stage, database)
+  const work = await createDispatcher(cluster, database)
   work.serve('echo', (value) => value, { durable: true })
-  await meet(stage, database)
+  await waitForDiscovery(cluster, database)
   return database.medians(runs, async () => work.outcome(await work.enqueue('echo', input)))
 }
 
-export async function delivery(stage: Stage, url: string): Promise<Counts> {
+export async function delivery(cluster: WorkloadCluster, url: string): Promise<Counts> {
   const database = new CountedDatabase(url)
-  const runJobs = await producerAndWorker(stage, database, 256)
+  const runJobs = await producerAndWorker(cluster, database, 256)
   return database.medians(runs, () => runJobs(1))
 }
 
-export async function backlog(stage: Stage, url: string): Promise<Counts> {
+export async function backlog(cluster: WorkloadCluster, url: string): Promise<Counts> {
   const jobs = 30
   const database = new CountedDatabase(url)
-  const runJobs = await producerAndWorker(stage, database, 1)
+  const runJobs = await producerAndWorker(cluster, database, 1)
   const { trips } = await database.medians(3, () => runJobs(jobs))
   return { trips: trips / jobs }
 }
 
-export async function polling(stage: Stage, url: string): Promise<Counts> {
+export async function polling(cluster: WorkloadCluster, url: string): Promise<Counts> {
   const users = 50
   const database = new CountedDatabase(url)
-  const work = await dispatcherOn(stage, database)
-  await meet(stage, database)
+  const work = await createDispatcher(cluster, database)
+  await waitForDiscovery(cluster, database)
   const token = await work.enqueue('import', input)
   const poll = async (): Promise<void> => {
     const isDone = work.progress(token).then(() => true)
     // The peer also asks itself about the job, and that response needs a timer.
-    while (!(await Promise.race([isDone, database.rested()]))) stage.time.step()
+    while (!(await Promise.race([isDone, database.waitUntilIdle()]))) cluster.time.step()
   }
   const { trips } = await database.medians(1, async () => {
     for (let user = 0; user < users; user++) await poll()
@@ -54,10 +54,10 @@ export async function polling(stage: Stage, url: string): Promise<Counts> {
   return { trips }
 }
 
-export async function session(stage: Stage, url: string): Promise<Counts> {
+export async function session(cluster: WorkloadCluster, url: string): Promise<Counts> {
   const database = new CountedDatabase(url)
-  const queue = await stage.library.openQueue(database.pool())
-  const store = (await stage.loadStores()).sessionStore(expressSession, queue.store('sessions'))
+  const queue = await cluster.library.openQueue(database.pool())
+  const store = (await cluster.loadStores()).sessionStore(expressSession, queue.store('sessions'))
   const cookie = { maxAge: 86_400_000 }
   const server = express()
     .use(expressSession({ store, cookie, secret: 'cost', resave: false, saveUninitialized: false }))
@@ -72,7 +72,7 @@ export async function session(stage: Stage, url: string): Promise<Counts> {
   const headers = { cookie: '' }
   const request = async (path: string): Promise<void> => {
     // Each request moves the end of its session, as on real time.
-    stage.time.step()
+    cluster.time.step()
     const sent = get({ host: '127.0.0.1', port, path, headers, agent: false })
     const [response] = (await once(sent, 'response')) as [IncomingMessage]
     headers.cookie ||= response.headers['set-cookie']?.[0]?.split(';')[0] ?? ''
@@ -84,30 +84,30 @@ export async function session(stage: Stage, url: string): Promise<Counts> {
   return { reading: reading.trips, writing: writing.trips }
 }
 
-async function dispatcherOn(stage: Stage, database: CountedDatabase): Promise<Dispatcher> {
-  const queue = await stage.library.openQueue(database.pool())
-  return new stage.library.Dispatcher(stage.start(), { queue })
+async function createDispatcher(cluster: WorkloadCluster, database: CountedDatabase): Promise<Dispatcher> {
+  const queue = await cluster.library.openQueue(database.pool())
+  return new cluster.library.Dispatcher(cluster.start(), { queue })
 }
 
-async function meet(stage: Stage, database: CountedDatabase): Promise<void> {
-  for (let ms = 0; ms < meetingMs; ms++) {
-    await database.rested()
-    stage.time.step()
+async function waitForDiscovery(cluster: WorkloadCluster, database: CountedDatabase): Promise<void> {
+  for (let ms = 0; ms < discoveryMs; ms++) {
+    await database.waitUntilIdle()
+    cluster.time.step()
   }
 }
 
 /** Returns a function that enqueues jobs together, and waits for their handlers on another peer. */
-async function producerAndWorker(stage: Stage, database: CountedDatabase, concurrency: number) {
-  const [producer, worker] = [await dispatcherOn(stage, database), await dispatcherOn(stage, database)]
+async function producerAndWorker(cluster: WorkloadCluster, database: CountedDatabase, concurrency: number) {
+  const [producer, worker] = [await createDispatcher(cluster, database), await createDispatcher(cluster, database)]
   const progress = new EventEmitter()
   let left = 0
   const handler = async (): Promise<void> => {
     // The handler outlasts the running statement, so that no race decides which statement stores its outcome.
-    await database.rested()
+    await database.waitUntilIdle()
     if (--left === 0) progress.emit('done')
   }
   worker.serve('job', handler, { durable: true, concurrency })
-  await meet(stage, database)
+  await waitForDiscovery(cluster, database)
   return (jobs: number): Promise<unknown> => {
     left = jobs
     return Promise.all([once(progress, 'done'), ...Array.from({ length: jobs }, () => producer.enqueue('job', input))])

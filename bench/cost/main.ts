@@ -8,7 +8,7 @@ import { Argument, Command } from 'commander'
 import { buildAll } from './build.js'
 import { baseline, ceilings } from './ceilings.js'
 import { measure } from './measure.js'
-import { rowsOf } from './rows.js'
+import { compareCosts } from './rows.js'
 import { workloads } from './workloads.js'
 
 const columnWidths = [30, 32, 32, 6, 8]
@@ -21,25 +21,26 @@ const command = new Command('npm run cost --')
 const { jobs } = command.opts<{ jobs: string }>()
 if (!/^[1-9]\d*$/.test(jobs)) command.error(`--jobs must be a positive integer, got ${jobs}`)
 
-const waiting = command.args.length > 0 ? [...command.args] : names
+const remaining = command.args.length > 0 ? [...command.args] : names
 const builds = buildAll(baseline)
 const failures: string[] = []
 print('row', baseline, 'sources', 'ratio', 'ceiling', 'operation')
-await Promise.all(Array.from({ length: Number(jobs) }, compareWaiting))
+await Promise.all(Array.from({ length: Number(jobs) }, compareRemaining))
 for (const failure of failures) console.log(`failed: ${failure}`)
 process.exitCode = failures.length === 0 ? 0 : 1
 
-async function compareWaiting(): Promise<void> {
-  for (let name = waiting.shift(); name !== undefined; name = waiting.shift()) {
+async function compareRemaining(): Promise<void> {
+  for (let name = remaining.shift(); name !== undefined; name = remaining.shift()) {
     await compare(name).catch((error: unknown) => failures.push(`${name}: ${String(error)}`))
   }
 }
 
 async function compare(name: string): Promise<void> {
-  for (const row of rowsOf(await measure(name, builds), ceilings[name])) {
+  for (const row of compareCosts(await measure(name, builds), ceilings[name])) {
     const [title, ratio] = [`${name} ${row.quantity}`, row.ratio.toFixed(3)]
-    print(title, row.released, row.present, ratio, String(row.ceiling), workloads[name]?.about ?? '')
-    if (!row.holds) failures.push(`${title} must be above 0 and at most ${row.ceiling} times ${baseline}, got ${ratio}`)
+    print(title, row.released, row.present, ratio, String(row.ceiling), workloads[name]?.description ?? '')
+    if (!row.passes)
+      failures.push(`${title} must be above 0 and at most ${row.ceiling} times ${baseline}, got ${ratio}`)
   }
 }
 

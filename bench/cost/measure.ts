@@ -6,20 +6,20 @@ import { promisify } from 'node:util'
 import { type PostgresServer, startPostgres } from '../lib/postgres-server.js'
 import { until } from '../lib/time.js'
 import type { Builds } from './build.js'
-import { cachegrind, instructionsBetweenReadings } from './cachegrind.js'
+import { cachegrindCommand, instructionsBetweenReadings } from './cachegrind.js'
 import type { Measurement } from './rows.js'
 import type { Counts, TrafficWorkload, Workload } from './workload.js'
 import { workloads } from './workloads.js'
 
 /** Ports are fixed, because names decide the peers' order. They lie between the tests' and ephemeral ones. */
-const portMin = 32_000
-const portsOfWorkload = 40
+const basePort = 32_000
+const portsPerWorkload = 40
 const timeoutMs = 900_000
 /** One more random number changes whom peers choose. The mean of several seeds moves much less. */
 const trafficSeeds = 4
 
 /** One thread, and no full collection: that would fall into some runs only, and discards optimized code. */
-const steadyV8 = [
+const deterministicV8Flags = [
   '--predictable',
   '--min-semi-space-size=4',
   '--max-semi-space-size=4',
@@ -33,17 +33,17 @@ const steadyV8 = [
 /** Runs a workload with both packages, on the same ports and with the same seeds. */
 export async function measure(name: string, { probe, released, present }: Builds): Promise<Measurement> {
   const workload = workloads[name] as Workload
-  const lockPort = portMin + portsOfWorkload * Object.keys(workloads).indexOf(name)
+  const lockPort = basePort + portsPerWorkload * Object.keys(workloads).indexOf(name)
 
-  async function runsWith(folder: string, server?: PostgresServer): Promise<Counts[]> {
-    const readings = join(folder, name)
-    const args = [probe, name, folder, String(lockPort + 1), readings]
+  async function runsWith(dir: string, server?: PostgresServer): Promise<Counts[]> {
+    const readings = join(dir, name)
+    const args = [probe, name, dir, String(lockPort + 1), readings]
     if (workload.kind === 'instructions') {
-      const flags = [...steadyV8, ...(workload.v8Flags ?? [])]
-      const { operations = NaN } = await run([...cachegrind(readings), ...seededNode(1), ...flags, ...args])
+      const flags = [...deterministicV8Flags, ...(workload.v8Flags ?? [])]
+      const { operations = NaN } = await run([...cachegrindCommand(readings), ...seededNode(1), ...flags, ...args])
       return [{ instructions: instructionsBetweenReadings(readings) / operations }]
     }
-    if (server !== undefined) return [await run([...seededNode(1), ...args, await server.fresh()])]
+    if (server !== undefined) return [await run([...seededNode(1), ...args, await server.createDatabase()])]
     const { seeds = trafficSeeds } = workload as TrafficWorkload
     const runs: Counts[] = []
     for (let seed = 1; seed <= seeds; seed++) runs.push(await run([...seededNode(seed), ...args]))

@@ -1,8 +1,8 @@
 /** A partition and its healing. Loopback cannot be split, so each package runs them in its own simulator. */
 import { subscribe } from 'node:diagnostics_channel'
 import type { LinkDownMessage } from '../../lib/diagnostics.js'
-import type { Stage } from './probe/stage.js'
-import { checkConsistent, checkMembers, simulate } from './simulated.js'
+import type { WorkloadCluster } from './probe/stage.js'
+import { checkConsistent, checkMembers, createSimulation } from './simulated.js'
 import type { Counts } from './workload.js'
 
 const formingMs = 8_000
@@ -10,8 +10,8 @@ const formingMs = 8_000
 const phaseMs = 10_000
 
 /** Splits a cluster in halves, in which each peer writes a key. The counts are means for one peer. */
-export async function partition(stage: Stage, size: number): Promise<Counts> {
-  const sim = await simulate(stage, { peers: size, loss: 0.01 })
+export async function partition(cluster: WorkloadCluster, size: number): Promise<Counts> {
+  const sim = await createSimulation(cluster, { peers: size, loss: 0.01 })
   const connections = countConnections()
   const runPhase = async (): Promise<{ bytes: number; connections: number }> => {
     const [bytesBefore, connectionsBefore] = [sim.stats().bytes, connections()]

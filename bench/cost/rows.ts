@@ -1,4 +1,4 @@
-import { writeNumber } from '../lib/table.js'
+import { formatNumber } from '../lib/table.js'
 import type { Counts } from './workload.js'
 
 /** The counts of each run of a workload. */
@@ -14,18 +14,18 @@ export interface CostRow {
   readonly present: string
   readonly ratio: number
   readonly ceiling: number
-  readonly holds: boolean
+  readonly passes: boolean
 }
 
 /** Compares the means. A row without a ceiling or a count fails, so that a blind counter cannot pass. */
-export function rowsOf(measurement: Measurement, ceilings: Counts = {}): CostRow[] {
+export function compareCosts(measurement: Measurement, ceilings: Counts = {}): CostRow[] {
   return Object.keys({ ...ceilings, ...measurement.present[0] }).map((quantity) => {
     const valuesOf = (runs: readonly Counts[]): number[] => runs.map((counts) => counts[quantity] ?? NaN)
     const [released, present] = [valuesOf(measurement.released), valuesOf(measurement.present)]
     const ratio = mean(present) / mean(released)
     const ceiling = ceilings[quantity] ?? NaN
-    const holds = ratio > 0 && ratio <= ceiling
-    return { quantity, released: withRange(released), present: withRange(present), ratio, ceiling, holds }
+    const passes = ratio > 0 && ratio <= ceiling
+    return { quantity, released: formatWithRange(released), present: formatWithRange(present), ratio, ceiling, passes }
   })
 }
 
@@ -33,7 +33,7 @@ function mean(values: readonly number[]): number {
   return values.reduce((sum, value) => sum + value, 0) / values.length
 }
 
-function withRange(values: readonly number[]): string {
-  const [min, max] = [writeNumber(Math.min(...values)), writeNumber(Math.max(...values))]
-  return min === max ? min : `${writeNumber(mean(values))} (${min}–${max})`
+function formatWithRange(values: readonly number[]): string {
+  const [min, max] = [formatNumber(Math.min(...values)), formatNumber(Math.max(...values))]
+  return min === max ? min : `${formatNumber(mean(values))} (${min}–${max})`
 }

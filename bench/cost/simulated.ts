@@ -1,17 +1,17 @@
 /** A cluster in the simulator of the measured package, for networks that loopback cannot imitate. */
 import type { Simulation, SimulationOptions } from '../../simulation/index.js'
-import type { Stage } from './probe/stage.js'
+import type { WorkloadCluster } from './probe/stage.js'
 
-export async function simulate(stage: Stage, options: SimulationOptions): Promise<Simulation> {
-  const { Simulation } = await stage.loadSimulation()
+export async function createSimulation(cluster: WorkloadCluster, options: SimulationOptions): Promise<Simulation> {
+  const { Simulation } = await cluster.loadSimulation()
   // A flag of V8 seeds `Math.random`.
   return new Simulation({ ...options, seed: Math.floor(Math.random() * 2 ** 31) })
 }
 
 /** Throws if the peers disagree, or have violated an invariant. */
 export function checkConsistent(sim: Simulation): void {
-  const [fault] = [...sim.differences(), ...sim.violations.map(({ invariant, found }) => `${invariant}: ${found}`)]
-  if (fault !== undefined) throw new Error(`the healed cluster must be consistent, got ${fault}`)
+  const [problem] = [...sim.differences(), ...sim.violations.map(({ invariant, found }) => `${invariant}: ${found}`)]
+  if (problem !== undefined) throw new Error(`the healed cluster must be consistent, got ${problem}`)
 }
 
 /** Throws unless each peer lists exactly the peers that it reaches. A cluster that does nothing would look cheap. */

@@ -1,4 +1,4 @@
-import type { Stage } from './probe/stage.js'
+import type { WorkloadCluster } from './probe/stage.js'
 
 /** The cost of one operation by quantity, such as `{ connections: 8, bytes: 9_000 }`. */
 export type Counts = Readonly<Record<string, number>>
@@ -11,23 +11,23 @@ export type Workload = InstructionWorkload | TrafficWorkload | DatabaseWorkload
 /** Runs under valgrind, on virtual time. */
 export interface InstructionWorkload {
   readonly kind: 'instructions'
-  readonly about: string
+  readonly description: string
   readonly v8Flags?: readonly string[]
-  prepare(stage: Stage): Promise<Round>
+  prepare(cluster: WorkloadCluster): Promise<Round>
 }
 
 /** Counts traffic or memory on virtual time, once for each of several seeds. */
 export interface TrafficWorkload {
   readonly kind: 'traffic'
-  readonly about: string
+  readonly description: string
   /** Default 4. */
   readonly seeds?: number
-  count(stage: Stage): Promise<Counts>
+  count(cluster: WorkloadCluster): Promise<Counts>
 }
 
 /** Runs with a private PostgreSQL. Virtual time passes only by `TurnTime.step`. */
 export interface DatabaseWorkload {
   readonly kind: 'database'
-  readonly about: string
-  count(stage: Stage, url: string): Promise<Counts>
+  readonly description: string
+  count(cluster: WorkloadCluster, url: string): Promise<Counts>
 }

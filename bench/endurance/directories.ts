@@ -1,20 +1,20 @@
 /** The `persistShared` directories of the soak test, and the limit on their size. */
 import { join } from 'node:path'
 import { thresholds } from '../../lib/common/pure/thresholds.js'
-import { folderBytes } from '../lib/folders.js'
+import { directoryBytes } from '../lib/folders.js'
 
 /** Each process's directory, which its replacement inherits. Two processes share one, and the last has none. */
-export const directoryOfProcess = ['long-lived', 'reused', 'shared', 'shared', undefined] as const
+export const processDirectories = ['long-lived', 'reused', 'shared', 'shared', undefined] as const
 
-export type Directory = NonNullable<(typeof directoryOfProcess)[number]>
+export type Directory = NonNullable<(typeof processDirectories)[number]>
 
-export const directories = [...new Set(directoryOfProcess)].filter((name) => name !== undefined)
+export const directories = [...new Set(processDirectories)].filter((name) => name !== undefined)
 
 export const directorySizes = (parent: string): Record<string, number> =>
-  Object.fromEntries(directories.map((name) => [`${name} directory`, folderBytes(join(parent, name))]))
+  Object.fromEntries(directories.map((name) => [`${name} directory`, directoryBytes(join(parent, name))]))
 
 /** docs/persistence.md tells users to allow three times their data per process. Small files aren't compacted. */
-export function directoryBytesMax(name: Directory, compactedBytes: number): number {
-  const processes = directoryOfProcess.filter((each) => each === name).length
+export function maxDirectoryBytes(name: Directory, compactedBytes: number): number {
+  const processes = processDirectories.filter((each) => each === name).length
   return processes * (3 * compactedBytes + thresholds.persistSlackBytes)
 }

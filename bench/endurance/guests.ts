@@ -9,38 +9,41 @@
 import type { GuestCommands } from '../children/guests.js'
 import { spawnChild } from '../lib/child.js'
 import { log } from '../lib/report.js'
-import { sample, type Sample } from '../lib/sample.js'
+import { summarize, type SampleStats } from '../lib/sample.js'
 import { now, sleep } from '../lib/time.js'
 
 const killEvery = 200
-const looks = 60
+const sampleCount = 60
 
 /** Lets up to `count` guests pass in `wholeMs`. Returns how many did, and the memory of the peer that stays. */
-export async function hostGuests(count: number, wholeMs: number): Promise<Record<string, number | Sample | undefined>> {
-  const forgetAfterMS = wholeMs / 8
+export async function hostGuests(
+  count: number,
+  durationMs: number,
+): Promise<Record<string, number | SampleStats | undefined>> {
+  const forgetAfterMS = durationMs / 8
   const host = await spawnChild<GuestCommands>('guests', { execArgv: ['--expose-gc'] })
   const seed = await host.call('stay', forgetAfterMS)
   let guests = await spawnChild<GuestCommands>('guests')
   const megabytes: number[] = []
-  const begun = now()
-  let passed = 0
-  while (megabytes.length < looks) {
-    if (now() - begun >= ((megabytes.length + 1) * wholeMs) / looks) {
+  const startedAt = now()
+  let guestCount = 0
+  while (megabytes.length < sampleCount) {
+    if (now() - startedAt >= ((megabytes.length + 1) * durationMs) / sampleCount) {
       megabytes.push((await host.call('usedBytes')) / 1e6)
-      log(`${megabytes.length} of ${looks}: ${passed} guests, ${megabytes.at(-1)?.toFixed(2)} MB`)
+      log(`${megabytes.length} of ${sampleCount}: ${guestCount} guests, ${megabytes.at(-1)?.toFixed(2)} MB`)
       continue
     }
     await guests.call('replace', seed, forgetAfterMS)
     await host.call('use')
-    if (++passed % killEvery === 0) {
+    if (++guestCount % killEvery === 0) {
       guests.signal('SIGKILL')
       guests = await spawnChild<GuestCommands>('guests')
     }
-    await sleep(Math.max(0, begun + (passed * wholeMs) / count - now()))
+    await sleep(Math.max(0, startedAt + (guestCount * durationMs) / count - now()))
   }
   return {
-    guests: passed,
-    'MB of heap and buffers, third quarter': sample(megabytes.slice(looks / 2, looks * 0.75)),
-    'MB of heap and buffers, last quarter': sample(megabytes.slice(looks * 0.75)),
+    guests: guestCount,
+    'MB of heap and buffers, third quarter': summarize(megabytes.slice(sampleCount / 2, sampleCount * 0.75)),
+    'MB of heap and buffers, last quarter': summarize(megabytes.slice(sampleCount * 0.75)),
   }
 }

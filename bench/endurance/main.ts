@@ -8,19 +8,19 @@
 import { mkdirSync, openSync, readFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
-import { happens, seededRandom, shuffle } from '../../lib/common/pure/random.js'
+import { randomChance, seededRandom, shuffle } from '../../lib/common/pure/random.js'
 import type { EnduranceCommands } from '../children/endurance.js'
 import { endAll, spawnChild, type Child } from '../lib/child.js'
-import { folderBytes, scratchFolder } from '../lib/folders.js'
+import { directoryBytes, createTempDir } from '../lib/folders.js'
 import { freePorts } from '../lib/peers.js'
 import { log } from '../lib/report.js'
 import { now, sleep } from '../lib/time.js'
-import { directories, directoryBytesMax, directoryOfProcess, directorySizes, type Directory } from './directories.js'
+import { directories, maxDirectoryBytes, processDirectories, directorySizes, type Directory } from './directories.js'
 import { hostGuests } from './guests.js'
 import { MessageModel, type Incarnation } from './messages.js'
 import type { Observation, Operation, View } from './operations.js'
 import { TableModel } from './tables.js'
-import { activeTables, allTables, drawCleanUp, drawStep, retiredTables } from './workload.js'
+import { activeTables, allTables, generateCleanup, generateStep, retiredTables } from './workload.js'
 
 interface Member extends Incarnation {
   readonly port: number
@@ -28,8 +28,10 @@ interface Member extends Incarnation {
   readonly child: Child<EnduranceCommands>
 }
 
-const text = { type: 'string' } as const
-const { values: args } = parseArgs({ options: { minutes: text, seed: text, guests: text, snapshots: text } })
+const stringOption = { type: 'string' } as const
+const { values: args } = parseArgs({
+  options: { minutes: stringOption, seed: stringOption, guests: stringOption, snapshots: stringOption },
+})
 const [minutes, seed, guests] = [Number(args.minutes ?? 40), Number(args.seed ?? 1), Number(args.guests ?? 0)]
 if (!(minutes > 0)) throw new Error(`--minutes must be a positive number, got ${args.minutes}`)
 if (!Number.isSafeInteger(seed)) throw new Error(`--seed must be an integer, got ${args.seed}`)
@@ -39,27 +41,27 @@ if (args.snapshots !== undefined) mkdirSync(args.snapshots, { recursive: true })
 
 const [stepsPerRound, stepMs] = [8, 125]
 /** The chance that a round ends a process. */
-const endChance = 0.1
+const terminationProbability = 0.1
 /** How long the processes may take to agree with the model after a round. */
-const settleMs = 30_000
-const differencesMax = 100
-const looks = 8
+const settleTimeoutMs = 30_000
+const maxDifferences = 100
+const reportCount = 8
 
 const random = seededRandom(seed)
-const folder = scratchFolder()
-const journal = openSync(join(folder, 'journal'), 'a+')
+const runDir = createTempDir()
+const journal = openSync(join(runDir, 'journal'), 'a+')
 const incarnations: Member[] = []
 const tables = new TableModel()
-const messages = new MessageModel(incarnations, differ)
+const messages = new MessageModel(incarnations, reportDifference)
 const counts: Record<string, number> = {}
 const count = (what: string): void => void (counts[what] = (counts[what] ?? 0) + 1)
 let live: Member[] = []
 let [round, step, differences, slowestMs] = [0, 0, 0, 0]
 let unread = ''
 
-const goesOn = (): boolean => differences < differencesMax
+const shouldContinue = (): boolean => differences < maxDifferences
 
-function differ(difference: string): void {
+function reportDifference(difference: string): void {
   differences++
   console.log(`difference in round ${round}: ${difference}`)
 }
@@ -86,19 +88,24 @@ async function start(
     latest: new Map(),
   }
   incarnations.push(member)
-  const view = await child.call('start', { serial, port, seeds, folder, directory }, settled)
+  const view = await child.call('start', { serial, port, seeds, runDir, directory }, settled)
   member.joinedAt = now()
-  for (const difference of tables.differences([view])) differ(`on joining, ${difference}`)
+  for (const difference of tables.differences([view])) reportDifference(`on joining, ${difference}`)
   return member
 }
 
 /** Has a process execute operations, and applies them to the model. */
-async function execute(member: Member, operations: Operation[], how: 'run' | 'stop', isDoomed = false): Promise<void> {
+async function execute(
+  member: Member,
+  operations: Operation[],
+  how: 'run' | 'stop',
+  willBeKilled = false,
+): Promise<void> {
   for (const each of operations) {
     count('table' in each ? `${each.table.split(' ')[0]} ${each.kind}` : each.kind)
     if (each.kind === 'say') member.saidAt.push(now())
     else if (each.kind === 'call' || each.kind === 'job') messages.expect(each, member)
-    else tables.apply(each, step, isDoomed)
+    else tables.apply(each, step, willBeKilled)
   }
   await member.child.call(how, operations)
 }
@@ -110,7 +117,7 @@ async function end(member: Member, operations: Operation[], isKill: boolean): Pr
   log(`round ${round}: process ${member.serial} at ${member.name} ${isKill ? 'is killed' : 'stops'}`)
   if (isKill) {
     const executing = execute(member, operations, 'run', true).catch(() => undefined)
-    await (happens(random, 0.5) ? executing : sleep(random.below(3)))
+    await (randomChance(random, 0.5) ? executing : sleep(random.below(3)))
     member.child.signal('SIGKILL')
     await executing
   } else {
@@ -135,7 +142,7 @@ function readJournal(): void {
 async function settle(shared: string[], ended?: Member, killed?: Member): Promise<void> {
   const writers = ended === undefined ? live : [...live, ended]
   const names = [...shared, ...writers.map(({ name }) => `keys ${name}`)]
-  const begun = now()
+  const startedAt = now()
   let views: View[]
   let found: string[]
   do {
@@ -146,39 +153,41 @@ async function settle(shared: string[], ended?: Member, killed?: Member): Promis
     readJournal()
     found = [
       ...tables.differences(views),
-      ...writers.flatMap((sender) => messages.unheard(sender, live, sender === killed)),
+      ...writers.flatMap((sender) => messages.findMissingEvents(sender, live, sender === killed)),
       ...messages.unfinished(killed),
       ...lists.filter((list) => String([...list].sort()) !== members).map((list) => `alive for ${list.join(', ')}`),
     ]
-  } while (found.length > 0 && now() - begun < settleMs)
-  slowestMs = Math.max(slowestMs, now() - begun)
-  for (const difference of found) differ(difference)
+  } while (found.length > 0 && now() - startedAt < settleTimeoutMs)
+  slowestMs = Math.max(slowestMs, now() - startedAt)
+  for (const difference of found) reportDifference(difference)
   tables.adopt(views[0] ?? {})
   messages.closeRound(killed)
   if (killed && first.latest.get(killed.serial) !== killed.saidAt.length) count('kills that lost events')
   const { unfinished, dead } = await first.child.call('jobsLeft')
-  if (unfinished > 0 || dead !== messages.counts['dead letters']) differ(`${unfinished} jobs are left, ${dead} dead`)
+  if (unfinished > 0 || dead !== messages.counts['dead letters'])
+    reportDifference(`${unfinished} jobs are left, ${dead} dead`)
 }
 
 /** Runs the steps of one round. Meanwhile it replaces the process that ended `before`, or may end one and return it. */
-async function play(before: Member | undefined): Promise<Member | undefined> {
+async function runRound(before: Member | undefined): Promise<Member | undefined> {
   const retired = shuffle(random, retiredTables(round))
   const joining =
     before &&
     start(
-      happens(random, 0.5) ? before.port : undefined,
+      randomChance(random, 0.5) ? before.port : undefined,
       before.directory,
       [(live[random.below(4)] as Member).name],
       retired.slice(0, 500),
     )
-  const ended = before === undefined && happens(random, endChance) ? live[1 + random.below(4)] : undefined
-  const killed = happens(random, 0.5) ? ended : undefined
+  const ended =
+    before === undefined && randomChance(random, terminationProbability) ? live[1 + random.below(4)] : undefined
+  const killed = randomChance(random, 0.5) ? ended : undefined
   const lastStep = random.below(stepsPerRound)
   let ending: Promise<void> | undefined
-  await execute(first, drawCleanUp(random, round), 'run')
+  await execute(first, generateCleanup(random, round), 'run')
   for (let i = 0; i < stepsPerRound; i++, step++) {
     const running = live.map(async (member) => {
-      const operations = drawStep(random, round, member)
+      const operations = generateStep(random, round, member)
       if (member !== ended || i < lastStep) return execute(member, operations, 'run', member === killed)
       ending = end(member, operations, member === killed)
       if (member === killed) await ending
@@ -189,22 +198,22 @@ async function play(before: Member | undefined): Promise<Member | undefined> {
   await ending
   if (joining !== undefined) live.push(await joining)
   readJournal()
-  if (ended !== undefined) await first.child.call('run', messages.handOver(ended, first))
+  if (ended !== undefined) await first.child.call('run', messages.reassignJobs(ended, first))
   await settle([...activeTables(round), ...retired.slice(0, 10)], ended, killed)
-  if (ended !== undefined) tables.forget(`keys ${ended.name}`)
+  if (ended !== undefined) tables.remove(`keys ${ended.name}`)
   return ended
 }
 
 /** Prints the memory of the first process, and what it holds. */
-async function look(minute: number): Promise<void> {
+async function reportMemory(minute: number): Promise<void> {
   const metrics = await (await fetch(`http://${first.name}/metrics`)).text()
   const held = metrics.matchAll(/^telepathine_((?:members|shared_entries|(?:shared|state|event)_bytes)\S*) (\d+)$/gm)
   const figures = {
     ...(await first.child.call('memory')),
     ...Object.fromEntries([...held].map(([, name = '', value]) => [name.replaceAll('"', ''), Number(value)])),
-    'live maps': tables.names('map'),
-    'live counters': tables.names('counter'),
-    ...directorySizes(folder),
+    'live maps': tables.countNonEmpty('map'),
+    'live counters': tables.countNonEmpty('counter'),
+    ...directorySizes(runDir),
   }
   console.log(JSON.stringify({ minute, round, processes: incarnations.length, ...figures }))
 }
@@ -215,41 +224,43 @@ async function checkDirectories(): Promise<void> {
   for (const { child } of live) child.signal('SIGKILL')
   await endAll(live.map(({ child }) => child))
   for (const directory of directories) {
-    const path = join(folder, directory)
-    const bytes = folderBytes(path)
+    const path = join(runDir, directory)
+    const bytes = directoryBytes(path)
     const child = await spawnChild<EnduranceCommands>('endurance')
     const view = await child.call('restore', path, allTables(round))
     await child.end()
-    for (const difference of tables.differences([view])) differ(`in the ${directory} directory, ${difference}`)
-    const compactedBytes = folderBytes(path)
-    const bytesMax = directoryBytesMax(directory, compactedBytes)
-    if (bytes > bytesMax) differ(`the ${directory} directory has ${bytes} bytes, but the limit is ${bytesMax}`)
+    for (const difference of tables.differences([view]))
+      reportDifference(`in the ${directory} directory, ${difference}`)
+    const compactedBytes = directoryBytes(path)
+    const maxBytes = maxDirectoryBytes(directory, compactedBytes)
+    if (bytes > maxBytes)
+      reportDifference(`the ${directory} directory has ${bytes} bytes, but the limit is ${maxBytes}`)
     console.log(JSON.stringify({ directory, bytes, compactedBytes }))
   }
 }
 
-const first = await start(undefined, directoryOfProcess[0], [], [])
+const first = await start(undefined, processDirectories[0], [], [])
 live.push(first)
-for (const directory of directoryOfProcess.slice(1)) live.push(await start(undefined, directory, [first.name], []))
+for (const directory of processDirectories.slice(1)) live.push(await start(undefined, directory, [first.name], []))
 log(`seed ${seed}, ${minutes} minutes, Node.js ${process.version}`)
-await look(0)
+await reportMemory(0)
 const hosting = guests > 0 ? hostGuests(guests, minutes * 60_000) : undefined
-const begun = now()
+const startedAt = now()
 let ended: Member | undefined
-for (let i = 1; i <= looks && goesOn(); i++) {
-  const minute = (i * minutes) / looks
-  for (; goesOn() && (now() - begun < minute * 60_000 || ended !== undefined); round++) {
-    ended = await play(ended)
+for (let i = 1; i <= reportCount && shouldContinue(); i++) {
+  const minute = (i * minutes) / reportCount
+  for (; shouldContinue() && (now() - startedAt < minute * 60_000 || ended !== undefined); round++) {
+    ended = await runRound(ended)
   }
   await settle([...activeTables(round), ...retiredTables(round)])
-  await look(minute)
-  if (args.snapshots !== undefined && i % (looks / 2) === 0) {
-    await first.child.call('snapshot', resolve(args.snapshots, `${i === looks ? 'end' : 'middle'}.heapsnapshot`))
+  await reportMemory(minute)
+  if (args.snapshots !== undefined && i % (reportCount / 2) === 0) {
+    await first.child.call('snapshot', resolve(args.snapshots, `${i === reportCount ? 'end' : 'middle'}.heapsnapshot`))
     // A snapshot blocks the process, so the others may have dropped it.
     await settle(activeTables(round))
   }
 }
-if (hosting !== undefined && goesOn()) console.log(JSON.stringify(await hosting))
-if (goesOn()) await checkDirectories()
+if (hosting !== undefined && shouldContinue()) console.log(JSON.stringify(await hosting))
+if (shouldContinue()) await checkDirectories()
 console.log(JSON.stringify({ ...counts, ...messages.counts, 'slowest check, ms': Math.round(slowestMs), differences }))
 process.exit(differences === 0 ? 0 : 1)

@@ -1,6 +1,6 @@
 /** The model of events, calls and jobs, and of the order in which keys change. */
-import { eventDurationMs } from '../../lib/peer/option-checks.js'
-import { attemptsMax, type Call, type Job, type Observation, type Outcome } from './operations.js'
+import { defaultEventDurationMs } from '../../lib/peer/option-checks.js'
+import { maxAttempts, type Call, type Job, type Observation, type Outcome } from './operations.js'
 
 /** What the model knows of a process. */
 export interface Incarnation {
@@ -23,7 +23,7 @@ interface Task {
 }
 
 /** Half of an event's duration. A newcomer must hear the events that are this young at its start. */
-const replayedMs = eventDurationMs / 2
+const replayWindowMs = defaultEventDurationMs / 2
 
 /** Checks each observation as it arrives, and the calls and jobs of a round at its end. */
 export class MessageModel {
@@ -36,12 +36,12 @@ export class MessageModel {
     'dead letters': 0,
   }
   readonly #incarnations: readonly Incarnation[]
-  readonly #differ: (difference: string) => void
+  readonly #reportDifference: (difference: string) => void
   readonly #tasks = new Map<number, Task>()
 
-  constructor(incarnations: readonly Incarnation[], differ: (difference: string) => void) {
+  constructor(incarnations: readonly Incarnation[], reportDifference: (difference: string) => void) {
     this.#incarnations = incarnations
-    this.#differ = differ
+    this.#reportDifference = reportDifference
   }
 
   expect(operation: Call | Job, caller: Incarnation): void {
@@ -49,18 +49,19 @@ export class MessageModel {
   }
 
   observe(by: Incarnation, seen: Observation): void {
-    const context = seen.kind === 'heard' ? this.#contextOf(by, seen.sender, seen.serial) : ''
-    if (!this.#accepts(by, seen)) this.#differ(`process ${by.serial} must not report ${JSON.stringify(seen)}${context}`)
+    const context = seen.kind === 'heard' ? this.#describeContext(by, seen.sender, seen.serial) : ''
+    if (!this.#accepts(by, seen))
+      this.#reportDifference(`process ${by.serial} must not report ${JSON.stringify(seen)}${context}`)
   }
 
   /** Distinguishes a repeated event from a gap, and shows whether the events were about to expire. */
-  #contextOf(by: Incarnation, sender: number, serial: number): string {
+  #describeContext(by: Incarnation, sender: number, serial: number): string {
     const ageMs = Math.round(by.startedAt - (this.#incarnations[sender]?.saidAt[serial - 1] ?? NaN))
     return `; previous event: ${by.latest.get(sender) ?? 'none'}; age at the receiver's start: ${ageMs} ms`
   }
 
   /** Moves the unfinished jobs of an ended process to another, which must run the returned operations. */
-  handOver(from: Incarnation, to: Incarnation): Job[] {
+  reassignJobs(from: Incarnation, to: Incarnation): Job[] {
     return [...this.#tasks.values()].flatMap((task) => {
       if (task.caller !== from || task.outcome !== undefined || task.operation.kind !== 'job') return []
       task.caller = to
@@ -75,7 +76,7 @@ export class MessageModel {
   }
 
   /** Describes the receivers that lack events. Of a killed sender, all must have what any of them has. */
-  unheard(sender: Incarnation, receivers: readonly Incarnation[], isKilled: boolean): string[] {
+  findMissingEvents(sender: Incarnation, receivers: readonly Incarnation[], isKilled: boolean): string[] {
     const heard = receivers.filter((each) => each !== sender).map(({ latest }) => latest.get(sender.serial) ?? 0)
     const due = isKilled ? Math.max(...heard) : sender.saidAt.length
     if (heard.every((serial) => serial === due)) return []
@@ -87,10 +88,10 @@ export class MessageModel {
     for (const task of this.#tasks.values()) {
       const { operation, caller, runs, outcome } = task
       const isCall = operation.kind === 'call'
-      if (isCall ? this.#isRightCall(operation, task, killed) : this.#isRightJob(operation, task, killed)) continue
-      const begun = runs.map(({ attempt, by }) => `attempt ${attempt} in process ${by.serial}`).join(', ')
+      if (isCall ? this.#isValidCall(operation, task, killed) : this.#isValidJob(operation, task, killed)) continue
+      const attemptList = runs.map(({ attempt, by }) => `attempt ${attempt} in process ${by.serial}`).join(', ')
       const asked = `${JSON.stringify(operation)} of process ${caller.serial}`
-      this.#differ(`${asked} ended as ${JSON.stringify(outcome)}, after ${begun || 'no attempt'}`)
+      this.#reportDifference(`${asked} ended as ${JSON.stringify(outcome)}, after ${attemptList || 'no attempt'}`)
     }
     this.#tasks.clear()
   }
@@ -109,11 +110,11 @@ export class MessageModel {
       if (!seen.isIntact || sender === undefined || sender === by || seen.serial > sender.saidAt.length) return false
       if (before !== undefined && seen.serial <= before + 1) return seen.serial === before + 1
       const skippedAt = sender.saidAt[seen.serial - 2] ?? -Infinity
-      if (skippedAt >= by.startedAt - replayedMs) return false
+      if (skippedAt >= by.startedAt - replayWindowMs) return false
       if (before === undefined) return true
       // A documented limit: a newcomer can hear an event whose life a delay has prolonged, and miss later ones that
       // expired before it had joined.
-      if (skippedAt + eventDurationMs > by.joinedAt) return false
+      if (skippedAt + defaultEventDurationMs > by.joinedAt) return false
       this.counts['gaps of newcomers']++
       return true
     }
@@ -126,7 +127,7 @@ export class MessageModel {
     return true
   }
 
-  #isRightCall({ id, throws, idempotent }: Call, { caller, runs, outcome }: Task, killed?: Incarnation): boolean {
+  #isValidCall({ id, throws, idempotent }: Call, { caller, runs, outcome }: Task, killed?: Incarnation): boolean {
     const elsewhere = runs.filter(({ by }) => by !== killed).length
     if (runs.length > 1) this.counts['calls repeated']++
     if (runs.length > 1 && !(idempotent && runs.length === 2 && elsewhere === 1)) return false
@@ -139,21 +140,21 @@ export class MessageModel {
     return killed !== undefined && outcome.peer === killed.name && !idempotent && elsewhere === 0 && isHonest
   }
 
-  #isRightJob({ id, failures }: Job, { runs, outcome }: Task, killed?: Incarnation): boolean {
+  #isValidJob({ id, failures }: Job, { runs, outcome }: Task, killed?: Incarnation): boolean {
     // A kill costs one attempt: the killed process has begun it, or has only taken the job.
-    const begunBy = (attempt: number): Incarnation | undefined => runs.find((run) => run.attempt === attempt)?.by
-    const mayBeLost = (attempt: number): boolean => killed !== undefined && (begunBy(attempt) ?? killed) === killed
-    const last = outcome?.attempt ?? attemptsMax
+    const startedBy = (attempt: number): Incarnation | undefined => runs.find((run) => run.attempt === attempt)?.by
+    const mayBeLost = (attempt: number): boolean => killed !== undefined && (startedBy(attempt) ?? killed) === killed
+    const last = outcome?.attempt ?? maxAttempts
     const isOrdered = runs.every(({ attempt }, i) => attempt > (runs[i - 1]?.attempt ?? 0) && attempt <= last)
     if (outcome === undefined || !isOrdered || runs.length < last - (killed === undefined ? 0 : 1)) return false
-    if (failures >= attemptsMax) {
+    if (failures >= maxAttempts) {
       this.counts['dead letters']++
       return outcome.code === 'ERR_HANDLER'
-        ? begunBy(last) !== undefined
+        ? startedBy(last) !== undefined
         : outcome.code === 'ERR_PEER_LOST' && mayBeLost(last)
     }
     if (last > failures + 1) this.counts['jobs repeated']++
     const isDue = last === failures + 1 || (last === failures + 2 && mayBeLost(failures + 1))
-    return outcome.result === id && begunBy(last) !== undefined && isDue
+    return outcome.result === id && startedBy(last) !== undefined && isDue
   }
 }

@@ -19,7 +19,7 @@ export type Job = { kind: 'job'; id: number; failures: number; token?: string }
 export type Operation = Write | Say | Call | Job
 
 /** Attempts of each job. */
-export const attemptsMax = 3
+export const maxAttempts = 3
 
 /** The end of a call or job: the id in its result and the attempt that returned it, or an error. */
 export interface Outcome {
@@ -43,10 +43,10 @@ export type Observation =
 export type View = Record<string, Record<string, number>>
 
 /** The value that an operation carries: about 80 bytes, and now and then too large for a datagram. */
-export const textOf = (id: number): string => `${id} `.repeat(id % 97 === 0 ? 3_000 : 12)
+export const valueForId = (id: number): string => `${id} `.repeat(id % 97 === 0 ? 3_000 : 12)
 
 /** The id of an intact value, or -1. */
-export function idOf(text: unknown): number {
+export function parseValueId(text: unknown): number {
   const id = typeof text === 'string' ? parseInt(text) : -1
-  return text === textOf(id) ? id : -1
+  return text === valueForId(id) ? id : -1
 }

@@ -8,7 +8,7 @@ interface Cell {
   step: number
 }
 
-const settled = (value: number): Cell => ({ candidates: [{ value, step: -1 }], step: -1 })
+const settledCell = (value: number): Cell => ({ candidates: [{ value, step: -1 }], step: -1 })
 
 /** Knows what each table may hold. A cell has several values only until the processes agree on one of them. */
 export class TableModel {
@@ -19,7 +19,7 @@ export class TableModel {
   /** Applies a write. A later step wins, and in one step any writer may win. */
   apply(write: Write, step: number, mayBeLost: boolean): void {
     const { table } = write
-    if (write.kind === 'clear') return this.forget(table)
+    if (write.kind === 'clear') return this.remove(table)
     const cell = this.#cell(table, write.kind === 'add' ? 'sum' : write.key)
     if (write.kind === 'add') {
       if (mayBeLost) this.#unsafeAmounts.set(table, [...(this.#unsafeAmounts.get(table) ?? []), write.amount])
@@ -31,19 +31,19 @@ export class TableModel {
     if (!mayBeLost) cell.step = step
   }
 
-  forget(table: string): void {
+  remove(table: string): void {
     this.#tables.delete(table)
   }
 
   /** Describes each cell that differs between the views, or has a value that the model does not allow. */
   differences(views: readonly View[]): string[] {
     return [...this.#cells(views)].flatMap(({ table, key, values }) => {
-      const cell = this.#tables.get(table)?.get(key) ?? settled(0)
+      const cell = this.#tables.get(table)?.get(key) ?? settledCell(0)
       let allowed = cell.candidates.filter(({ step }) => step >= cell.step).map(({ value }) => value)
       // A killed process may lose its last additions to a counter, but none before one that has arrived.
       for (const amount of this.#unsafeAmounts.get(table) ?? []) allowed = [...allowed, (allowed.at(-1) ?? 0) + amount]
-      const isRight = values.every((value) => value === values[0] && allowed.includes(value))
-      return isRight
+      const isValid = values.every((value) => value === values[0] && allowed.includes(value))
+      return isValid
         ? []
         : `${table}, ${key}: the processes read ${values.join(', ')}, the model ${allowed.join(' or ')}`
     })
@@ -54,13 +54,13 @@ export class TableModel {
     for (const { table, key, values } of this.#cells([view])) {
       const [value = 0] = values
       if (value === 0) this.#tables.get(table)?.delete(key)
-      else Object.assign(this.#cell(table, key), settled(value))
+      else Object.assign(this.#cell(table, key), settledCell(value))
     }
     this.#unsafeAmounts.clear()
   }
 
   /** Counts the tables of a kind that have a value. */
-  names(kind: 'map' | 'counter'): number {
+  countNonEmpty(kind: 'map' | 'counter'): number {
     return [...this.#tables].filter(([table, cells]) => table.startsWith(kind) && cells.size > 0).length
   }
 
@@ -76,7 +76,7 @@ export class TableModel {
 
   #cell(table: string, key: string): Cell {
     const cells = this.#tables.get(table) ?? new Map<string, Cell>()
-    const cell = cells.get(key) ?? settled(0)
+    const cell = cells.get(key) ?? settledCell(0)
     this.#tables.set(table, cells.set(key, cell))
     return cell
   }

@@ -1,8 +1,8 @@
 import { parseArgs } from 'node:util'
-import { installRivals, presence, rivalNames, type RivalName } from './rivals.js'
+import { installAlternatives, getAvailability, alternativeNames, type AlternativeName } from './rivals.js'
 
 /** A measured system: this library or a rival. */
-export type Side = 'ours' | RivalName
+export type SystemName = 'ours' | AlternativeName
 
 /** Node.js flags for all children, such as `--cpu-prof`. */
 export const childFlags: string[] = []
@@ -16,9 +16,9 @@ export interface Arguments {
   repetitions: number | undefined
   minutes: number | undefined
   /** Whether to measure this part of the script. Without a part on the command line, all are measured. */
-  runs(part: string): boolean
+  runsPart(part: string): boolean
   /** Whether to measure this side. Rivals must be installed, and need `--rivals` or `--only`. */
-  wants(side: Side): boolean
+  includesSystem(side: SystemName): boolean
 }
 
 /** Parses the command line, which all scripts have in common. */
@@ -35,23 +35,24 @@ export function readArguments(parts: readonly string[] = []): Arguments {
     },
     allowPositionals: true,
   })
-  const stray = positionals.find((part) => !parts.includes(part))
-  if (stray !== undefined) throw new Error(`the parts are ${parts.join(', ') || 'none'}, got ${stray}`)
+  const unknownPart = positionals.find((part) => !parts.includes(part))
+  if (unknownPart !== undefined) throw new Error(`the parts are ${parts.join(', ') || 'none'}, got ${unknownPart}`)
   const { json, quick, only, profile } = values
-  const all = ['ours', ...rivalNames]
+  const all = ['ours', ...alternativeNames]
   const unknown = only?.find((side) => !all.includes(side))
   if (unknown !== undefined) throw new Error(`--only ${unknown}: one of ${all.join(', ')}`)
-  const isRival = (side: string): side is RivalName => (rivalNames as string[]).includes(side)
-  const rivals = values.rivals || only?.some(isRival) === true
-  if (rivals) installRivals()
+  const isAlternative = (side: string): side is AlternativeName => (alternativeNames as string[]).includes(side)
+  const rivals = values.rivals || only?.some(isAlternative) === true
+  if (rivals) installAlternatives()
   if (profile !== undefined) childFlags.push('--cpu-prof', `--cpu-prof-dir=${profile}`)
   return {
     json,
     quick,
     repetitions: values.repetitions === undefined ? (quick ? 1 : undefined) : Number(values.repetitions),
     minutes: values.minutes === undefined ? undefined : Number(values.minutes),
-    runs: (part) => positionals.length === 0 || positionals.includes(part),
-    wants: (side) =>
-      (only === undefined || only.includes(side)) && (!isRival(side) || (rivals && !('missing' in presence(side)))),
+    runsPart: (part) => positionals.length === 0 || positionals.includes(part),
+    includesSystem: (side) =>
+      (only === undefined || only.includes(side)) &&
+      (!isAlternative(side) || (rivals && !('missing' in getAvailability(side)))),
   }
 }

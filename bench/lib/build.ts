@@ -2,8 +2,8 @@ import { readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { rolldown } from 'rolldown'
 import { programs } from '../../build/contents.js'
-import { packages, writePackages } from '../../build/plugins.js'
-import { benchFolder } from './folders.js'
+import { dependenciesPlugin, writePackages } from '../../build/plugins.js'
+import { benchDir } from './folders.js'
 
 let building: Promise<void> | undefined
 
@@ -16,19 +16,19 @@ export function build(): Promise<void> {
 }
 
 async function bundle(): Promise<void> {
-  const children = readdirSync(join(benchFolder, 'children')).map((name) => `bench/children/${name}`)
+  const children = readdirSync(join(benchDir, 'children')).map((name) => `bench/children/${name}`)
   const files = [...children, ...programs.filter((file) => file.startsWith('lib/queue/'))]
   const sources = await rolldown({
-    cwd: join(benchFolder, '..'),
+    cwd: join(benchDir, '..'),
     input: Object.fromEntries(files.map((file) => [file.replace(/\.ts$/, ''), `./${file}`])),
     platform: 'node',
     transform: { target: 'node20.19' },
     // CommonJS that calls `require`, which the bundle does not have
     external: /^socket\.io/,
-    plugins: [packages],
+    plugins: [dependenciesPlugin],
     logLevel: 'warn',
   })
-  const dist = join(benchFolder, 'dist')
+  const dist = join(benchDir, 'dist')
   rmSync(dist, { recursive: true, force: true })
   await sources.write({
     dir: dist,
@@ -39,7 +39,7 @@ async function bundle(): Promise<void> {
     chunkFileNames: ({ name }) => (name === 'bench' ? 'bench/lib/[name].js' : 'lib/common/[name].js'),
     codeSplitting: {
       groups: [
-        { name: 'bench', test: (id) => id.startsWith(join(benchFolder, 'lib')), priority: 2 },
+        { name: 'bench', test: (id) => id.startsWith(join(benchDir, 'lib')), priority: 2 },
         { name: 'peer', test: /[\\/]lib[\\/]index\.ts$/, priority: 1 },
       ],
     },

@@ -4,18 +4,18 @@ import { now, sleep } from './time.js'
 export type MakeCall = (n: number) => Promise<unknown>
 
 /** Result of many calls: latencies in milliseconds, sorted, and failures by error code. */
-export interface Run {
+export interface LoadResult {
   perSecond: number
   latencies: number[]
   failures: Record<string, number>
 }
 
 /** Makes calls for `ms`, with `inflight` at a time. Latencies are only measured for one at a time. */
-export async function flood(call: MakeCall, inflight: number, ms: number): Promise<Run> {
+export async function flood(call: MakeCall, inflight: number, ms: number): Promise<LoadResult> {
   const latencies: number[] = []
   const failures: Record<string, number> = {}
   let count = 0
-  const begun = now()
+  const startedAt = now()
   const end = performance.now() + ms
   await Promise.all(
     Array.from({ length: inflight }, async () => {
@@ -32,19 +32,19 @@ export async function flood(call: MakeCall, inflight: number, ms: number): Promi
       }
     }),
   )
-  return { perSecond: (count / (now() - begun)) * 1_000, latencies: latencies.sort((a, b) => a - b), failures }
+  return { perSecond: (count / (now() - startedAt)) * 1_000, latencies: latencies.sort((a, b) => a - b), failures }
 }
 
 /** Makes calls at a fixed rate, even if earlier ones are still waiting. So latencies include all queueing. */
-export async function steady(call: MakeCall, perSecond: number, seconds: number): Promise<Run> {
+export async function steady(call: MakeCall, perSecond: number, seconds: number): Promise<LoadResult> {
   const latencies: number[] = []
   const failures: Record<string, number> = {}
   const waiting: Promise<unknown>[] = []
-  const begun = now()
+  const startedAt = now()
   for (let n = 0; n < perSecond * seconds;) {
-    const due = Math.min(perSecond * seconds, Math.floor(((now() - begun) / 1_000) * perSecond))
+    const due = Math.min(perSecond * seconds, Math.floor(((now() - startedAt) / 1_000) * perSecond))
     for (; n < due; n++) {
-      const at = begun + (n / perSecond) * 1_000
+      const at = startedAt + (n / perSecond) * 1_000
       waiting.push(
         call(n).then(
           () => latencies.push(now() - at),
@@ -59,8 +59,8 @@ export async function steady(call: MakeCall, perSecond: number, seconds: number)
 }
 
 /** The quantile `share` (0 .. 1) of sorted values. */
-export const quantile = (sorted: readonly number[], share: number): number =>
-  sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * share))] ?? NaN
+export const quantile = (sorted: readonly number[], fraction: number): number =>
+  sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * fraction))] ?? NaN
 
 function countFailure(failures: Record<string, number>, error: unknown): void {
   const code = String((error as { code?: unknown }).code ?? error)

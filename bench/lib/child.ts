@@ -2,9 +2,9 @@ import { fork, type ChildProcess } from 'node:child_process'
 import { join } from 'node:path'
 import { childFlags } from './arguments.js'
 import { build } from './build.js'
-import { ownGroup } from './firewall.js'
-import { childrenFolder } from './folders.js'
-import type { Answer, Commands, Question } from './serve.js'
+import { assignGroupId } from './firewall.js'
+import { childrenDir } from './folders.js'
+import type { CommandResponse, Commands, CommandRequest } from './serve.js'
 
 /** A child process with typed commands. `serve.ts` is its counterpart. */
 export interface Child<C extends Commands> {
@@ -36,13 +36,13 @@ for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal
 export async function spawnChild<C extends Commands>(script: string, options: ChildOptions = {}): Promise<Child<C>> {
   await build()
   const execArgv = ['--no-deprecation', ...childFlags, ...(options.execArgv ?? [])]
-  const child = fork(join(childrenFolder, `${script}.js`), [], {
+  const child = fork(join(childrenDir, `${script}.js`), [], {
     ...(options.ownNetwork ? { execPath: 'unshare', execArgv: ['-n', process.execPath, ...execArgv] } : { execArgv }),
-    ...ownGroup(),
+    ...assignGroupId(),
   })
   running.add(child)
   const waiting = new Map<number, { resolve(result: unknown): void; reject(error: Error): void }>()
-  const gone = new Promise<void>((resolve) =>
+  const exited = new Promise<void>((resolve) =>
     child.once('exit', () => {
       running.delete(child)
       for (const { reject } of waiting.values()) reject(new Error(`child ${script} (${child.pid}) ended`))
@@ -53,32 +53,32 @@ export async function spawnChild<C extends Commands>(script: string, options: Ch
   child.on('error', () => {}) // sending to a child that was just killed
   await new Promise<void>((resolve, reject) => {
     child.once('message', () => resolve())
-    void gone.then(() => reject(new Error(`child ${script} did not start`)))
+    void exited.then(() => reject(new Error(`child ${script} did not start`)))
   })
-  child.on('message', ({ id, result, error }: Answer) => {
-    const asked = waiting.get(id)
+  child.on('message', ({ id, result, error }: CommandResponse) => {
+    const pending = waiting.get(id)
     waiting.delete(id)
-    if (error === undefined) asked?.resolve(result)
-    else asked?.reject(new Error(error))
+    if (error === undefined) pending?.resolve(result)
+    else pending?.reject(new Error(error))
   })
 
   let lastId = 0
   return {
     pid: child.pid ?? 0,
     call(command, ...args) {
-      const question: Question = { id: ++lastId, command, args }
+      const request: CommandRequest = { id: ++lastId, command, args }
       return new Promise((resolve, reject) => {
         const timer = setTimeout(() => settle(() => reject(new Error(`${command}: no answer`))), callTimeoutMs)
         const settle = (finish: () => void): void => {
           clearTimeout(timer)
-          waiting.delete(question.id)
+          waiting.delete(request.id)
           finish()
         }
-        waiting.set(question.id, {
+        waiting.set(request.id, {
           resolve: (result) => settle(() => resolve(result as never)),
           reject: (error) => settle(() => reject(error)),
         })
-        if (child.connected) child.send(question)
+        if (child.connected) child.send(request)
         else settle(() => reject(new Error(`child ${script} (${child.pid}) is gone`)))
       })
     },
@@ -86,7 +86,7 @@ export async function spawnChild<C extends Commands>(script: string, options: Ch
     async end() {
       if (child.connected) child.disconnect()
       const timer = setTimeout(() => child.kill('SIGKILL'), 5_000)
-      await gone
+      await exited
       clearTimeout(timer)
     },
   }

@@ -1,6 +1,6 @@
 import type { PeersCommands } from '../children/peers.js'
 import { endAll, spawnChildren, type Child } from './child.js'
-import { freePorts, type Kind } from './peers.js'
+import { freePorts, type PeerKind } from './peers.js'
 import { until } from './time.js'
 
 /** A peer with its own process. */
@@ -10,35 +10,35 @@ export interface Member {
 }
 
 /** A cluster of peers with one process each. Peers can be removed. */
-export class Cluster {
+export class ProcessCluster {
   readonly members: Member[] = []
-  readonly kind: Kind
+  readonly kind: PeerKind
   readonly #options: Record<string, unknown>
 
-  constructor(kind: Kind, options: Record<string, unknown> = {}) {
+  constructor(kind: PeerKind, options: Record<string, unknown> = {}) {
     this.kind = kind
     this.#options = options
   }
 
   /** Starts `count` peers and waits until all know each other. */
-  static async start(kind: Kind, count: number, options?: Record<string, unknown>): Promise<Cluster> {
-    const cluster = new Cluster(kind, options)
+  static async start(kind: PeerKind, count: number, options?: Record<string, unknown>): Promise<ProcessCluster> {
+    const cluster = new ProcessCluster(kind, options)
     const children = await spawnChildren<PeersCommands>(count, 'peers')
     const ports = await freePorts(count)
     await Promise.all(children.map((child, i) => cluster.#add(child, ports[i] ?? 0, `127.0.0.1:${ports[0]}`)))
-    await cluster.allKnow()
+    await cluster.waitForMembership()
     return cluster
   }
 
   /** Removes a member from the list and returns it. The caller ends its process. */
-  take(index: number): Member {
+  remove(index: number): Member {
     const [member] = this.members.splice(index, 1)
     if (member === undefined) throw new Error(`no member ${index}`)
     return member
   }
 
   /** Waits until each member considers all others alive. */
-  async allKnow(timeoutMs = 120_000): Promise<void> {
+  async waitForMembership(timeoutMs = 120_000): Promise<void> {
     await until(
       `${this.members.length} peers (${this.kind}) know each other`,
       async () => {
@@ -51,8 +51,8 @@ export class Cluster {
   }
 
   /** Calls `ask` for all members at once. */
-  all<T>(ask: (child: Child<PeersCommands>, index: number) => Promise<T>): Promise<T[]> {
-    return Promise.all(this.members.map(({ child }, index) => ask(child, index)))
+  all<T>(fn: (child: Child<PeersCommands>, index: number) => Promise<T>): Promise<T[]> {
+    return Promise.all(this.members.map(({ child }, index) => fn(child, index)))
   }
 
   async end(): Promise<void> {

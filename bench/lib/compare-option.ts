@@ -1,30 +1,30 @@
 import type { Arguments } from './arguments.js'
 import type { Figure } from './figure.js'
-import { anew, inTurns, type Values } from './in-turns.js'
-import type { RivalName } from './rivals.js'
+import { freshEachRound, runInterleaved, type RoundResults } from './in-turns.js'
+import type { AlternativeName } from './rivals.js'
 
-export interface OptionComparison<Quantity extends string> {
+export interface OptionComparison<Metric extends string> {
   part: string
-  units: Record<Quantity, string>
+  units: Record<Metric, string>
   rounds: number
-  measure(withOption: boolean): Promise<Record<Quantity, number>>
+  measure(withOption: boolean): Promise<Record<Metric, number>>
   /** Alternatives to measure in the same rounds. They are compared with the runs that use the option. */
-  rivals?: Partial<Record<RivalName, () => Promise<Record<Quantity, number>>>>
+  rivals?: Partial<Record<AlternativeName, () => Promise<Record<Metric, number>>>>
 }
 
 /**
  * Measures telepathine with and without an option, in alternating order. Returns three figures per quantity: without
  * the option, with it, and their ratio per round. The second has the ID `<part> <quantity>`.
  */
-export async function compareOption<Quantity extends string>(
-  args: Pick<Arguments, 'wants'>,
-  { part, units, rounds, measure, rivals = {} }: OptionComparison<Quantity>,
+export async function compareOption<Metric extends string>(
+  args: Pick<Arguments, 'includesSystem'>,
+  { part, units, rounds, measure, rivals = {} }: OptionComparison<Metric>,
 ): Promise<Figure[]> {
-  const quantities = Object.keys(units) as Quantity[]
-  const labeled = (label: string, valueOf: (name: Quantity) => number): Values<string> =>
-    Object.fromEntries(quantities.map((name) => [`${name} ${label}`, valueOf(name)]))
+  const metrics = Object.keys(units) as Metric[]
+  const labeled = (label: string, valueOf: (name: Metric) => number): RoundResults<string> =>
+    Object.fromEntries(metrics.map((name) => [`${name} ${label}`, valueOf(name)]))
 
-  async function measureBoth(round: number): Promise<Values<string>> {
+  async function measureBoth(round: number): Promise<RoundResults<string>> {
     const isWithFirst = round % 2 === 0
     const [first, second] = [await measure(isWithFirst), await measure(!isWithFirst)]
     const [on, off] = isWithFirst ? [first, second] : [second, first]
@@ -36,12 +36,12 @@ export async function compareOption<Quantity extends string>(
   }
 
   const others = Object.entries(rivals).map(([rival, measureRival]) => {
-    const start = anew(() => measureRival().then((values) => labeled('with', (name) => values[name])))
+    const start = freshEachRound(() => measureRival().then((values) => labeled('with', (name) => values[name])))
     return [rival, start] as const
   })
   const starters = { ours: async () => ({ measure: measureBoth }), ...Object.fromEntries(others) }
-  const columns = await inTurns<string>(args, starters, { rounds })
-  return quantities.flatMap((name) => {
+  const columns = await runInterleaved<string>(args, starters, { rounds })
+  return metrics.flatMap((name) => {
     const [title, unit] = [`${part}: ${name}`, units[name]]
     return [
       { name: `${title}, without the option`, unit, ...columns(`${name} without`) },

@@ -3,13 +3,13 @@ import { randomBytes } from 'node:crypto'
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { seededRandom, shuffle } from '../../lib/common/pure/random.js'
-import { chunkBytesMax } from '../../lib/net/tcp/frame.js'
+import { maxChunkBytes } from '../../lib/net/tcp/frame.js'
 import { toJsonLine, type Entry } from './entries.js'
-import { benchFolder } from './folders.js'
+import { benchDir } from './folders.js'
 import { keyName } from './payload.js'
 
 /** If a manifest appeared twice in one chunk, it would compress unrealistically well. */
-const minListBytes = 4 * chunkBytesMax
+const minListBytes = 4 * maxChunkBytes
 const randomValueBytes = 1_000
 
 const readJson = <T>(file: string): T => JSON.parse(readFileSync(file, 'utf8')) as T
@@ -17,7 +17,7 @@ const sizeOf = (entry: Entry): number => Buffer.byteLength(toJsonLine(entry))
 
 /** The distinct package.json files of the installed packages, by name and version, shuffled with a fixed seed. */
 export function installedManifests(): Entry[] {
-  const root = join(benchFolder, '..')
+  const root = join(benchDir, '..')
   const { packages } = readJson<{ packages: object }>(join(root, 'package-lock.json'))
   const manifests = Object.keys(packages)
     .filter((path) => path.startsWith('node_modules/'))

@@ -2,13 +2,13 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { deserialize, serialize } from 'node:v8'
-import { scratchFolder } from './folders.js'
+import { createTempDir } from './folders.js'
 
 export type Entry = readonly [key: string, value: unknown]
 
 /** Writes the entries to a temporary file, and returns its path. */
 export function saveEntries(entries: readonly Entry[]): string {
-  const file = join(scratchFolder(), 'entries')
+  const file = join(createTempDir(), 'entries')
   writeFileSync(file, serialize(entries))
   return file
 }

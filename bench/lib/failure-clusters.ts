@@ -1,8 +1,8 @@
 /** Clusters with one process per member, to measure how long the others take to detect its failure. */
 import type { MoleculerCommands } from '../children/moleculer.js'
 import { endAll, spawnChildren, type Child } from './child.js'
-import { Cluster } from './cluster.js'
-import { deafen } from './firewall.js'
+import { ProcessCluster } from './cluster.js'
+import { blockInbound } from './firewall.js'
 import { payload } from './payload.js'
 import { freePorts } from './peers.js'
 import { joinAll, startSerfs } from './serf.js'
@@ -19,48 +19,48 @@ export const settleMs = 4_000
 export interface FailureCluster {
   readonly pids: readonly number[]
   /** Each member sends a message to all. That opens the connections which a side makes only on demand. */
-  greet(): Promise<unknown>
+  warmUpConnections(): Promise<unknown>
   /** Lets a member fail. Resolves to the milliseconds until the last of the others detected it. */
-  lose(index: number, failure: Failure): Promise<number>
+  injectFailure(index: number, failure: Failure): Promise<number>
   end(): Promise<void>
 }
 
 /** Returns for each of the others the time at which it detected the failure; undefined: not yet. */
-type Ask = () => Promise<(number | undefined)[]>
+type GetDetectionTimes = () => Promise<(number | undefined)[]>
 
 /** Only a member whose `name` is its address can be made deaf. */
 type Victim = Pick<Server, 'pid' | 'signal'> & { readonly name?: string }
 
-const detectionMsMax = 30_000
+const detectionTimeoutMs = 30_000
 
 /** Causes the failure, and returns the time until all others have detected it. Then it kills the victim. */
-async function detectionMs(victim: Victim, failure: Failure, ask: Ask): Promise<number> {
-  const begun = now()
+async function measureDetectionMs(victim: Victim, failure: Failure, getTimes: GetDetectionTimes): Promise<number> {
+  const startedAt = now()
   if (failure !== 'deaf') victim.signal(failure)
   else if (victim.name === undefined) throw new Error('this side cannot be made deaf')
-  else deafen(victim.pid, victim.name)
+  else blockInbound(victim.pid, victim.name)
   try {
     // the first question waits, because the survivors need the cores to detect a crash
-    for (await sleep(250); now() < begun + detectionMsMax; await sleep(50)) {
-      const times = await ask()
-      if (times.every((time) => time !== undefined)) return Math.max(...times) - begun
+    for (await sleep(250); now() < startedAt + detectionTimeoutMs; await sleep(50)) {
+      const times = await getTimes()
+      if (times.every((time) => time !== undefined)) return Math.max(...times) - startedAt
     }
-    throw new Error(`not within ${detectionMsMax / 1_000} s`)
+    throw new Error(`not within ${detectionTimeoutMs / 1_000} s`)
   } finally {
     victim.signal('SIGKILL')
   }
 }
 
 /** Peers of this library or of the original. */
-export function failureCluster(cluster: Cluster): FailureCluster {
+export function toFailureCluster(cluster: ProcessCluster): FailureCluster {
   return {
     pids: cluster.members.map(({ child }) => child.pid),
-    greet: () => cluster.all((child, i) => child.call('set', 0, 'greeting', payload(i))),
-    async lose(index, failure) {
+    warmUpConnections: () => cluster.all((child, i) => child.call('set', 0, 'greeting', payload(i))),
+    async injectFailure(index, failure) {
       await cluster.all((child) => child.call('changes'))
-      const victim = cluster.take(index)
+      const victim = cluster.remove(index)
       const times = new Map<number, number>()
-      return detectionMs({ ...victim.child, name: victim.name }, failure, () =>
+      return measureDetectionMs({ ...victim.child, name: victim.name }, failure, () =>
         cluster.all(async (child, i) => {
           const stop = (await child.call('changes')).stops.find(({ peer }) => peer === victim.name)
           if (stop !== undefined && !times.has(i)) times.set(i, stop.time)
@@ -89,18 +89,18 @@ async function moleculer(count: number, isOverNats: boolean): Promise<FailureClu
   return {
     pids: [...children.map(({ pid }) => pid), ...(server === undefined ? [] : [server.pid])],
     // a node sends only to the subscribers that it knows, so the nodes repeat it until all have heard all
-    greet: () =>
+    warmUpConnections: () =>
       until(
         'each node has heard all',
         async () => (await Promise.all(children.map((child) => child.call('greet')))).every((heard) => heard === count),
         60_000,
         250,
       ),
-    async lose(index, failure) {
+    async injectFailure(index, failure) {
       const others = children.filter((_, i) => i !== index)
       await Promise.all(others.map((child) => child.call('stops')))
       const times = new Map<number, number>()
-      return detectionMs(children[index]!, failure, () =>
+      return measureDetectionMs(children[index]!, failure, () =>
         Promise.all(
           others.map(async (child, i) => {
             const stop = (await child.call('stops')).find(({ peer }) => peer === `node-${index}`)
@@ -119,21 +119,21 @@ async function serf(count: number): Promise<FailureCluster> {
   await joinAll(agents)
   await until(
     `${count} agents know each other`,
-    async () => (await Promise.all(agents.map((agent) => agent.alive()))).every((alive) => alive === count),
+    async () => (await Promise.all(agents.map((agent) => agent.countAlive()))).every((alive) => alive === count),
     120_000,
     250,
   )
   return {
     pids: agents.map(({ pid }) => pid),
-    greet: () => Promise.all(agents.map((agent, i) => agent.say('greeting', payload(i)))),
-    async lose(index, failure) {
+    warmUpConnections: () => Promise.all(agents.map((agent, i) => agent.say('greeting', payload(i)))),
+    async injectFailure(index, failure) {
       const victim = agents[index]?.name ?? ''
       const others = agents.filter((_, i) => i !== index)
       const times = new Map<number, number>()
-      return detectionMs(agents[index]!, failure, () =>
+      return measureDetectionMs(agents[index]!, failure, () =>
         Promise.all(
           others.map(async (agent, i) => {
-            if (!times.has(i) && (await agent.failed(victim))) times.set(i, now())
+            if (!times.has(i) && (await agent.isFailed(victim))) times.set(i, now())
             return times.get(i)
           }),
         ),
@@ -145,23 +145,23 @@ async function serf(count: number): Promise<FailureCluster> {
 
 /** Starts a cluster with `count` members, by side. */
 export const failureClusters = {
-  ours: (count: number): Promise<FailureCluster> => Cluster.start('ours', count).then(failureCluster),
-  original: (count: number): Promise<FailureCluster> => Cluster.start('original', count).then(failureCluster),
+  ours: (count: number): Promise<FailureCluster> => ProcessCluster.start('ours', count).then(toFailureCluster),
+  original: (count: number): Promise<FailureCluster> => ProcessCluster.start('original', count).then(toFailureCluster),
   serf,
   moleculerTcp: (count: number): Promise<FailureCluster> => moleculer(count, false),
   moleculerNats: (count: number): Promise<FailureCluster> => moleculer(count, true),
 }
 
 /** Measures one failure in a new cluster. The first member never fails, because the others joined through it. */
-export async function loseOne(
+export async function measureOneFailure(
   side: keyof typeof failureClusters,
   count: number,
   failure: Failure,
 ): Promise<{ ms: number }> {
   const cluster = await failureClusters[side](count)
-  await cluster.greet()
+  await cluster.warmUpConnections()
   // a closed connection needs no learned intervals
   await sleep(failure === 'SIGKILL' ? settleMs / 2 : settleMs)
   const victim = 1 + Math.floor(Math.random() * (count - 1))
-  return { ms: await cluster.lose(victim, failure).finally(() => cluster.end()) }
+  return { ms: await cluster.injectFailure(victim, failure).finally(() => cluster.end()) }
 }

@@ -1,5 +1,5 @@
-import { rivals, rivalNames, type RivalName } from './rivals.js'
-import type { Sample } from './sample.js'
+import { alternatives, alternativeNames, type AlternativeName } from './rivals.js'
+import type { SampleStats } from './sample.js'
 
 /** One measured quantity, for this library (`ours`) and the rivals. */
 export interface Figure {
@@ -11,16 +11,16 @@ export interface Figure {
   better?: 'more'
   /** Limit for the median of `ours`. Only `growth` and `stalls` have one, because other load hardly moves them. */
   target?: { atMost: number }
-  ours?: Sample | undefined
-  rivals?: Partial<Record<RivalName, Sample | undefined>>
+  ours?: SampleStats | undefined
+  rivals?: Partial<Record<AlternativeName, SampleStats | undefined>>
   /** Rivals that failed, with the reason, such as `not within 30 s`. */
-  gaveUp?: Partial<Record<RivalName, string | undefined>>
+  gaveUp?: Partial<Record<AlternativeName, string | undefined>>
   /** Details of the measurement, printed below the table. */
   note?: string
 }
 
 /** Medians that differ by more than this factor are not level. Otherwise one outlier could hide any difference. */
-export const levelTimesMax = 1.2
+export const maxTieRatio = 1.2
 
 /** Whether ours meets the target; undefined: there is no target or no value. */
 export function meetsTarget({ target, ours }: Figure): boolean | undefined {
@@ -29,7 +29,7 @@ export function meetsTarget({ target, ours }: Figure): boolean | undefined {
 }
 
 /** Comparison of ours with the best rival. `times` is the factor between the better and the worse median. */
-export interface RivalComparison {
+export interface Comparison {
   rival: string
   result: 'ahead' | 'level' | 'behind'
   /** Whether the median of ours is the better one, also if both are level. */
@@ -41,23 +41,23 @@ export interface RivalComparison {
  * Compares ours with the best rival; undefined: there is nothing to compare. Both are level if the median of one lies
  * within the extremes of the other, and within {@link levelTimesMax} of its median.
  */
-export function compareWithRivals({ unit, better, ours, rivals: theirs = {} }: Figure): RivalComparison | undefined {
+export function compareWithAlternatives({ unit, better, ours, rivals: theirs = {} }: Figure): Comparison | undefined {
   if (ours === undefined || unit === 'count') return undefined
   const sign = better === 'more' ? -1 : 1
-  const [best] = rivalNames
+  const [best] = alternativeNames
     .filter((name) => name !== 'ws') // shown for scale: it does none of our jobs
     .flatMap((name) => (theirs[name] === undefined ? [] : [{ name, measured: theirs[name] }]))
     .sort((a, b) => sign * (a.measured.median - b.measured.median))
   if (best === undefined) return undefined
   const { name, measured } = best
-  const isWithin = (value: number, { min, max }: Sample): boolean => value >= min && value <= max
+  const isWithin = (value: number, { min, max }: SampleStats): boolean => value >= min && value <= max
   const isAhead = sign * (ours.median - measured.median) < 0
   const by = ours.median === measured.median ? 1 : ours.median / measured.median
   const times = by < 1 ? 1 / by : by
-  const isLevel = times <= levelTimesMax && (isWithin(ours.median, measured) || isWithin(measured.median, ours))
+  const isTie = times <= maxTieRatio && (isWithin(ours.median, measured) || isWithin(measured.median, ours))
   return {
-    rival: rivals[name].title,
-    result: isLevel ? 'level' : isAhead ? 'ahead' : 'behind',
+    rival: alternatives[name].title,
+    result: isTie ? 'level' : isAhead ? 'ahead' : 'behind',
     isAhead,
     times,
   }

@@ -1,7 +1,7 @@
 /** Drops all packets for one process on loopback. Each process gets a group of its own, which marks what it dials. */
 import { execFileSync, spawnSync } from 'node:child_process'
 import { statSync } from 'node:fs'
-import { ownNetwork } from './network.js'
+import { enterNetworkNamespace } from './network.js'
 
 const table = 'inet bench'
 const rules = `table ${table} {
@@ -15,7 +15,7 @@ let lastGroup: number | undefined
 const nft = (commands: string): void => void execFileSync('nft', [commands])
 
 /** Says why this process cannot have the firewall, or returns undefined. */
-export function firewallObstacle(): string | undefined {
+export function firewallUnavailableReason(): string | undefined {
   if (process.getuid?.() !== 0) return 'its firewall needs root'
   if (spawnSync('unshare', ['-n', 'sh', '-c', 'ip link set lo up && nft "$0"', rules]).status === 0) return undefined
   return 'its firewall needs network namespaces, with nft and ip on the path: apt-get install nftables iproute2'
@@ -23,14 +23,15 @@ export function firewallObstacle(): string | undefined {
 
 /** Restarts the script in a network of its own, so that the machine's firewall stays as it is. */
 export async function startFirewall(): Promise<void> {
-  const obstacle = firewallObstacle() ?? ((await ownNetwork('root')) ? undefined : 'it got no network namespace')
-  if (obstacle !== undefined) throw new Error(`the benchmark cannot run: ${obstacle}`)
+  const reason =
+    firewallUnavailableReason() ?? ((await enterNetworkNamespace('root')) ? undefined : 'it got no network namespace')
+  if (reason !== undefined) throw new Error(`the benchmark cannot run: ${reason}`)
   nft(rules)
   lastGroup = 50_000
 }
 
 /** The option of `spawn` that lets {@link deafen} find the connections of the process. */
-export function ownGroup(): { gid?: number } {
+export function assignGroupId(): { gid?: number } {
   if (lastGroup === undefined) return {}
   const gid = ++lastGroup
   nft(`add rule ${table} output ct state new meta skgid ${gid} ct mark set ${gid}`)
@@ -38,7 +39,7 @@ export function ownGroup(): { gid?: number } {
 }
 
 /** Drops what is sent to a member's address, and all answers on the connections that it dials. It can still send. */
-export function deafen(pid: number, address: string): void {
+export function blockInbound(pid: number, address: string): void {
   if (lastGroup === undefined) throw new Error('call startFirewall before the processes start')
   nft(`add rule ${table} input meta l4proto { tcp, udp } th dport ${address.split(':').at(-1)} drop
     add rule ${table} input ct direction reply ct mark ${statSync(`/proc/${pid}`).gid} drop`)

@@ -1,5 +1,5 @@
 import { endAll, spawnChildren, type Child } from './child.js'
-import { connect, type NarrowLink } from './narrow-link.js'
+import { connect, type ThrottledLink } from './narrow-link.js'
 import type { Commands } from './serve.js'
 
 const bitsPerSecond = 10_000_000
@@ -7,7 +7,7 @@ const bitsPerSecond = 10_000_000
 /** Runs `transfer` between two new processes of bench/children/`script`, connected by a 10 Mbit/s link. */
 export async function overLink<C extends Commands, Result>(
   script: string,
-  transfer: (sender: Child<C>, receiver: Child<C>, link: NarrowLink) => Promise<Result>,
+  transfer: (sender: Child<C>, receiver: Child<C>, link: ThrottledLink) => Promise<Result>,
 ): Promise<Result> {
   const [sender, receiver] = (await spawnChildren<C>(2, script, { ownNetwork: true })) as [Child<C>, Child<C>]
   const link = connect([sender.pid, receiver.pid], bitsPerSecond)

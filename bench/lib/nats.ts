@@ -1,4 +1,4 @@
-import { requireRival } from './rivals.js'
+import { requireAlternative } from './rivals.js'
 
 /** The part of a NATS connection that the benchmarks use. */
 export interface NatsConnection {
@@ -16,6 +16,8 @@ export interface NatsConnection {
 
 /** Connects to a NATS server on loopback. */
 export function connectNats(port: number): Promise<NatsConnection> {
-  const { connect } = requireRival<{ connect(options: object): Promise<NatsConnection> }>('@nats-io/transport-node')
+  const { connect } = requireAlternative<{ connect(options: object): Promise<NatsConnection> }>(
+    '@nats-io/transport-node',
+  )
   return connect({ servers: `127.0.0.1:${port}` })
 }

@@ -1,7 +1,7 @@
 import { spawn, spawnSync } from 'node:child_process'
 
 /** Environment variable that marks a script inside its own network namespace. */
-const mark = 'BENCH_OWN_NETWORK'
+const markerEnvVar = 'BENCH_OWN_NETWORK'
 const command = 'ip link set lo up && exec "$@"'
 
 /**
@@ -10,13 +10,13 @@ const command = 'ip link set lo up && exec "$@"'
  *
  * @param user only `root` keeps its right to change the groups of processes
  */
-export async function ownNetwork(user: 'any' | 'root' = 'any'): Promise<boolean> {
-  if (process.env[mark] !== undefined) return true
+export async function enterNetworkNamespace(user: 'any' | 'root' = 'any'): Promise<boolean> {
+  if (process.env[markerEnvVar] !== undefined) return true
   const unshare = [user === 'root' ? '-n' : '-rn', 'sh', '-c', command, 'sh']
   if (spawnSync('unshare', [...unshare, 'true']).status !== 0) return false
   const child = spawn('unshare', [...unshare, process.execPath, ...process.execArgv, ...process.argv.slice(1)], {
     stdio: 'inherit',
-    env: { ...process.env, [mark]: '1' },
+    env: { ...process.env, [markerEnvVar]: '1' },
   })
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
     process.prependListener(signal, () => child.kill(signal))

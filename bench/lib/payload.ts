@@ -4,7 +4,7 @@ const filler = 'the quick brown fox jumps over the lazy dog, and again, and once
 export const payload = (n: number): string => `${1_000_000_000 + n}${filler.slice(0, 90)}`
 
 /** The number at the start of a {@link payload}. */
-export const numberOf = (text: string): number => Number(text.slice(0, 10)) - 1_000_000_000
+export const payloadNumber = (text: string): number => Number(text.slice(0, 10)) - 1_000_000_000
 
 /** Name of key number `n`. */
 export const keyName = (n: number): string => `key:${n}`

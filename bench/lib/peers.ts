@@ -1,10 +1,10 @@
 import { createSocket } from 'node:dgram'
 import { createServer } from 'node:net'
 import type { Telepathine } from '../../lib/index.js'
-import { requireRival } from './rivals.js'
+import { requireAlternative } from './rivals.js'
 
 /** Kind of peer: this library's, the same with a network key, or the original telepathine 0.3.3. */
-export type Kind = 'ours' | 'sealed' | 'original'
+export type PeerKind = 'ours' | 'sealed' | 'original'
 
 /** Methods that all kinds have and the benchmarks use. */
 export type BenchPeer = Pick<
@@ -19,7 +19,7 @@ export type PeerClass = new (port: number, seeds: string[], options: Record<stri
 export const originalIntervalMs = 200
 
 /** Loads the peer class of a kind. For the original, `--rivals` must have installed the package. */
-export async function loadPeer(kind: Kind): Promise<PeerClass> {
+export async function loadPeer(kind: PeerKind): Promise<PeerClass> {
   if (kind !== 'original') {
     const { Telepathine } = await import('../../lib/index.js')
     if (kind === 'ours') return Telepathine
@@ -29,7 +29,7 @@ export async function loadPeer(kind: Kind): Promise<PeerClass> {
       }
     }
   }
-  const { Telepathine } = requireRival<{ Telepathine: PeerClass }>('telepathine')
+  const { Telepathine } = requireAlternative<{ Telepathine: PeerClass }>('telepathine')
   return class extends Telepathine {
     constructor(port: number, seeds: string[], options: Record<string, unknown>) {
       super(port, seeds, { gossipIntervalMS: originalIntervalMs, heartbeatIntervalMS: originalIntervalMs, ...options })
@@ -39,9 +39,9 @@ export async function loadPeer(kind: Kind): Promise<PeerClass> {
 }
 
 /** Below the ephemeral port range, so that no other process gets one of these by chance. */
-const portMin = 10_000
-const portMax = 30_000
-const given = new Set<number>()
+const minPort = 10_000
+const maxPort = 30_000
+const usedPorts = new Set<number>()
 
 /**
  * Finds ports that are free for TCP and UDP, and returns each only once. The original does not support port 0, and the
@@ -50,9 +50,9 @@ const given = new Set<number>()
 export async function freePorts(count: number): Promise<number[]> {
   const ports: number[] = []
   while (ports.length < count) {
-    const port = portMin + Math.floor(Math.random() * (portMax - portMin))
-    if (given.has(port) || !(await isFree(port))) continue
-    given.add(port)
+    const port = minPort + Math.floor(Math.random() * (maxPort - minPort))
+    if (usedPorts.has(port) || !(await isFree(port))) continue
+    usedPorts.add(port)
     ports.push(port)
   }
   return ports

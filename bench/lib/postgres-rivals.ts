@@ -1,8 +1,8 @@
 /** Sets up the other job queues on PostgreSQL. `how` in `rivals.ts` describes these settings. */
-import { requireRival } from './rivals.js'
+import { requireAlternative } from './rivals.js'
 
 /** The input of a job. */
-export interface Data {
+export interface JobData {
   readonly text: string
   readonly sentAt: number
   /** Whether its handler never ends. */
@@ -13,14 +13,14 @@ export interface Setup {
   readonly url: string
   readonly concurrency: number
   /** Whether to switch on an optional search for the jobs of lost workers. It costs statements. */
-  readonly recoversSoon: boolean
+  readonly fastRecovery: boolean
   /** Undefined in a process that only stores jobs. */
-  readonly handle: ((data: Data) => Promise<void>) | undefined
+  readonly handle: ((data: JobData) => Promise<void>) | undefined
 }
 
 export interface Producer {
-  add(data: Data): Promise<unknown>
-  addAll(all: readonly Data[]): Promise<unknown>
+  add(data: JobData): Promise<unknown>
+  addAll(all: readonly JobData[]): Promise<unknown>
 }
 
 /** Connections of each process. */
@@ -35,12 +35,12 @@ interface BullMq {
     options: object,
   ) => {
     waitUntilReady(): Promise<unknown>
-    add(name: string, data: Data): Promise<unknown>
+    add(name: string, data: JobData): Promise<unknown>
     addBulk(jobs: object[]): Promise<unknown>
   }
   Worker: new (
     name: string,
-    work: (job: { data: Data }) => Promise<void>,
+    work: (job: { data: JobData }) => Promise<void>,
     options: object,
   ) => { waitUntilReady(): Promise<unknown> }
 }
@@ -48,21 +48,21 @@ interface PgBoss {
   on(event: 'error', listener: (error: Error) => void): void
   start(): Promise<unknown>
   createQueue(name: string, options: object): Promise<unknown>
-  work(name: string, options: object, work: (jobs: { data: Data }[]) => Promise<unknown>): Promise<unknown>
-  send(name: string, data: Data): Promise<unknown>
+  work(name: string, options: object, work: (jobs: { data: JobData }[]) => Promise<unknown>): Promise<unknown>
+  send(name: string, data: JobData): Promise<unknown>
   insert(name: string, jobs: object[]): Promise<unknown>
 }
 interface Graphile {
   Logger: new (factory: () => () => void) => object
   run(options: object): Promise<unknown>
   makeWorkerUtils(options: object): Promise<{
-    addJob(name: string, data: Data): Promise<unknown>
+    addJob(name: string, data: JobData): Promise<unknown>
     addJobs(jobs: object[]): Promise<unknown>
   }>
 }
 
 async function bullmqPostgres({ url, concurrency, handle }: Setup): Promise<Producer> {
-  const bullmq = requireRival<BullMq>('bullmq')
+  const bullmq = requireAlternative<BullMq>('bullmq')
   bullmq.setDefaultBackendFactory(bullmq.createPostgresBackend)
   const connection = { connectionString: url, migrate: true, max: poolSize }
   if (handle !== undefined) {
@@ -77,13 +77,13 @@ async function bullmqPostgres({ url, concurrency, handle }: Setup): Promise<Prod
   }
 }
 
-async function pgBoss({ url, concurrency, recoversSoon, handle }: Setup): Promise<Producer> {
-  const { PgBoss: Boss } = requireRival<{ PgBoss: new (options: object) => PgBoss }>('pg-boss')
-  const checks = recoversSoon ? { superviseIntervalSeconds: 5, monitorIntervalSeconds: 5 } : {}
+async function pgBoss({ url, concurrency, fastRecovery, handle }: Setup): Promise<Producer> {
+  const { PgBoss: Boss } = requireAlternative<{ PgBoss: new (options: object) => PgBoss }>('pg-boss')
+  const checks = fastRecovery ? { superviseIntervalSeconds: 5, monitorIntervalSeconds: 5 } : {}
   const boss = new Boss({ connectionString: url, max: poolSize, useListenNotify: handle !== undefined, ...checks })
   boss.on('error', (error) => console.error(error))
   await boss.start()
-  await boss.createQueue('echo', { notify: true, ...(recoversSoon && { heartbeatSeconds: 10 }) })
+  await boss.createQueue('echo', { notify: true, ...(fastRecovery && { heartbeatSeconds: 10 }) })
   if (handle !== undefined) {
     const options = { batchSize: concurrency, localConcurrency: 2, burstWhenBatchFull: true }
     await boss.work('echo', options, (jobs) => Promise.all(jobs.map(({ data }) => handle(data))).then(() => undefined))
@@ -99,7 +99,7 @@ async function pgBoss({ url, concurrency, recoversSoon, handle }: Setup): Promis
 }
 
 async function graphile({ url, handle }: Setup): Promise<Producer> {
-  const { Logger, run, makeWorkerUtils } = requireRival<Graphile>('graphile-worker')
+  const { Logger, run, makeWorkerUtils } = requireAlternative<Graphile>('graphile-worker')
   const batching = { localQueue: { size: 500 }, completeJobBatchDelay: 0, failJobBatchDelay: 0 }
   const worker = { connectionString: url, concurrentJobs: poolSize - 1, maxPoolSize: poolSize, ...batching }
   const options = { preset: { worker }, logger: new Logger(() => () => undefined) }
@@ -114,9 +114,9 @@ async function graphile({ url, handle }: Setup): Promise<Producer> {
   }
 }
 
-const refuse = (): never => {
+const throwWorkerOnly = (): never => {
   throw new Error('this process only runs jobs')
 }
-const noProducer: Producer = { add: refuse, addAll: refuse }
+const noProducer: Producer = { add: throwWorkerOnly, addAll: throwWorkerOnly }
 
-export const postgresRivals = { bullmqPostgres, pgBoss, graphile }
+export const postgresAlternatives = { bullmqPostgres, pgBoss, graphile }

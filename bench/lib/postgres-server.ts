@@ -11,12 +11,12 @@ import { until } from './time.js'
 export interface PostgresServer {
   readonly url: string
   /** Creates an empty database, and resolves to its URL. */
-  fresh(): Promise<string>
+  createDatabase(): Promise<string>
   end(): Promise<void>
 }
 
 /** Runs one statement on a connection of its own, and resolves to its first row. */
-export async function ask(
+export async function queryOne(
   url: string,
   text: string,
   values: string[] = [],
@@ -32,38 +32,30 @@ export async function startPostgres(): Promise<PostgresServer> {
   const debian = '/usr/lib/postgresql'
   const versions = existsSync(debian) ? readdirSync(debian).map((version) => join(debian, version, 'bin')) : []
   const path = [process.env['PATH'], ...versions.toReversed()].join(delimiter)
-  const folder = mkdtempSync(join(tmpdir(), 'bench-postgres-'))
+  const dir = mkdtempSync(join(tmpdir(), 'bench-postgres-'))
   const [uid = 0, gid = 0] =
     process.getuid?.() === 0 ? ['-u', '-g'].map((flag) => Number(execFileSync('id', [flag, 'postgres']))) : []
-  if (uid > 0) chownSync(folder, uid, gid)
-  const options = { cwd: folder, env: { PATH: path }, stdio: 'ignore', ...(uid > 0 && { uid, gid }) } as const
-  execFileSync(
-    'initdb',
-    ['-D', folder, '-U', 'bench', '-A', 'trust', '-E', 'UTF8', '--no-locale', '--no-sync'],
-    options,
-  )
+  if (uid > 0) chownSync(dir, uid, gid)
+  const options = { cwd: dir, env: { PATH: path }, stdio: 'ignore', ...(uid > 0 && { uid, gid }) } as const
+  execFileSync('initdb', ['-D', dir, '-U', 'bench', '-A', 'trust', '-E', 'UTF8', '--no-locale', '--no-sync'], options)
   const [port = 0] = await freePorts(1)
   const settings = ['--max_connections=300', '--shared_preload_libraries=pg_stat_statements']
-  const child = spawn(
-    'postgres',
-    ['-D', folder, '-h', '127.0.0.1', '-p', `${port}`, '-k', folder, ...settings],
-    options,
-  )
+  const child = spawn('postgres', ['-D', dir, '-h', '127.0.0.1', '-p', `${port}`, '-k', dir, ...settings], options)
   process.on('exit', () => {
     child.kill('SIGQUIT')
-    rmSync(folder, { recursive: true, force: true, maxRetries: 10 })
+    rmSync(dir, { recursive: true, force: true, maxRetries: 10 })
   })
   const urlOf = (database: string): string => `postgres://bench@127.0.0.1:${port}/${database}`
   const url = urlOf('postgres')
-  const isUp = (): Promise<boolean> => ask(url, 'SELECT 1').then(Boolean, () => false)
+  const isUp = (): Promise<boolean> => queryOne(url, 'SELECT 1').then(Boolean, () => false)
   await until('PostgreSQL accepts connections', isUp, 60_000)
-  await ask(url, 'CREATE EXTENSION pg_stat_statements')
+  await queryOne(url, 'CREATE EXTENSION pg_stat_statements')
   let databases = 0
   return {
     url,
-    async fresh() {
+    async createDatabase() {
       const name = `bench${++databases}`
-      await ask(url, `CREATE DATABASE ${name}`)
+      await queryOne(url, `CREATE DATABASE ${name}`)
       return urlOf(name)
     },
     async end() {

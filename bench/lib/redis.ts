@@ -1,6 +1,6 @@
 import { once } from 'node:events'
 import { connect } from 'node:net'
-import { requireRival } from './rivals.js'
+import { requireAlternative } from './rivals.js'
 import { until } from './time.js'
 
 /** The part of an ioredis connection that the benchmarks use. */
@@ -22,7 +22,7 @@ export interface Redis {
 
 /** Connects to a Redis server on loopback. Automatic pipelining helps many commands, and delays a single one. */
 export async function connectRedis(port: number, { enableAutoPipelining = true } = {}): Promise<Redis> {
-  const { Redis } = requireRival<{ Redis: new (options: object) => Redis }>('ioredis')
+  const { Redis } = requireAlternative<{ Redis: new (options: object) => Redis }>('ioredis')
   const redis = new Redis({ host: '127.0.0.1', port, enableAutoPipelining })
   await redis.ping()
   return redis
@@ -47,5 +47,5 @@ export async function rewriteLog(port: number): Promise<void> {
 }
 
 /** The bytes that a Redis server has allocated. */
-export const usedMemoryOf = async (redis: Redis): Promise<number> =>
+export const redisUsedMemory = async (redis: Redis): Promise<number> =>
   Number(/^used_memory:(\d+)/m.exec(await redis.info('memory'))?.[1]) || NaN

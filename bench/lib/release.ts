@@ -2,20 +2,20 @@ import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
-import { benchFolder } from './folders.js'
+import { benchDir } from './folders.js'
 
-const top = join(benchFolder, '..')
+const repoRoot = join(benchDir, '..')
 
 /** The folder of an earlier release as a package, which is built on first use. */
-export function releaseFolder(version: string): string {
+export function releaseDir(version: string): string {
   const command = ['--import', 'tsx', 'test/fixtures/release.ts', version]
-  return execFileSync(process.execPath, command, { cwd: top, encoding: 'utf8' }).trim()
+  return execFileSync(process.execPath, command, { cwd: repoRoot, encoding: 'utf8' }).trim()
 }
 
 /** The URL of a subpath of the package in a folder, such as `.` or `./work`. */
-export function entryOf(folder: string, subpath: string): string {
-  const { exports } = JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8')) as {
+export function resolveEntryPoint(dir: string, subpath: string): string {
+  const { exports } = JSON.parse(readFileSync(join(dir, 'package.json'), 'utf8')) as {
     exports: Record<string, { default: string }>
   }
-  return pathToFileURL(join(folder, exports[subpath]?.default ?? '')).href
+  return pathToFileURL(join(dir, exports[subpath]?.default ?? '')).href
 }

@@ -1,8 +1,8 @@
 import type { Arguments } from './arguments.js'
 import { meetsTarget, type Figure } from './figure.js'
-import { plain } from './table.js'
+import { formatTextTable } from './table.js'
 
-export { readArguments, type Arguments, type Side } from './arguments.js'
+export { readArguments, type Arguments, type SystemName } from './arguments.js'
 export type { Figure } from './figure.js'
 
 /** Prints figures as JSON lines, or as a table of median (min–max). A missed target sets the exit code. */
@@ -12,7 +12,7 @@ export function report(title: string, all: readonly Figure[], { json }: Pick<Arg
   const notes = figures.flatMap(({ name, note }) => (note === undefined ? [] : `  ${name}: ${note}`))
   const lines = json
     ? figures.map((figure) => JSON.stringify({ bench: title, ...figure }))
-    : [`${title}   median (min–max)`, ...plain(figures), ...notes]
+    : [`${title}   median (min–max)`, ...formatTextTable(figures), ...notes]
   process.stdout.write(`${lines.join('\n')}\n`)
 }
 

@@ -2,10 +2,10 @@ import { spawnSync } from 'node:child_process'
 import { existsSync, readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
-import { benchFolder } from './folders.js'
+import { benchDir } from './folders.js'
 
 /** A system to compare with: npm packages, installed in bench/rivals only, and perhaps a program. */
-export interface Rival {
+export interface Alternative {
   readonly title: string
   readonly packages: readonly string[]
   /** A program, the argument that prints its version, and its Debian package. */
@@ -18,7 +18,7 @@ const natsServer = { name: 'nats-server', version: '--version', from: 'nats-serv
 const redisServer = { name: 'redis-server', version: '--version', from: 'redis-server' }
 
 /** All rivals, in the order of the columns. */
-export const rivals = {
+export const alternatives = {
   original: {
     title: 'telepathine 0.3.3',
     packages: ['telepathine'],
@@ -110,59 +110,59 @@ export const rivals = {
       'the default `lan` profile (with `local`, agents that join together can miss each other for 15 s), ' +
       "controlled over RPC. Debian's 0.9.4 package reports its version as 0.8.2-dev",
   },
-} as const satisfies Record<string, Rival>
+} as const satisfies Record<string, Alternative>
 
 /** Key of a rival. */
-export type RivalName = keyof typeof rivals
+export type AlternativeName = keyof typeof alternatives
 
 /** All keys, in the order of the columns. */
-export const rivalNames = Object.keys(rivals) as RivalName[]
+export const alternativeNames = Object.keys(alternatives) as AlternativeName[]
 
-const folder = join(benchFolder, 'rivals')
-const load = createRequire(join(folder, 'package.json'))
+const dir = join(benchDir, 'rivals')
+const load = createRequire(join(dir, 'package.json'))
 
 /** Loads a package of a rival. `T` describes the part of it that the caller uses. */
-export const requireRival = <T>(name: string): T => load(name) as T
+export const requireAlternative = <T>(name: string): T => load(name) as T
 
 /** Dependencies in bench/rivals/package.json: versions by name. */
-function wanted(): Record<string, string> {
-  const manifest = JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8')) as {
+function requiredVersions(): Record<string, string> {
+  const manifest = JSON.parse(readFileSync(join(dir, 'package.json'), 'utf8')) as {
     dependencies: Record<string, string>
   }
   return manifest.dependencies
 }
 
 function installedVersion(name: string): string | undefined {
-  const file = join(folder, 'node_modules', name, 'package.json')
+  const file = join(dir, 'node_modules', name, 'package.json')
   return existsSync(file) ? (JSON.parse(readFileSync(file, 'utf8')) as { version: string }).version : undefined
 }
 
 /** Installs the packages of bench/rivals/package.json unless they are there. */
-export function installRivals(): void {
-  if (Object.entries(wanted()).every(([name, version]) => installedVersion(name) === version)) return
+export function installAlternatives(): void {
+  if (Object.entries(requiredVersions()).every(([name, version]) => installedVersion(name) === version)) return
   // `npm ci` fails, because the lock file has the optional packages of only one platform
   const { status, stderr } = spawnSync('npm', ['install', '--ignore-scripts', '--no-audit', '--no-fund', '--no-save'], {
-    cwd: folder,
+    cwd: dir,
     encoding: 'utf8',
   })
   if (status !== 0) throw new Error(`bench/rivals could not be installed: ${stderr}`)
 }
 
 /** Versions of a rival's packages and program; or the missing one, and how to install it. */
-export type Presence = { readonly versions: string } | { readonly missing: string }
+export type Availability = { readonly versions: string } | { readonly missing: string }
 
-const found = new Map<RivalName, Presence>()
+const availabilityCache = new Map<AlternativeName, Availability>()
 
 /** Checks whether a rival can be measured on this machine. The result is cached. */
-export function presence(name: RivalName): Presence {
-  const known = found.get(name)
+export function getAvailability(name: AlternativeName): Availability {
+  const known = availabilityCache.get(name)
   if (known !== undefined) return known
-  const answer = look(rivals[name])
-  found.set(name, answer)
-  return answer
+  const availability = checkAvailability(alternatives[name])
+  availabilityCache.set(name, availability)
+  return availability
 }
 
-function look({ packages, program }: Rival): Presence {
+function checkAvailability({ packages, program }: Alternative): Availability {
   const versions: string[] = []
   for (const each of packages) {
     const version = installedVersion(each)

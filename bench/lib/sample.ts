@@ -1,5 +1,5 @@
 /** Statistics of a repeated measurement. */
-export interface Sample {
+export interface SampleStats {
   median: number
   min: number
   max: number
@@ -7,11 +7,11 @@ export interface Sample {
 }
 
 /** Computes the statistics of some measurements, or undefined. */
-export function sample(values: readonly number[]): Sample | undefined {
+export function summarize(values: readonly number[]): SampleStats | undefined {
   if (values.length === 0) return undefined
   const sorted = values.toSorted((a, b) => a - b)
   return {
-    median: middle(sorted),
+    median: computeMedian(sorted),
     min: sorted[0] ?? NaN,
     max: sorted.at(-1) ?? NaN,
     count: sorted.length,
@@ -19,7 +19,7 @@ export function sample(values: readonly number[]): Sample | undefined {
 }
 
 /** Median of sorted values. */
-function middle(sorted: readonly number[]): number {
+function computeMedian(sorted: readonly number[]): number {
   const half = sorted.length >> 1
   const upper = sorted[half] ?? NaN
   return sorted.length % 2 === 1 ? upper : (upper + (sorted[half - 1] ?? NaN)) / 2

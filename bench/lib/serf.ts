@@ -1,6 +1,6 @@
 import { connect, type Socket } from 'node:net'
 import { Packr } from 'msgpackr'
-import { start, type Server } from './servers.js'
+import { startServer, type Server } from './servers.js'
 import { freePorts } from './peers.js'
 import { now } from './time.js'
 
@@ -11,9 +11,9 @@ export interface SerfAgent {
   /** Joins the cluster of other agents. */
   join(seeds: readonly string[]): Promise<void>
   /** Number of members that it considers alive. */
-  alive(): Promise<number>
+  countAlive(): Promise<number>
   /** Whether it considers this member failed. */
-  failed(name: string): Promise<boolean>
+  isFailed(name: string): Promise<boolean>
   /** Sends a user event, and returns the time before that. */
   say(name: string, payload: string): Promise<number>
   /** Time at which it received the user event; 0: not yet. */
@@ -25,7 +25,7 @@ export interface SerfAgent {
 const packr = new Packr({ useRecords: false, mapsAsObjects: true })
 
 /** Header of a response in serf's RPC protocol. For some commands, a body follows. */
-interface Head {
+interface ResponseHeader {
   Seq: number
   Error: string
 }
@@ -36,7 +36,7 @@ class SerfConnection {
   readonly #waiting = new Map<number, { hasBody: boolean; isStream: boolean; resolve(body: unknown): void }>()
   #seq = 0
   #rest: Buffer = Buffer.alloc(0)
-  #head: Head | undefined
+  #head: ResponseHeader | undefined
 
   private constructor(socket: Socket) {
     this.#socket = socket
@@ -50,11 +50,11 @@ class SerfConnection {
       const opened = connect(port, '127.0.0.1', () => resolve(opened)).once('error', reject)
     })
     const connection = new SerfConnection(socket)
-    await connection.ask('handshake', { Version: 1 }, false)
+    await connection.request('handshake', { Version: 1 }, false)
     return connection
   }
 
-  ask(command: string, body: object | undefined, hasBody: boolean): Promise<unknown> {
+  request(command: string, body: object | undefined, hasBody: boolean): Promise<unknown> {
     return new Promise((resolve) => this.#send(command, body, { hasBody, isStream: false, resolve }))
   }
 
@@ -62,14 +62,14 @@ class SerfConnection {
   stream(type: string, each: (record: unknown) => void): Promise<void> {
     return new Promise((resolve) => {
       // the first response only confirms the subscription
-      let hasBegun = false
+      let isSubscribed = false
       const on = {
         hasBody: false,
         isStream: true,
         resolve: (record: unknown) => {
-          if (hasBegun) each(record)
+          if (isSubscribed) each(record)
           else resolve()
-          hasBegun = true
+          isSubscribed = true
           on.hasBody = true
         },
       }
@@ -95,19 +95,19 @@ class SerfConnection {
 
   #read(bytes: Buffer): void {
     const source = this.#rest.length === 0 ? bytes : Buffer.concat([this.#rest, bytes])
-    const { values, end } = whole(source)
+    const { values, end } = decodeComplete(source)
     this.#rest = source.subarray(end)
-    for (const value of values) this.#take(value)
+    for (const value of values) this.#handleValue(value)
   }
 
-  #take(value: unknown): void {
+  #handleValue(value: unknown): void {
     if (this.#head !== undefined) {
       const { Seq } = this.#head
       this.#head = undefined
       this.#settle(Seq, value)
       return
     }
-    const head = value as Head
+    const head = value as ResponseHeader
     if (head.Error !== '') throw new Error(`serf: ${head.Error}`)
     if (this.#waiting.get(head.Seq)?.hasBody === true) this.#head = head
     else this.#settle(head.Seq, undefined)
@@ -121,7 +121,7 @@ class SerfConnection {
 }
 
 /** Decodes all complete objects, and returns the position after them. */
-function whole(source: Buffer): { values: unknown[]; end: number } {
+function decodeComplete(source: Buffer): { values: unknown[]; end: number } {
   const values: unknown[] = []
   try {
     packr.unpackMultiple(source, (value: unknown) => void values.push(value))
@@ -149,7 +149,7 @@ export async function joinAll(agents: readonly SerfAgent[]): Promise<void> {
 async function startSerf(port: number, rpc: number): Promise<SerfAgent> {
   const name = `127.0.0.1:${port}`
   const received = new Map<string, number>()
-  const server: Server = await start('serf', rpc, () => [
+  const server: Server = await startServer('serf', rpc, () => [
     'agent',
     '-node',
     name,
@@ -166,19 +166,19 @@ async function startSerf(port: number, rpc: number): Promise<SerfAgent> {
     name,
     pid: server.pid,
     async join(seeds) {
-      await connection.ask('join', { Existing: seeds, Replay: false }, true)
+      await connection.request('join', { Existing: seeds, Replay: false }, true)
     },
-    alive: async () => {
-      const stats = (await connection.ask('stats', undefined, true)) as { serf: Record<string, string> }
+    countAlive: async () => {
+      const stats = (await connection.request('stats', undefined, true)) as { serf: Record<string, string> }
       return Number(stats.serf['members']) - Number(stats.serf['failed']) - Number(stats.serf['left'])
     },
-    async failed(member) {
-      const answer = await connection.ask('members-filtered', { Name: member, Status: 'failed' }, true)
-      return (answer as { Members: unknown[] | null }).Members?.length === 1
+    async isFailed(member) {
+      const response = await connection.request('members-filtered', { Name: member, Status: 'failed' }, true)
+      return (response as { Members: unknown[] | null }).Members?.length === 1
     },
     async say(event, payload) {
       const at = now()
-      await connection.ask('event', { Name: event, Payload: payload, Coalesce: false }, false)
+      await connection.request('event', { Name: event, Payload: payload, Coalesce: false }, false)
       return at
     },
     received: (event) => received.get(event) ?? 0,

@@ -4,12 +4,12 @@
 export type Commands = Record<string, (...args: never[]) => unknown>
 
 /** A call of a command, and its result. */
-export interface Question {
+export interface CommandRequest {
   id: number
   command: string
   args: unknown[]
 }
-export interface Answer {
+export interface CommandResponse {
   id: number
   result?: unknown
   error?: string
@@ -17,13 +17,13 @@ export interface Answer {
 
 /** Executes commands until the parent closes the channel or dies. Then this process ends too. */
 export function serve(commands: Commands): void {
-  process.on('message', (message: Question) => void answer(commands, message))
+  process.on('message', (message: CommandRequest) => void handleRequest(commands, message))
   process.on('disconnect', () => process.exit())
   process.send?.('ready')
 }
 
-async function answer(commands: Commands, { id, command, args }: Question): Promise<void> {
-  const reply: Answer = { id }
+async function handleRequest(commands: Commands, { id, command, args }: CommandRequest): Promise<void> {
+  const reply: CommandResponse = { id }
   try {
     const run = commands[command] as ((...args: unknown[]) => unknown) | undefined
     if (run === undefined) throw new Error(`no command ${command}`)

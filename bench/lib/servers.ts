@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { ownGroup } from './firewall.js'
+import { assignGroupId } from './firewall.js'
 import { freePorts } from './peers.js'
 import { until } from './time.js'
 
@@ -31,13 +31,13 @@ export async function startRedis({
   directory,
 }: { fsync?: Fsync; directory?: string } = {}): Promise<Server> {
   const [port = 0] = await freePorts(1)
-  return start('redis-server', port, (folder) => [
+  return startServer('redis-server', port, (dir) => [
     '--bind',
     '127.0.0.1',
     '--port',
     `${port}`,
     '--dir',
-    directory ?? folder,
+    directory ?? dir,
     '--save',
     '',
     '--loglevel',
@@ -53,31 +53,31 @@ export async function startRedis({
 /** Starts a NATS server on a free port. */
 export async function startNats(): Promise<Server> {
   const [port = 0] = await freePorts(1)
-  return start('nats-server', port, () => ['--addr', '127.0.0.1', '--port', `${port}`])
+  return startServer('nats-server', port, () => ['--addr', '127.0.0.1', '--port', `${port}`])
 }
 
 /** Starts a program and waits until it listens on this port of loopback. */
-export async function start(name: string, port: number, args: (folder: string) => string[]): Promise<Server> {
-  const folder = mkdtempSync(join(tmpdir(), `bench-${name}-`))
-  const child = spawn(name, args(folder), { stdio: 'ignore', ...ownGroup() })
-  let isGone = false
-  const gone = new Promise<void>((resolve) => child.once('close', () => resolve()).once('error', () => resolve()))
-  const clean = (): void => rmSync(folder, { recursive: true, force: true })
+export async function startServer(name: string, port: number, args: (dir: string) => string[]): Promise<Server> {
+  const dir = mkdtempSync(join(tmpdir(), `bench-${name}-`))
+  const child = spawn(name, args(dir), { stdio: 'ignore', ...assignGroupId() })
+  let hasExited = false
+  const exited = new Promise<void>((resolve) => child.once('close', () => resolve()).once('error', () => resolve()))
+  const clean = (): void => rmSync(dir, { recursive: true, force: true })
   const kill = (): void => {
     child.kill('SIGKILL')
     clean()
   }
   running.add(kill)
-  void gone.then(() => {
-    isGone = true
+  void exited.then(() => {
+    hasExited = true
     running.delete(kill)
     clean()
   })
   await until(
     `${name} listens`,
     async () => {
-      if (isGone) throw new Error(`${name} ended before it listened`)
-      return answers(port)
+      if (hasExited) throw new Error(`${name} ended before it listened`)
+      return isListening(port)
     },
     20_000,
     20,
@@ -90,14 +90,14 @@ export async function start(name: string, port: number, args: (folder: string) =
       child.kill('SIGTERM')
       const timer = setTimeout(() => child.kill('SIGKILL'), 5_000)
       child.kill('SIGCONT') // a stopped process does not handle SIGTERM
-      await gone
+      await exited
       clearTimeout(timer)
     },
   }
 }
 
 /** Whether a process listens on a port. */
-const answers = (port: number): Promise<boolean> =>
+const isListening = (port: number): Promise<boolean> =>
   new Promise((resolve) => {
     const socket = connect(port, '127.0.0.1', () => {
       socket.destroy()

@@ -1,10 +1,10 @@
 import { once } from 'node:events'
 import { connect } from 'node:net'
-import { numberOf } from './payload.js'
+import { payloadNumber } from './payload.js'
 import { now } from './time.js'
 
 /** What one client has received: packets, those out of order, the time of the last one, and the delays in ms. */
-export interface ClientCount {
+export interface ClientStats {
   count: number
   outOfOrder: number
   last: number
@@ -12,17 +12,17 @@ export interface ClientCount {
 }
 
 /** What a packet begins with, up to its number. */
-const beginning = '42["tick","'
+const packetPrefix = '42["tick","'
 
 /**
  * A Socket.IO client that counts packets `["tick", payload, time]`. It reads only what it needs of the WebSocket's
  * frames, because a client of Socket.IO takes more CPU for a packet than a server.
  */
-export async function countPackets(port: number): Promise<ClientCount> {
-  const received: ClientCount = { count: 0, outOfOrder: 0, last: 0, delays: [] }
-  const take = (text: string, time: number): void => {
+export async function countPackets(port: number): Promise<ClientStats> {
+  const received: ClientStats = { count: 0, outOfOrder: 0, last: 0, delays: [] }
+  const recordPacket = (text: string, time: number): void => {
     received.last = time
-    if (numberOf(text) !== received.count++) received.outOfOrder++
+    if (payloadNumber(text) !== received.count++) received.outOfOrder++
     const sent = Number(text.slice(102, -1))
     if (sent > 0) received.delays.push(time - sent)
   }
@@ -58,8 +58,8 @@ export async function countPackets(port: number): Promise<ClientCount> {
         const from = at + (isLong ? 4 : 2)
         const end = from + (isLong ? bytes.readUInt16BE(at + 2) : bytes[at + 1]!)
         if (end > bytes.length) break
-        const isPacket = end - from > beginning.length + 100
-        if (isPacket) take(bytes.toString('latin1', from + beginning.length, end), time)
+        const isPacket = end - from > packetPrefix.length + 100
+        if (isPacket) recordPacket(bytes.toString('latin1', from + packetPrefix.length, end), time)
         else if (bytes[from] === 0x30) send('40')
         else if (bytes[from] === 0x32) send('3')
         else if (bytes[from + 1] === 0x30) resolve()

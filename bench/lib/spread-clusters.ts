@@ -5,10 +5,10 @@
 import type { MoleculerCommands } from '../children/moleculer.js'
 import type { PeersCommands } from '../children/peers.js'
 import { endAll, spawnChildren, type Child } from './child.js'
-import { freePorts, type Kind } from './peers.js'
+import { freePorts, type PeerKind } from './peers.js'
 import { joinAll, startSerfs } from './serf.js'
 import { now, sleep } from './time.js'
-import { usageOf } from './usage.js'
+import { readProcessUsage } from './usage.js'
 
 /** A cluster whose members run and can join each other. */
 export interface SpreadCluster {
@@ -29,10 +29,10 @@ export interface SpreadCluster {
 }
 
 /** Number of processes for the members of a cluster, except for serf. */
-const processes = 4
+const processCount = 4
 
 /** Peers of this library or of the original, `each` in a process. The message is a key. */
-export async function peerCluster(kind: Kind, size: number, each = size / processes): Promise<SpreadCluster> {
+export async function peerCluster(kind: PeerKind, size: number, each = size / processCount): Promise<SpreadCluster> {
   const children: Child<PeersCommands>[] = await spawnChildren(size / each, 'peers')
   await Promise.all(children.map((child) => child.call('load', kind)))
   const ports = await freePorts(size)
@@ -47,20 +47,20 @@ export async function peerCluster(kind: Kind, size: number, each = size / proces
           ),
         )),
       ),
-    joinedAt: async () => allKnow(await Promise.all(children.map((child) => child.call('known'))), size),
+    joinedAt: async () => convergedAt(await Promise.all(children.map((child) => child.call('known'))), size),
     prepare: (round) => Promise.all(children.map((child) => child.call('listenFor', value(round)))),
     publish: (round, quietMs) =>
       (children[0] as Child<PeersCommands>).call('set', 0, `key${round}`, value(round), quietMs),
-    receivedAt: async () => lastOf(await Promise.all(children.map((child) => child.call('received'))), size),
-    cpuMs: () => computed(children),
+    receivedAt: async () => lastReceivedAt(await Promise.all(children.map((child) => child.call('received'))), size),
+    cpuMs: () => totalCpuMs(children),
     end: () => endAll(children),
   }
 }
 
 /** Moleculer nodes with the TCP transporter. The message is a broadcast event. */
 export async function moleculerCluster(size: number): Promise<SpreadCluster> {
-  const each = size / processes
-  const children: Child<MoleculerCommands>[] = await spawnChildren(processes, 'moleculer')
+  const each = size / processCount
+  const children: Child<MoleculerCommands>[] = await spawnChildren(processCount, 'moleculer')
   await Promise.all(children.map((child) => child.call('load')))
   const tcp = await freePorts(size)
   return {
@@ -77,11 +77,11 @@ export async function moleculerCluster(size: number): Promise<SpreadCluster> {
           ),
         )),
       ),
-    joinedAt: async () => allKnow(await Promise.all(children.map((child) => child.call('known'))), size),
+    joinedAt: async () => convergedAt(await Promise.all(children.map((child) => child.call('known'))), size),
     prepare: () => Promise.all(children.map((child) => child.call('clear'))),
     publish: (round, quietMs) => (children[0] as Child<MoleculerCommands>).call('sayOnce', 0, round, quietMs),
-    receivedAt: async () => lastOf(await Promise.all(children.map((child) => child.call('received'))), size),
-    cpuMs: () => computed(children),
+    receivedAt: async () => lastReceivedAt(await Promise.all(children.map((child) => child.call('received'))), size),
+    cpuMs: () => totalCpuMs(children),
     end: () => endAll(children),
   }
 }
@@ -94,34 +94,36 @@ export async function serfCluster(size: number, seeds: 'first' | 'all'): Promise
   return {
     size,
     async join() {
-      const begun = now()
+      const startedAt = now()
       await (seeds === 'all' ? joinAll(agents) : Promise.all(agents.slice(1).map((agent) => agent.join([seed]))))
-      return begun
+      return startedAt
     },
     // agents do not report the time of a change, so this is the time of their response
     joinedAt: async () =>
-      (await Promise.all(agents.map((agent) => agent.alive()))).every((alive) => alive === size) ? now() : undefined,
+      (await Promise.all(agents.map((agent) => agent.countAlive()))).every((alive) => alive === size)
+        ? now()
+        : undefined,
     prepare: async () => {},
     publish: (round, quietMs) => agents[0]!.say(`e${round}`, text).finally(() => sleep(quietMs)),
     async receivedAt(round) {
       const times = agents.map((agent) => agent.received(`e${round}`))
       return times.every((time) => time > 0) ? Math.max(...times) : undefined
     },
-    cpuMs: async () => agents.reduce((sum, { pid }) => sum + usageOf(pid).cpuMs, 0),
+    cpuMs: async () => agents.reduce((sum, { pid }) => sum + readProcessUsage(pid).cpuMs, 0),
     end: () => endAll(agents),
   }
 }
 
 /** When the last member received the message; undefined: one still lacks it. */
-function lastOf(received: readonly { count: number; last: number }[], size: number): number | undefined {
+function lastReceivedAt(received: readonly { count: number; last: number }[], size: number): number | undefined {
   const total = received.reduce((sum, { count }) => sum + count, 0)
   return total >= size - 1 ? Math.max(...received.map(({ last }) => last)) : undefined
 }
 
-function allKnow(known: readonly { fewest: number; lastChange: number }[], size: number): number | undefined {
+function convergedAt(known: readonly { fewest: number; lastChange: number }[], size: number): number | undefined {
   if (known.some(({ fewest }) => fewest !== size - 1)) return undefined
   return Math.max(...known.map(({ lastChange }) => lastChange))
 }
 
-const computed = async (children: readonly Child<PeersCommands | MoleculerCommands>[]): Promise<number> =>
+const totalCpuMs = async (children: readonly Child<PeersCommands | MoleculerCommands>[]): Promise<number> =>
   (await Promise.all(children.map((child) => child.call('usage')))).reduce((sum, { cpuMs }) => sum + cpuMs, 0)

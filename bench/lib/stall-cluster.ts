@@ -2,32 +2,32 @@ import { once } from 'node:events'
 import { join } from 'node:path'
 import { WebSocket } from 'ws'
 import { liveProtocol, liveVersion } from '../../lib/http/live/protocol.js'
-import type { Holding, StallsCommands } from '../children/stalls.js'
+import type { StateKind, StallsCommands } from '../children/stalls.js'
 import { endAll, spawnChild, type Child } from './child.js'
 import { freePorts } from './peers.js'
 import { sleep, until } from './time.js'
-import { turnFlags } from './turns.js'
+import { stallV8Flags } from './turns.js'
 
 type Peer = Child<StallsCommands>
 
 /** Long enough that no other jump of the clocks counts as sleep. */
 export const forgetAfterMs = 30 * 86_400_000
-const waitMs = 120_000
+const waitTimeoutMs = 120_000
 
 /** A writer and two readers, each in a process. The second reader has a listener for every change. */
 export class StallCluster {
   writer!: Peer
   readers: Peer[] = []
-  readonly #holding: Holding
-  readonly #folder: string
+  readonly #stateKind: StateKind
+  readonly #dir: string
   #ports: number[] = []
   #skippedMs = 0
   #isWriterDead = false
 
   /** `folder` takes the snapshots. */
-  constructor(holding: Holding, folder: string) {
-    this.#holding = holding
-    this.#folder = folder
+  constructor(stateKind: StateKind, dir: string) {
+    this.#stateKind = stateKind
+    this.#dir = dir
   }
 
   get all(): Peer[] {
@@ -48,7 +48,7 @@ export class StallCluster {
   }
 
   /** Waits until all peers are idle. Returns the longest turn of each since the last call, by its role. */
-  async longestTurns(): Promise<Map<string, number>> {
+  async longestStalls(): Promise<Map<string, number>> {
     const roles = ['writer', 'reader', 'reader with listeners'].slice(Number(this.#isWriterDead))
     const turns = await Promise.all(this.all.map((peer) => peer.call('longest')))
     return new Map(turns.map((ms, i) => [roles[i] as string, ms]))
@@ -59,13 +59,13 @@ export class StallCluster {
   }
 
   async #start(index: number): Promise<Peer> {
-    const child = await spawnChild<StallsCommands>('stalls', { execArgv: turnFlags })
+    const child = await spawnChild<StallsCommands>('stalls', { execArgv: stallV8Flags })
     // Loading the program is no turn of the library.
     await child.call('longest')
     await child.call('skip', this.#skippedMs)
     const port = this.#ports[index] as number
     const seeds = index > 0 ? [this.#name(0)] : this.readers.map((_, i) => this.#name(i + 1))
-    const snapshot = join(this.#folder, `${port}.json`)
+    const snapshot = join(this.#dir, `${port}.json`)
     await child.call('start', { port, seeds, snapshot, listens: index === 2, forgetAfterMS: forgetAfterMs })
     return child
   }
@@ -75,7 +75,7 @@ export class StallCluster {
   }
 
   /** Sets the clocks of all peers forward. They notice it with their next heartbeat. */
-  async skip(ms: number, peers = this.all): Promise<void> {
+  async advanceClocks(ms: number, peers = this.all): Promise<void> {
     this.#skippedMs += ms
     await Promise.all(peers.map((peer) => peer.call('skip', ms)))
     await sleep(700)
@@ -83,7 +83,7 @@ export class StallCluster {
 
   /** Waits until both readers can read an entry, or cannot. */
   untilRead(n: number, isThere = true): Promise<void> {
-    const has = (reader: Peer) => reader.call('has', this.#holding, this.#name(0), n)
+    const has = (reader: Peer) => reader.call('has', this.#stateKind, this.#name(0), n)
     return this.#untilReaders(`entry ${n} is ${isThere ? 'there' : 'gone'}`, async (r) => (await has(r)) === isThere)
   }
 
@@ -96,23 +96,23 @@ export class StallCluster {
     )
   }
 
-  #untilReaders(what: string, holds: (reader: Peer) => Promise<boolean>): Promise<void> {
-    return until(what, async () => (await Promise.all(this.readers.map(holds))).every(Boolean), waitMs, 100)
+  #untilReaders(what: string, condition: (reader: Peer) => Promise<boolean>): Promise<void> {
+    return until(what, async () => (await Promise.all(this.readers.map(condition))).every(Boolean), waitTimeoutMs, 100)
   }
 
   /** Stops the readers until the writer has declared them dead. They continue after `meanwhile`. */
   async withoutReaders(meanwhile: () => Promise<void>): Promise<void> {
     for (const reader of this.readers) reader.signal('SIGSTOP')
-    await until('the readers are dead', async () => (await this.writer.call('live')).length === 0, waitMs, 100)
+    await until('the readers are dead', async () => (await this.writer.call('live')).length === 0, waitTimeoutMs, 100)
     await meanwhile()
     for (const reader of this.readers) reader.signal('SIGCONT')
   }
 
   /** Reads a whole answer of the first reader. */
   async get(path: string): Promise<void> {
-    const answer = await fetch(`http://${this.#name(1)}${path.replace(':writer', this.#name(0))}`)
-    if (!answer.ok) throw new Error(`GET ${path}: ${answer.status}`)
-    await answer.arrayBuffer()
+    const response = await fetch(`http://${this.#name(1)}${path.replace(':writer', this.#name(0))}`)
+    if (!response.ok) throw new Error(`GET ${path}: ${response.status}`)
+    await response.arrayBuffer()
   }
 
   /** Opens the dashboard of the first reader, until that shows keys. */
@@ -122,7 +122,7 @@ export class StallCluster {
     socket.on('message', (text: Buffer) => (hasKeys ||= 'keys' in (JSON.parse(text.toString()) as object)))
     await once(socket, 'open')
     socket.send(JSON.stringify({ type: 'hello', version: liveVersion, want: { keys: {} } }))
-    await until('the dashboard shows keys', () => hasKeys, waitMs)
+    await until('the dashboard shows keys', () => hasKeys, waitTimeoutMs)
     await sleep(1_000)
     socket.close()
   }

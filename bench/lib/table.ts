@@ -1,27 +1,27 @@
-import { meetsTarget, compareWithRivals, type Figure } from './figure.js'
-import { rivalNames, rivals } from './rivals.js'
-import type { Sample } from './sample.js'
+import { meetsTarget, compareWithAlternatives, type Figure } from './figure.js'
+import { alternativeNames, alternatives } from './rivals.js'
+import type { SampleStats } from './sample.js'
 
 /** Formats figures as a table, without empty columns. */
-function table(figures: readonly Figure[]): { head: string[]; rows: string[][] } {
+function buildTable(figures: readonly Figure[]): { head: string[]; rows: string[][] } {
   const columns: [title: string, cell: (figure: Figure) => string][] = [
     ['figure', ({ name }) => name],
     ['unit', ({ unit }) => unit],
-    ['ours', ({ ours }) => writeSample(ours)],
-    ...rivalNames.map((name): [string, (figure: Figure) => string] => [
-      rivals[name].title,
-      (figure) => figure.gaveUp?.[name] ?? writeSample(figure.rivals?.[name]),
+    ['ours', ({ ours }) => formatSample(ours)],
+    ...alternativeNames.map((name): [string, (figure: Figure) => string] => [
+      alternatives[name].title,
+      (figure) => figure.gaveUp?.[name] ?? formatSample(figure.rivals?.[name]),
     ]),
-    ['better', writeComparison],
-    ['target', writeTarget],
+    ['better', formatComparison],
+    ['target', formatTarget],
   ]
   const used = columns.filter(([, cell], i) => i < 3 || figures.some((figure) => cell(figure) !== ''))
   return { head: used.map(([title]) => title), rows: figures.map((figure) => used.map(([, cell]) => cell(figure))) }
 }
 
 /** Formats figures as a table for a terminal. */
-export function plain(figures: readonly Figure[]): string[] {
-  const { head, rows } = table(figures)
+export function formatTextTable(figures: readonly Figure[]): string[] {
+  const { head, rows } = buildTable(figures)
   const all = [head, ...rows]
   const widths = head.map((_, column) => Math.max(...all.map((row) => row[column]?.length ?? 0)))
   return all.map((row) =>
@@ -33,28 +33,28 @@ export function plain(figures: readonly Figure[]): string[] {
 }
 
 /** Names the better of ours and the best rival, and the factor between their medians. */
-export function writeComparison(figure: Figure): string {
-  const stands = compareWithRivals(figure)
-  if (stands === undefined) return ''
-  const times = Number.isFinite(stands.times) ? `, ${writeNumber(stands.times)}×` : ''
-  const better = `${stands.isAhead ? 'telepathine' : stands.rival}${times}`
-  return { ahead: better, level: `tie (${better})`, behind: `**${better}**` }[stands.result]
+export function formatComparison(figure: Figure): string {
+  const comparison = compareWithAlternatives(figure)
+  if (comparison === undefined) return ''
+  const times = Number.isFinite(comparison.times) ? `, ${formatNumber(comparison.times)}×` : ''
+  const better = `${comparison.isAhead ? 'telepathine' : comparison.rival}${times}`
+  return { ahead: better, level: `tie (${better})`, behind: `**${better}**` }[comparison.result]
 }
 
-function writeTarget(figure: Figure): string {
+function formatTarget(figure: Figure): string {
   if (figure.target === undefined) return ''
-  return `≤ ${writeNumber(figure.target.atMost)}, ${meetsTarget(figure) === true ? 'met' : 'MISSED'}`
+  return `≤ ${formatNumber(figure.target.atMost)}, ${meetsTarget(figure) === true ? 'met' : 'MISSED'}`
 }
 
 /** Formats a sample as median (min–max). */
-function writeSample(measured: Sample | undefined): string {
+function formatSample(measured: SampleStats | undefined): string {
   if (measured === undefined) return ''
   const { median, min, max, count } = measured
-  return count === 1 ? writeNumber(median) : `${writeNumber(median)} (${writeNumber(min)}–${writeNumber(max)})`
+  return count === 1 ? formatNumber(median) : `${formatNumber(median)} (${formatNumber(min)}–${formatNumber(max)})`
 }
 
 /** Formats a number with about three digits. */
-export function writeNumber(value: number): string {
+export function formatNumber(value: number): string {
   if (Number.isInteger(value) || Math.abs(value) >= 1_000) return Math.round(value).toLocaleString('en-US')
   const size = Math.abs(value)
   if (size < 0.1) return value.toPrecision(2)

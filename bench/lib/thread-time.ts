@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import { openSync, readSync } from 'node:fs'
 import { join } from 'node:path'
 import { Worker } from 'node:worker_threads'
-import { childrenFolder } from './folders.js'
+import { childrenDir } from './folders.js'
 import { cpuMs } from './time.js'
 
 /** The CPU time of the main thread at a time on the clock of `performance`, both in ms. */
@@ -27,7 +27,7 @@ export function mainThreadClock(): () => number {
 }
 
 /** Reads both clocks at one moment. A pause between them would count for one turn, and be subtracted from the next. */
-export function readTogether(threadMs: () => number): Reading {
+export function readBothClocks(threadMs: () => number): Reading {
   for (;;) {
     const reading = { at: performance.now(), cpuMs: threadMs() }
     if (performance.now() < reading.at + 1) return reading
@@ -43,13 +43,13 @@ export function cpuMsAt(readings: readonly Reading[], at: number): number {
 }
 
 /** A second thread that reads the CPU time of the main thread, also while that collects garbage. */
-export class Onlooker {
-  readonly #worker = new Worker(join(childrenFolder, 'onlooker.js'), { execArgv: [] })
+export class MainThreadSampler {
+  readonly #worker = new Worker(join(childrenDir, 'onlooker.js'), { execArgv: [] })
 
   /** The CPU time at some moments since the last call; see {@link cpuMsAt}. */
   async cpuMsAt(moments: readonly number[]): Promise<number[]> {
     this.#worker.postMessage(moments, [])
-    const [answer] = (await once(this.#worker, 'message')) as [number[]]
-    return answer
+    const [cpuTimes] = (await once(this.#worker, 'message')) as [number[]]
+    return cpuTimes
   }
 }

@@ -18,8 +18,8 @@ export type Elapsed = {
 
 /** Starts a measurement. The returned function returns the duration so far. */
 export function stopwatch(): () => Elapsed {
-  const begun = { ms: now(), cpuMs: cpuMs() }
-  return () => ({ ms: now() - begun.ms, cpuMs: cpuMs() - begun.cpuMs })
+  const startedAt = { ms: now(), cpuMs: cpuMs() }
+  return () => ({ ms: now() - startedAt.ms, cpuMs: cpuMs() - startedAt.cpuMs })
 }
 
 export const sleep = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
@@ -28,24 +28,24 @@ export const sleep = (ms: number): Promise<void> => new Promise((resolve) => set
  * Calls `send`, and resolves to the time before it, but `quietMs` later. A child's immediate answer would wake its
  * parent, and delay a side that sends at the end of the turn.
  */
-export async function timeQuietly(send: () => void, quietMs: number): Promise<number> {
+export async function sendAndStayQuiet(send: () => void, quietMs: number): Promise<number> {
   const quiet = sleep(quietMs)
-  const begun = now()
+  const startedAt = now()
   send()
   await quiet
-  return begun
+  return startedAt
 }
 
 /** Calls `ask` repeatedly until it returns true. Throws after `timeoutMs`. */
 export async function until(
   what: string,
-  ask: () => boolean | Promise<boolean>,
+  condition: () => boolean | Promise<boolean>,
   timeoutMs: number,
-  pauseMs = 20,
+  pollIntervalMs = 20,
 ): Promise<void> {
   const deadline = now() + timeoutMs
-  while (!(await ask())) {
+  while (!(await condition())) {
     if (now() > deadline) throw new Error(`${what}: not within ${timeoutMs} ms`)
-    await sleep(pauseMs)
+    await sleep(pollIntervalMs)
   }
 }

@@ -3,7 +3,7 @@ import { Socket as DatagramSocket } from 'node:dgram'
 import type { Socket } from 'node:net'
 
 /** Traffic that this process has sent: payload, without IP, UDP and TCP headers. */
-export interface Sent {
+export interface SentTraffic {
   datagrams: number
   datagramBytes: number
   readonly streamBytes: number
@@ -13,10 +13,10 @@ export interface Sent {
  * Starts to count the traffic of all UDP and TCP sockets of this process. It counts at the sockets, so it treats all
  * libraries alike.
  */
-export function countTraffic(): Sent {
+export function countTraffic(): SentTraffic {
   const open = new Set<Socket>()
   let closedBytes = 0
-  const follow = (message: unknown): void => {
+  const trackSocket = (message: unknown): void => {
     const { socket } = message as { socket: Socket }
     open.add(socket)
     socket.once('close', () => {
@@ -24,8 +24,8 @@ export function countTraffic(): Sent {
       closedBytes += socket.bytesWritten
     })
   }
-  diagnostics.subscribe('net.client.socket', follow)
-  diagnostics.subscribe('net.server.socket', follow)
+  diagnostics.subscribe('net.client.socket', trackSocket)
+  diagnostics.subscribe('net.server.socket', trackSocket)
 
   const sent = {
     datagrams: 0,

@@ -1,12 +1,12 @@
 import { PerformanceObserver } from 'node:perf_hooks'
-import { mainThreadClock, Onlooker, readTogether } from './thread-time.js'
+import { mainThreadClock, MainThreadSampler, readBothClocks } from './thread-time.js'
 import { sleep } from './time.js'
 
 /**
  * With these flags the main thread marks and moves garbage alone, and only in pauses that Node.js reports. Sweeping
  * stays on its own threads, as in any program. Otherwise the main thread does it much later, and nothing reports that.
  */
-export const turnFlags = [
+export const stallV8Flags = [
   '--no-incremental-marking',
   '--no-concurrent-marking',
   '--no-parallel-marking',
@@ -25,7 +25,7 @@ interface Span {
 }
 
 /** A turn or a pause, with its CPU time; NaN if that is unknown. */
-export interface Timed extends Span {
+export interface TimedSpan extends Span {
   readonly cpuMs: number
 }
 
@@ -33,19 +33,19 @@ export interface Timed extends Span {
  * Measures the turns of the event loop in CPU time of the main thread, so other load on the machine hardly matters. A
  * turn is what runs between two calls of a timer. Garbage collection is subtracted.
  */
-export class Turns {
-  readonly #onlooker = new Onlooker()
-  readonly #turns: Timed[] = []
-  readonly #pauses: Span[] = []
+export class StallMonitor {
+  readonly #sampler = new MainThreadSampler()
+  readonly #iterations: TimedSpan[] = []
+  readonly #gcPauses: Span[] = []
 
   constructor() {
-    new PerformanceObserver((list) => this.#pauses.push(...list.getEntries())).observe({ entryTypes: ['gc'] })
+    new PerformanceObserver((list) => this.#gcPauses.push(...list.getEntries())).observe({ entryTypes: ['gc'] })
     const threadMs = mainThreadClock()
-    let last = readTogether(threadMs)
+    let last = readBothClocks(threadMs)
     setInterval(() => {
-      const next = readTogether(threadMs)
-      const turn = { startTime: last.at, duration: next.at - last.at, cpuMs: next.cpuMs - last.cpuMs }
-      if (turn.cpuMs > 1) this.#turns.push(turn)
+      const next = readBothClocks(threadMs)
+      const iteration = { startTime: last.at, duration: next.at - last.at, cpuMs: next.cpuMs - last.cpuMs }
+      if (iteration.cpuMs > 1) this.#iterations.push(iteration)
       last = next
     }, 2)
   }
@@ -62,13 +62,13 @@ export class Turns {
   /** Once the process is idle, returns the longest turn since the last call, in ms; at least 1. */
   async longest(): Promise<number> {
     await this.idle()
-    const turns = this.#turns.splice(0)
-    return longestTurn(turns, await this.#timed(this.#pauses.splice(0)))
+    const iterations = this.#iterations.splice(0)
+    return longestStall(iterations, await this.#withCpuTimes(this.#gcPauses.splice(0)))
   }
 
-  async #timed(pauses: readonly Span[]): Promise<Timed[]> {
+  async #withCpuTimes(pauses: readonly Span[]): Promise<TimedSpan[]> {
     const long = pauses.filter(({ duration }) => duration > longPauseMs)
-    const ends = await this.#onlooker.cpuMsAt(
+    const ends = await this.#sampler.cpuMsAt(
       long.flatMap(({ startTime, duration }) => [startTime, startTime + duration]),
     )
     const cpuMs = new Map(long.map((pause, i) => [pause, (ends[2 * i + 1] as number) - (ends[2 * i] as number)]))
@@ -84,13 +84,17 @@ export class Turns {
  * The most CPU time of a turn without its pauses; at least 1. Both lists are in order. A pause of unknown CPU time is
  * subtracted by its share of the elapsed time.
  */
-export function longestTurn(turns: readonly Timed[], pauses: readonly Timed[]): number {
+export function longestStall(iterations: readonly TimedSpan[], pauses: readonly TimedSpan[]): number {
   let next = 0
-  return turns.reduce((longest, turn) => {
-    let { cpuMs, duration } = turn
+  return iterations.reduce((longest, iteration) => {
+    let { cpuMs, duration } = iteration
     let unknownMs = 0
-    for (let pause; (pause = pauses[next]) !== undefined && pause.startTime < turn.startTime + turn.duration; next++) {
-      if (pause.startTime < turn.startTime) continue
+    for (
+      let pause;
+      (pause = pauses[next]) !== undefined && pause.startTime < iteration.startTime + iteration.duration;
+      next++
+    ) {
+      if (pause.startTime < iteration.startTime) continue
       if (Number.isNaN(pause.cpuMs)) unknownMs += pause.duration
       else [cpuMs, duration] = [cpuMs - pause.cpuMs, duration - pause.duration]
     }

@@ -8,7 +8,7 @@ export interface ProcessUsage {
 }
 
 /** Reads the usage of a process from /proc; NaN: the system has none. CPU time excludes threads that have ended. */
-export function usageOf(pid: number): ProcessUsage {
+export function readProcessUsage(pid: number): ProcessUsage {
   try {
     const threads = readdirSync(`/proc/${pid}/task`)
     const nanoseconds = threads.map((id) =>

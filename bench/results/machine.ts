@@ -2,7 +2,7 @@ import { cpus, loadavg, release, totalmem } from 'node:os'
 import { sleep } from '../lib/time.js'
 
 /** What else the machine did around a measurement. */
-export interface Load {
+export interface BackgroundLoad {
   /** The load average of the minute before. It includes the previous measurement. */
   average: number
   /** The percentage of all cores that was in use in the second before, and in the second after. */
@@ -16,7 +16,7 @@ export function describeMachine(): string {
 }
 
 /** Runs a measurement, and looks at the other load while none of its processes runs. */
-export async function withLoad<T>(measure: () => Promise<T>): Promise<[T, Load]> {
+export async function withLoad<T>(measure: () => Promise<T>): Promise<[T, BackgroundLoad]> {
   const [average, before] = [Number(loadavg()[0]?.toFixed(1)), await busyPercent()]
   return [await measure(), { average, busy: [before, await busyPercent()] }]
 }

@@ -1,21 +1,21 @@
 import { spawn, spawnSync } from 'node:child_process'
 import { join } from 'node:path'
 import type { Figure } from '../lib/figure.js'
-import { benchFolder } from '../lib/folders.js'
-import { presence } from '../lib/rivals.js'
+import { benchDir } from '../lib/folders.js'
+import { getAvailability } from '../lib/rivals.js'
 import { describeMachine, withLoad } from './machine.js'
 import type { Row } from './rows.js'
 import type { Result, Results } from './stored.js'
 
 /** The slowest script takes about three minutes on two idle cores. */
-const scriptMsMax = 480_000
+const scriptTimeoutMs = 480_000
 
 /** Rows that one run of a script measures. */
-export type Group = readonly [Row, ...Row[]]
+export type RowGroup = readonly [Row, ...Row[]]
 
 /** The rivals of a part share a run, which measures this library once. A rival that fails leaves the rounds. */
-export function groupsOf(rows: readonly Row[]): Group[] {
-  const groups = new Map<string, Group>()
+export function groupRows(rows: readonly Row[]): RowGroup[] {
+  const groups = new Map<string, RowGroup>()
   for (const row of rows) {
     const key = [row.script, row.part].join()
     const known = groups.get(key)
@@ -25,33 +25,33 @@ export function groupsOf(rows: readonly Row[]): Group[] {
 }
 
 /** Measures rows beside their rivals. A failure becomes their result. */
-export async function measureGroup(group: Group, commit: string, flags: readonly string[]): Promise<Results> {
+export async function measureGroup(group: RowGroup, commit: string, flags: readonly string[]): Promise<Results> {
   const [{ script, part }] = group
-  const obstacle = group[0].obstacle?.()
-  const installed = new Set(group.map(({ rival }) => rival).filter((rival) => 'versions' in presence(rival)))
+  const obstacle = group[0].skipReason?.()
+  const installed = new Set(group.map(({ rival }) => rival).filter((rival) => 'versions' in getAvailability(rival)))
   const sides = ['ours', ...installed].flatMap((side) => ['--only', side])
-  const begun = new Date()
+  const startedAt = new Date()
   const [figures, load] = await withLoad(async () =>
     installed.size === 0 || obstacle !== undefined ? [] : runScript(script, [part, ...sides, ...flags]),
   )
   const origin = {
-    date: begun.toISOString(),
-    seconds: Math.round((Date.now() - begun.getTime()) / 1_000),
+    date: startedAt.toISOString(),
+    seconds: Math.round((Date.now() - startedAt.getTime()) / 1_000),
     commit,
     machine: describeMachine(),
     load,
   }
   const resultOf = (row: Row): Result => {
     if (obstacle !== undefined) return { ...origin, versions: '', failure: obstacle, isLeftOut: true }
-    const there = presence(row.rival)
-    if ('missing' in there) return { ...origin, versions: '', failure: there.missing }
-    return { ...origin, ...there, ...outcomeOf(row, figures) }
+    const availability = getAvailability(row.rival)
+    if ('missing' in availability) return { ...origin, versions: '', failure: availability.missing }
+    return { ...origin, ...availability, ...extractOutcome(row, figures) }
   }
   return Object.fromEntries(group.map((row) => [row.id, resultOf(row)]))
 }
 
 /** Picks the figure of a row from the output of its script, or from the reason why there is none. */
-export function outcomeOf(row: Row, output: readonly Figure[] | string): Pick<Result, 'figure' | 'failure'> {
+export function extractOutcome(row: Row, output: readonly Figure[] | string): Pick<Result, 'figure' | 'failure'> {
   if (typeof output === 'string') return { failure: output }
   const figure = output.find(({ id }) => id === (row.figureId ?? row.part))
   if (figure?.ours === undefined) return { failure: 'the script has no such figure' }
@@ -62,20 +62,20 @@ export function outcomeOf(row: Row, output: readonly Figure[] | string): Pick<Re
 }
 
 /** Resolves to the figures of a script, or to the reason of its failure. The script ends with this process. */
-async function runScript(script: string, words: readonly string[]): Promise<Figure[] | string> {
-  const child = spawn(process.execPath, ['--import', 'tsx', `bench/${script}.ts`, '--json', ...words], {
-    cwd: join(benchFolder, '..'),
+async function runScript(script: string, argv: readonly string[]): Promise<Figure[] | string> {
+  const child = spawn(process.execPath, ['--import', 'tsx', `bench/${script}.ts`, '--json', ...argv], {
+    cwd: join(benchDir, '..'),
     stdio: ['ignore', 'pipe', 'inherit'],
   })
   const end = (): void => void child.kill('SIGTERM')
-  const timer = setTimeout(end, scriptMsMax)
+  const timer = setTimeout(end, scriptTimeoutMs)
   process.once('exit', end)
   let output = ''
   child.stdout.setEncoding('utf8').on('data', (text: string) => (output += text))
   const code = await new Promise<number | null>((resolve) => child.once('close', resolve))
   clearTimeout(timer)
   process.off('exit', end)
-  if (child.killed) return `no result within ${scriptMsMax / 60_000} minutes`
+  if (child.killed) return `no result within ${scriptTimeoutMs / 60_000} minutes`
   if (code !== 0) return `bench/${script}.ts ended with ${code ?? child.signalCode}`
   // the packages of rivals can print lines too
   const lines = output.split('\n').filter((line) => line.startsWith('{"bench":'))
@@ -83,8 +83,8 @@ async function runScript(script: string, words: readonly string[]): Promise<Figu
 }
 
 /** The commit of the sources, and whether the library differs from it. */
-export function presentCommit(): string {
-  const git = (...words: string[]) => spawnSync('git', words, { cwd: benchFolder, encoding: 'utf8' }).stdout.trim()
+export function currentCommit(): string {
+  const git = (...argv: string[]) => spawnSync('git', argv, { cwd: benchDir, encoding: 'utf8' }).stdout.trim()
   const changes = git('status', '--porcelain', '--', '../lib') === '' ? '' : ' with changes'
   return `${git('rev-parse', '--short', 'HEAD') || 'none'}${changes}`
 }

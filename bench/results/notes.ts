@@ -255,7 +255,7 @@ export const crash: Note = {
     'a small part of the gap, and the rest is overhead.',
 }
 
-export const silence: Note = {
+export const frozenProcess: Note = {
   topic: 'detection',
   title: 'Frozen process',
   setup:
@@ -266,7 +266,7 @@ export const silence: Note = {
   tradeOff: 'The only benefit is that a process can pause for longer before it is declared dead.',
 }
 
-export const deaf: Note = {
+export const oneWayFailure: Note = {
   topic: 'detection',
   title: 'One-way failure',
   setup:

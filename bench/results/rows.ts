@@ -1,6 +1,6 @@
-import { firewallObstacle } from '../lib/firewall.js'
-import { narrowLinkObstacle } from '../lib/narrow-link.js'
-import type { RivalName } from '../lib/rivals.js'
+import { firewallUnavailableReason } from '../lib/firewall.js'
+import { linkUnavailableReason } from '../lib/narrow-link.js'
+import type { AlternativeName } from '../lib/rivals.js'
 import * as notes from './notes.js'
 
 /** One row of bench/RESULTS.md: a benchmark script's figure, compared with one alternative. */
@@ -8,13 +8,13 @@ export interface Row extends notes.Note {
   /** Its name on the command line. */
   readonly id: string
   readonly label: string
-  readonly rival: RivalName
+  readonly rival: AlternativeName
   readonly script: string
   readonly part: string
   /** The `id` of the figure; by default the name of the part. */
   readonly figureId?: string
   /** Returns the reason if this machine can't run the row. A skipped row doesn't fail the run. */
-  readonly obstacle?: () => string | undefined
+  readonly skipReason?: () => string | undefined
   /** Whether README.md shows it too. */
   readonly isInReadme?: true
 }
@@ -52,7 +52,7 @@ export const rows: readonly Row[] = [
     rival: 'serf',
     script: 'death',
     part: 'stop-8',
-    ...notes.silence,
+    ...notes.frozenProcess,
     isInReadme: true,
   },
   {
@@ -61,8 +61,8 @@ export const rows: readonly Row[] = [
     rival: 'serf',
     script: 'deaf',
     part: 'deaf-8',
-    obstacle: firewallObstacle,
-    ...notes.deaf,
+    skipReason: firewallUnavailableReason,
+    ...notes.oneWayFailure,
   },
   {
     id: 'crash',
@@ -121,7 +121,7 @@ export const rows: readonly Row[] = [
     rival: 'tcp',
     script: 'narrow',
     part: 'return',
-    obstacle: narrowLinkObstacle,
+    skipReason: linkUnavailableReason,
     ...notes.catchUp,
     isInReadme: true,
   },
@@ -132,7 +132,7 @@ export const rows: readonly Row[] = [
     script: 'compress',
     part: 'link',
     figureId: 'link time',
-    obstacle: narrowLinkObstacle,
+    skipReason: linkUnavailableReason,
     ...notes.compressedSync,
   },
   {
@@ -142,7 +142,7 @@ export const rows: readonly Row[] = [
     script: 'compress',
     part: 'link',
     figureId: 'link time',
-    obstacle: narrowLinkObstacle,
+    skipReason: linkUnavailableReason,
     ...notes.compressedSync,
   },
   {

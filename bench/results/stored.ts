@@ -1,8 +1,8 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Figure } from '../lib/figure.js'
-import { benchFolder } from '../lib/folders.js'
-import type { Load } from './machine.js'
+import { benchDir } from '../lib/folders.js'
+import type { BackgroundLoad } from './machine.js'
 
 /** The last measurement of a row. It has a figure or a failure. */
 export interface Result {
@@ -11,7 +11,7 @@ export interface Result {
   seconds: number
   commit: string
   machine: string
-  load?: Load
+  load?: BackgroundLoad
   /** The rival's packages and programs, with their versions. */
   versions: string
   figure?: Figure
@@ -26,6 +26,6 @@ export interface Result {
 export type Results = Partial<Record<string, Result>>
 
 export function readResults(): Results {
-  const file = join(benchFolder, 'results.json')
+  const file = join(benchDir, 'results.json')
   return existsSync(file) ? (JSON.parse(readFileSync(file, 'utf8')) as Results) : {}
 }

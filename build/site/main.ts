@@ -16,19 +16,29 @@ import {
   RendererEvent,
   Slugger,
 } from 'typedoc'
-import { anchorBelow, nameModules } from '../api-pages.js'
+import { childAnchor, nameModules } from '../api-pages.js'
 import { subpaths } from '../subpaths.js'
-import { groupsOf, home, isApi, isImage, isLibrary, type Link, readPages, replaceLinks, sectionsOf } from './pages.js'
+import {
+  parseSidebarGroups,
+  home,
+  isApi,
+  isImage,
+  isLibrary,
+  type Link,
+  readPages,
+  replaceLinks,
+  splitSections,
+} from './pages.js'
 
-type Rule = (tokens: readonly { info: string; content: string }[], i: number, ...rest: unknown[]) => string
+type RenderRule = (tokens: readonly { info: string; content: string }[], i: number, ...rest: unknown[]) => string
 
 /** The used part of markdown-it, which typedoc installs without types. */
 interface MarkdownParser {
-  readonly renderer: { readonly rules: { fence: Rule } }
+  readonly renderer: { readonly rules: { fence: RenderRule } }
   readonly utils: { escapeHtml(text: string): string }
 }
 
-const folder = 'site'
+const outputDir = 'site'
 const mermaid = 'assets/mermaid.js'
 /**
  * typedoc passes the search field's value to lunr, which throws at `peer:stop` and finds all pages for `--json`. It
@@ -42,7 +52,7 @@ const literalSearch = String.raw`<script>{
   Object.defineProperty(input, 'value', { set, get: literal })
 }</script>`
 const pages = readPages()
-const groups = groupsOf(pages.get(home)!.markdown)
+const groups = parseSidebarGroups(pages.get(home)!.markdown)
 /** typedoc has no option to expand a sidebar group, but restores each one from storage, which may be blocked. */
 const expandFirstGroup = `<script>try {
   localStorage[${JSON.stringify(`tsd-accordion-${groups[0]![0]}`)}] ??= 'true'
@@ -66,12 +76,12 @@ class SiteRouter extends KindRouter {
 class SiteTheme extends DefaultTheme {
   override buildNavigation(): NavigationElement[] {
     const modules = super.buildNavigation(project).filter(({ kind }) => kind === ReflectionKind.Module)
-    const entryOf = ({ text, path }: Link): NavigationElement => {
-      const url = urlOf(path)
+    const toNavigationEntry = ({ text, path }: Link): NavigationElement => {
+      const url = siteUrl(path)
       if (isApi(path)) return { text, path: url, children: modules }
-      return { text: path.endsWith('.md') ? shortened(pages.get(path)!.title) : text, path: url }
+      return { text: path.endsWith('.md') ? shortTitle(pages.get(path)!.title) : text, path: url }
     }
-    return groups.map(([text, links]) => ({ text, children: links.map(entryOf) }))
+    return groups.map(([text, links]) => ({ text, children: links.map(toNavigationEntry) }))
   }
 }
 
@@ -110,11 +120,11 @@ app.renderer.on(PageEvent.END, addScripts)
 
 const project = (await app.convert()) ?? process.exit(1)
 addDocuments(project)
-await app.generateDocs(project, folder)
-for (const path of images) cpSync(path, join(folder, path))
-cpSync(createRequire(import.meta.url).resolve('@mermaid-js/tiny'), join(folder, mermaid))
+await app.generateDocs(project, outputDir)
+for (const path of images) cpSync(path, join(outputDir, path))
+cpSync(createRequire(import.meta.url).resolve('@mermaid-js/tiny'), join(outputDir, mermaid))
 if (app.logger.hasErrors() || app.logger.hasWarnings()) process.exitCode = 1
-else console.log(`Open ${folder}/index.html in a browser.`)
+else console.log(`Open ${outputDir}/index.html in a browser.`)
 
 function addDocuments(parent: ProjectReflection): void {
   // Only a project with a readme gets index.html for it.
@@ -124,7 +134,7 @@ function addDocuments(parent: ProjectReflection): void {
     const document = new DocumentReflection(title, parent, [], {})
     parent.addChild(document)
     documents.set(path, document)
-    urls.set(document, urlOf(path))
+    urls.set(document, siteUrl(path))
   }
 }
 
@@ -134,29 +144,29 @@ function fillDocuments(): void {
     const text = replaceLinks(path, markdown, (link) => {
       if (isLibrary(link.path)) return link.text
       if (isImage(link.path)) images.add(link.path)
-      return `[${link.text}](${posix.relative(posix.dirname(path), urlOf(link.path, link.anchor))})`
+      return `[${link.text}](${posix.relative(posix.dirname(path), siteUrl(link.path, link.anchor))})`
     })
     if (path === home) project.readme = [{ kind: 'text', text }]
     else documents.get(path)!.content = [{ kind: 'text', text }]
   }
 }
 
-function urlOf(path: string, anchor?: string): string {
+function siteUrl(path: string, anchor?: string): string {
   if (isImage(path)) return path
-  if (isApi(path)) return app.renderer.router!.getFullUrl(apiTarget(path, anchor))
+  if (isApi(path)) return app.renderer.router!.getFullUrl(resolveApiLink(path, anchor))
   const page = path === home ? 'index' : path.replace(/\.md$/, '')
   return anchor === undefined ? `${page}.html` : `${page}.html#${anchor}`
 }
 
 /** What a link to a page of docs/api names, such as `work.md#api-dispatcher-stop`. */
-function apiTarget(path: string, anchor = 'api'): Reflection {
+function resolveApiLink(path: string, anchor = 'api'): Reflection {
   const name = posix.basename(path, '.md')
   if (name === 'README') return project
   const modules = project.getChildrenByKind(ReflectionKind.Module).filter((each) => posix.basename(each.name) === name)
   const targets = modules.map((module) => ({ at: 'api', target: module }))
   for (const { at, target } of targets) {
     if (at === anchor) return target
-    targets.push(...(target.children ?? []).map((child) => ({ at: anchorBelow(at, child.name), target: child })))
+    targets.push(...(target.children ?? []).map((child) => ({ at: childAnchor(at, child.name), target: child })))
   }
   throw new Error(`the API has no ${path}#${anchor}`)
 }
@@ -168,11 +178,11 @@ function indexSections(event: IndexEvent): void {
     if (!path.endsWith('.md')) return []
     const slugger = new Slugger(app.options.getValue('sluggerConfiguration'))
     // A result shows its parent's name. Its own must be the bare heading, which typedoc compares with the query.
-    const page = new DocumentReflection(shortened(title), project, [], {})
-    return sectionsOf(markdown).map(({ heading, text }, i) => {
+    const page = new DocumentReflection(shortTitle(title), project, [], {})
+    return splitSections(markdown).map(({ heading, text }, i) => {
       const section = new DocumentReflection(heading, i === 0 ? project : page, [{ kind: 'text', text }], {})
       const anchor = slugger.slug(heading)
-      urls.set(section, urlOf(path, i === 0 ? undefined : anchor))
+      urls.set(section, siteUrl(path, i === 0 ? undefined : anchor))
       if (path.startsWith('docs/')) section.relevanceBoost = i === 0 ? 3 : 2
       return section
     })
@@ -182,7 +192,7 @@ function indexSections(event: IndexEvent): void {
 }
 
 /** A title without the part behind its colon. */
-function shortened(title: string): string {
+function shortTitle(title: string): string {
   return title.replace(/: .*/, '')
 }
 

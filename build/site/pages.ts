@@ -33,7 +33,7 @@ export function readPages(): Map<string, Page> {
   for (const path of paths) {
     const page = readPage(path)
     pages.set(path, page)
-    for (const link of linksOf(path, page.markdown)) {
+    for (const link of extractLinks(path, page.markdown)) {
       if (![isImage, isApi, isLibrary].some((is) => is(link.path))) paths.add(link.path)
     }
   }
@@ -44,15 +44,18 @@ export function readPages(): Map<string, Page> {
 function readPage(path: string): Page {
   const text = readFileSync(path, 'utf8').replaceAll('\r\n', '\n')
   if (path.endsWith('.md')) {
-    const markdown = text.replaceAll(headingPattern, (all, heading) => (heading ? keepAnchor(all) : all))
+    const markdown = text.replaceAll(headingPattern, (all, heading) => (heading ? preserveGitHubAnchor(all) : all))
     return { title: /^# (.+)/m.exec(markdown)?.[1] ?? path, markdown }
   }
-  const ending = posix.extname(path).slice(1)
-  return { title: path, markdown: `# ${path}\n\n\`\`\`${languages[ending] ?? ending}\n${text.trimEnd()}\n\`\`\`\n` }
+  const extension = posix.extname(path).slice(1)
+  return {
+    title: path,
+    markdown: `# ${path}\n\n\`\`\`${languages[extension] ?? extension}\n${text.trimEnd()}\n\`\`\`\n`,
+  }
 }
 
 /** typedoc's anchors differ from GitHub's: they lack a heading's code, and have no double hyphens. */
-function keepAnchor(heading: string): string {
+function preserveGitHubAnchor(heading: string): string {
   const plain = heading.replaceAll('`', '')
   const anchor = plain
     .toLowerCase()
@@ -70,14 +73,14 @@ export function replaceLinks(from: string, markdown: string, write: (link: Link)
   })
 }
 
-function linksOf(from: string, markdown: string): Link[] {
+function extractLinks(from: string, markdown: string): Link[] {
   const links: Link[] = []
   replaceLinks(from, markdown, (link) => String(links.push(link)))
   return links
 }
 
 /** The sidebar groups: the rows of the README's "Documentation" table, with "Features" second. Pages appear once. */
-export function groupsOf(readme: string): [title: string, links: Link[]][] {
+export function parseSidebarGroups(readme: string): [title: string, links: Link[]][] {
   const [features = '', more = ''] = ['Features', 'Documentation'].map((title) =>
     readme.split(/^## /m).find((section) => section.startsWith(`${title}\n`)),
   )
@@ -86,12 +89,12 @@ export function groupsOf(readme: string): [title: string, links: Link[]][] {
   const seen = new Set<string>()
   return rows.map(({ title, cell }) => [
     title,
-    linksOf(home, cell).filter(({ path }) => !seen.has(path) && seen.add(path)),
+    extractLinks(home, cell).filter(({ path }) => !seen.has(path) && seen.add(path)),
   ])
 }
 
 /** The text below each heading of a page, in their order. */
-export function sectionsOf(markdown: string): { heading: string; text: string }[] {
+export function splitSections(markdown: string): { heading: string; text: string }[] {
   const headings = [...markdown.matchAll(headingPattern)].filter(([, heading]) => heading !== undefined)
   return headings.map(({ 1: heading = '', index }, i) => ({
     heading,

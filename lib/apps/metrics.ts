@@ -1,13 +1,13 @@
-import { counter, each, type Family, gauge } from '../metrics/families.js'
-import { uncounted } from '../metrics/zeros.js'
-import { standingStates, type Standing } from './rollout/wants.js'
+import { counter, byLabel, type Family, gauge } from '../metrics/families.js'
+import { namesWithoutCounts } from '../metrics/zeros.js'
+import { appStates, type Standing } from './rollout/wants.js'
 
 /** Apps that are shown apart at the most. */
-const appsMax = 64
-const otherApp = '_other'
+const maxAppLabels = 64
+const otherAppLabel = '_other'
 
 /** What is measured of the worker apps here: the state of each, and how often each failed. */
-export function appFamilies(
+export function createAppMetrics(
   states: ReadonlyMap<string, Standing['state']>,
   failures: ReadonlyMap<string, number>,
 ): Family[] {
@@ -17,9 +17,9 @@ export function appFamilies(
       'Worker apps on this peer, by state. A waiting app has crashed and will be restarted.',
       ['state'],
       () => {
-        const counts: Record<string, number> = Object.fromEntries(standingStates.map((state) => [state, 0]))
+        const counts: Record<string, number> = Object.fromEntries(appStates.map((state) => [state, 0]))
         for (const state of states.values()) counts[state] = (counts[state] ?? 0) + 1
-        return each('state', counts)
+        return byLabel('state', counts)
       },
     ),
     counter(
@@ -30,11 +30,11 @@ export function appFamilies(
         const counts: Record<string, number> = {}
         let shown = 0
         for (const [app, count] of failures) {
-          const name = shown++ < appsMax ? app : otherApp
+          const name = shown++ < maxAppLabels ? app : otherAppLabel
           counts[name] = (counts[name] ?? 0) + count
         }
-        for (const app of uncounted(failures, states.keys(), appsMax)) counts[app] ??= 0
-        return each('app', counts)
+        for (const app of namesWithoutCounts(failures, states.keys(), maxAppLabels)) counts[app] ??= 0
+        return byLabel('app', counts)
       },
     ),
   ]

@@ -1,11 +1,11 @@
-import { Refusal } from '../http/errors.js'
+import { HTTPError } from '../http/errors.js'
 import type { Exchange } from '../http/exchange.js'
 import type { Route } from '../http/routes.js'
-import type { Survey } from './bundle/catalog.js'
-import { archiveLimits, manifestLengthMax, type SignedManifest } from './bundle/manifest.js'
+import type { VersionSummary } from './bundle/catalog.js'
+import { archiveLimits, maxManifestLength, type SignedManifest } from './bundle/manifest.js'
 
 /** The media type of a deployment: a line of JSON, the signed manifest, then the archive. */
-export const deploymentType = 'application/vnd.telepathine.app'
+export const deploymentMediaType = 'application/vnd.telepathine.app'
 
 /** Options of a request that starts an app. */
 interface RunOptions {
@@ -14,35 +14,36 @@ interface RunOptions {
 }
 
 /** The part of an `AppHost` that HTTP requests use. Objects are sent as they are. */
-export interface RoutedHost {
+export interface AppHostApi {
   readonly cluster: string
   apps(): readonly object[]
   app(name: string): object | undefined
-  versions(folder: string): readonly SignedManifest[]
+  versions(dir: string): readonly SignedManifest[]
   run(app: string, options?: RunOptions): string
   halt(app: string): string
   deploy(signed: SignedManifest, archive: AsyncIterable<Uint8Array>): Promise<string>
 }
 
 /** HTTP routes that start, stop, list and deploy apps. */
-export function appRoutes(host: RoutedHost, survey: (folder: string) => Promise<Survey>): Route[] {
-  const nameOf = (exchange: Exchange): string => `${exchange.parameter('dir')}/${exchange.parameter('worker')}`
+export function appRoutes(host: AppHostApi, summarizeVersions: (dir: string) => Promise<VersionSummary>): Route[] {
+  const getAppName = (exchange: Exchange): string => `${exchange.parameter('dir')}/${exchange.parameter('worker')}`
   return [
     {
       method: 'GET',
       path: '/apps',
       writes: false,
       summary: "Lists the cluster's apps and their status on each peer.",
-      answer: (exchange) => exchange.json(200, { cluster: host.cluster, apps: host.apps() }),
+      handler: (exchange) => exchange.json(200, { cluster: host.cluster, apps: host.apps() }),
     },
     {
       method: 'GET',
       path: '/apps/:dir/:worker',
       writes: false,
       summary: 'Returns one app and its status on each peer.',
-      answer: (exchange) => {
-        const found = host.app(nameOf(exchange))
-        if (!found) throw new Refusal(404, 'ERR_KEY', `there is no start or stop request for app ${nameOf(exchange)}`)
+      handler: (exchange) => {
+        const found = host.app(getAppName(exchange))
+        if (!found)
+          throw new HTTPError(404, 'ERR_KEY', `there is no start or stop request for app ${getAppName(exchange)}`)
         exchange.json(200, found)
       },
     },
@@ -53,9 +54,9 @@ export function appRoutes(host: RoutedHost, survey: (folder: string) => Promise<
       summary:
         'Lists the versions of an app directory: those stored on this peer, the highest in the cluster, and those ' +
         'available for a rollback.',
-      answer: async (exchange) => {
-        const folder = exchange.parameter('dir')
-        exchange.json(200, { ...(await survey(folder)), versions: host.versions(folder) })
+      handler: async (exchange) => {
+        const dir = exchange.parameter('dir')
+        exchange.json(200, { ...(await summarizeVersions(dir)), versions: host.versions(dir) })
       },
     },
     {
@@ -64,10 +65,10 @@ export function appRoutes(host: RoutedHost, survey: (folder: string) => Promise<
       writes: true,
       summary:
         'Starts an app in the cluster. The body is { peers?, hash? }. Returns the desired state that peers will apply.',
-      takes: { schema: { type: 'object', properties: { peers: { type: 'number' }, hash: { type: 'string' } } } },
-      gives: { 202: {} },
-      answer: async (exchange) => {
-        exchange.json(202, { order: host.run(nameOf(exchange), optionsOf(await exchange.body())) })
+      requestBody: { schema: { type: 'object', properties: { peers: { type: 'number' }, hash: { type: 'string' } } } },
+      responses: { 202: {} },
+      handler: async (exchange) => {
+        exchange.json(202, { order: host.run(getAppName(exchange), parseRunOptions(await exchange.body())) })
       },
     },
     {
@@ -75,33 +76,33 @@ export function appRoutes(host: RoutedHost, survey: (folder: string) => Promise<
       path: '/apps/:dir/:worker',
       writes: true,
       summary: 'Stops an app on all peers.',
-      gives: { 202: {} },
-      answer: (exchange) => exchange.json(202, { order: host.halt(nameOf(exchange)) }),
+      responses: { 202: {} },
+      handler: (exchange) => exchange.json(202, { order: host.halt(getAppName(exchange)) }),
     },
     {
       method: 'POST',
       path: '/deploy',
       writes: true,
-      summary: `Uploads code (${deploymentType}): the signed manifest as one line of JSON, followed by the archive.`,
-      takes: { type: deploymentType, schema: { type: 'string' } },
-      gives: { 201: {} },
-      answer: (exchange) => deploy(host, exchange),
+      summary: `Uploads code (${deploymentMediaType}): the signed manifest as one line of JSON, followed by the archive.`,
+      requestBody: { type: deploymentMediaType, schema: { type: 'string' } },
+      responses: { 201: {} },
+      handler: (exchange) => deploy(host, exchange),
     },
   ]
 }
 
 /** Routes of disruptor. There `/start` and `/stop` affected one peer; here all affect the cluster. */
-export function legacyRoutes(host: RoutedHost): Route[] {
+export function legacyRoutes(host: AppHostApi): Route[] {
   const route = (path: string, answer: string, act: (app: string) => void): Route => ({
     method: 'POST',
     path,
     writes: true,
     summary: `Legacy disruptor command: { app }.`,
-    takes: { schema: { type: 'object', properties: { app: { type: 'string' } }, required: ['app'] } },
-    answer: async (exchange) => {
+    requestBody: { schema: { type: 'object', properties: { app: { type: 'string' } }, required: ['app'] } },
+    handler: async (exchange) => {
       const { app } = ((await exchange.body()) ?? {}) as { app?: unknown }
       const form = '{ "app": "apps/folder/worker" }'
-      if (typeof app !== 'string') throw new Refusal(400, 'ERR_VALUE', `the body must be ${form}`)
+      if (typeof app !== 'string') throw new HTTPError(400, 'ERR_VALUE', `the body must be ${form}`)
       act(app.replace(/^apps\//, ''))
       exchange.json(200, answer)
     },
@@ -116,19 +117,19 @@ export function legacyRoutes(host: RoutedHost): Route[] {
   ]
 }
 
-function optionsOf(body: unknown): RunOptions {
-  if (typeof body !== 'object' || body === null) throw new Refusal(400, 'ERR_VALUE', 'the body must be an object')
+function parseRunOptions(body: unknown): RunOptions {
+  if (typeof body !== 'object' || body === null) throw new HTTPError(400, 'ERR_VALUE', 'the body must be an object')
   const { peers, hash } = body as { peers?: unknown; hash?: unknown }
-  if (hash !== undefined && typeof hash !== 'string') throw new Refusal(400, 'ERR_VALUE', 'hash must be a string')
-  if (peers !== undefined && typeof peers !== 'number') throw new Refusal(400, 'ERR_VALUE', 'peers must be a number')
+  if (hash !== undefined && typeof hash !== 'string') throw new HTTPError(400, 'ERR_VALUE', 'hash must be a string')
+  if (peers !== undefined && typeof peers !== 'number') throw new HTTPError(400, 'ERR_VALUE', 'peers must be a number')
   return { ...(peers !== undefined && { peers }), ...(hash !== undefined && { hash }) }
 }
 
-async function deploy(host: RoutedHost, exchange: Exchange): Promise<void> {
-  const chunks = exchange.upload(deploymentType, archiveLimits.bytes + 2 * manifestLengthMax)
+async function deploy(host: AppHostApi, exchange: Exchange): Promise<void> {
+  const chunks = exchange.streamBody(deploymentMediaType, archiveLimits.bytes + 2 * maxManifestLength)
   try {
-    const { signed, rest } = await readHead(chunks)
-    const archive = following(rest, chunks)
+    const { signed, rest } = await readManifestLine(chunks)
+    const archive = prependChunk(rest, chunks)
     const hash = await host.deploy(signed, archive)
     // an archive that the peer already has is still sent, and must be read to the end
     for await (const _ of archive) continue
@@ -139,23 +140,27 @@ async function deploy(host: RoutedHost, exchange: Exchange): Promise<void> {
 }
 
 /** Reads the first line of a deployment. */
-async function readHead(chunks: AsyncIterator<Buffer>): Promise<{ signed: SignedManifest; rest: Buffer }> {
-  const refusal = new Refusal(400, 'ERR_VALUE', 'the body must start with a signed manifest as one line of JSON')
+async function readManifestLine(chunks: AsyncIterator<Buffer>): Promise<{ signed: SignedManifest; rest: Buffer }> {
+  const invalidBodyError = new HTTPError(
+    400,
+    'ERR_VALUE',
+    'the body must start with a signed manifest as one line of JSON',
+  )
   let head = Buffer.alloc(0)
   while (!head.includes('\n')) {
     const next = await chunks.next()
-    if (next.done === true || head.length > 2 * manifestLengthMax) throw refusal
+    if (next.done === true || head.length > 2 * maxManifestLength) throw invalidBodyError
     head = Buffer.concat([head, next.value])
   }
   const end = head.indexOf('\n')
   try {
     return { signed: JSON.parse(head.toString('utf8', 0, end)) as SignedManifest, rest: head.subarray(end + 1) }
   } catch {
-    throw refusal
+    throw invalidBodyError
   }
 }
 
-async function* following(first: Buffer, rest: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
+async function* prependChunk(first: Buffer, rest: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
   if (first.length > 0) yield first
   yield* rest
 }

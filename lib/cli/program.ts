@@ -26,7 +26,7 @@ import { sql } from './commands/sql.js'
 import { start } from './commands/start.js'
 import { stop } from './commands/stop.js'
 import { top } from './commands/top.js'
-import { warnOfIgnoredOptions } from './common/ignored-options.js'
+import { warnAboutIgnoredOptions } from './common/ignored-options.js'
 
 /** The commands in the order of the help. Each has a file of its own in this folder. */
 const commands: readonly ((program: Command) => void)[] = [
@@ -65,13 +65,13 @@ export const program = new Command('telepathine')
   .description('Run, inspect and manage a cluster of Node.js processes.')
   .version(manifest.version)
   .exitOverride()
-  .configureOutput({ outputError: (text, write) => write(`telepathine: ${oneLine(redact(text))}\n`) })
+  .configureOutput({ outputError: (text, write) => write(`telepathine: ${toSingleLine(redact(text))}\n`) })
 
 for (const add of commands) add(program)
-for (const command of program.commands) command.hook('preAction', warnOfIgnoredOptions)
+for (const command of program.commands) command.hook('preAction', warnAboutIgnoredOptions)
 
 /** Removes the prefix `error:` of Commander, and joins its second line, which may contain a suggestion. */
-function oneLine(text: string): string {
+function toSingleLine(text: string): string {
   return text
     .replace(/^error: /, '')
     .trim()

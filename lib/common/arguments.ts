@@ -1,15 +1,15 @@
 import { type ErrorCode, TelepathineError } from './errors.js'
-import { redactError, redactValue, secretLengthMin } from './secrets.js'
+import { redactError, redactValue, minSecretLength } from './secrets.js'
 
 /** The error for an argument that breaks its rule, as in `port must be an integer from 0 to 65535, got 70000`. */
-export function refuse(
+export function invalidArgument(
   name: string,
   value: unknown,
   rule: string,
   code: ErrorCode = 'ERR_OPTION',
   options?: { cause?: unknown },
 ): TelepathineError {
-  const got = /^(an object|true or false)/.test(rule) ? describeMisplaced(value) : describe(value)
+  const got = /^(an object|true or false)/.test(rule) ? describePossibleSecret(value) : describeValue(value)
   return redactedError(code, `${name} must be ${rule}, got ${got}`, options)
 }
 
@@ -22,7 +22,7 @@ export function redactedError(code: ErrorCode, message: string, options?: { caus
 }
 
 /** A refused value for an error message: recognisable, short, and without secrets. */
-export function describe(value: unknown): string {
+export function describeValue(value: unknown): string {
   switch (typeof value) {
     case 'string':
       return JSON.stringify(excerpt(value))
@@ -36,19 +36,19 @@ export function describe(value: unknown): string {
 }
 
 /** Describes a value where no string belongs. A string is then often a misplaced secret, unless it is too short. */
-export function describeMisplaced(value: unknown): string {
-  const isLong = typeof value === 'string' && value.length >= secretLengthMin.token
-  return isLong ? `a string of ${value.length} characters` : describe(value)
+export function describePossibleSecret(value: unknown): string {
+  const isLong = typeof value === 'string' && value.length >= minSecretLength.token
+  return isLong ? `a string of ${value.length} characters` : describeValue(value)
 }
 
 /** The start of a text. It is redacted first, because a truncated secret is no longer recognizable. */
-export function excerpt(text: string, lengthMax = 100): string {
-  const redacted = redactValue(text.slice(0, redactedLengthMax))
-  return redacted.length > lengthMax ? `${redacted.slice(0, lengthMax)}…` : redacted
+export function excerpt(text: string, maxLength = 100): string {
+  const redacted = redactValue(text.slice(0, maxRedactLength))
+  return redacted.length > maxLength ? `${redacted.slice(0, maxLength)}…` : redacted
 }
 
 /** Bounds the time that a huge value takes. */
-const redactedLengthMax = 16_384
+const maxRedactLength = 16_384
 
 /** Whether a value is a promise, or anything else with `then`. */
 export function isThenable(value: unknown): value is PromiseLike<unknown> {

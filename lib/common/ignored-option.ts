@@ -6,7 +6,7 @@ import { warnOnce } from './warnings.js'
  *
  * @param when completes the sentence, as in `without a queue`
  */
-export function warnOfIgnored(option: string, when: string, remedy = 'remove it'): void {
+export function warnIgnoredOption(option: string, when: string, remedy = 'remove it'): void {
   const cause = `option ${option} has no effect ${when}`
   warnOnce(cause, `${cause}; ${remedy}`)
 }

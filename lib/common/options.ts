@@ -1,17 +1,19 @@
-import { describe, describeMisplaced, excerpt, redactedError, refuse } from './arguments.js'
+import { describeValue, describePossibleSecret, excerpt, redactedError, invalidArgument } from './arguments.js'
 import type { TelepathineError } from './errors.js'
 import { warnOnce } from './warnings.js'
 
 /** Options after their defaults were added. */
-export type Filled<T> = { [Name in keyof T]-?: Exclude<T[Name], undefined> }
+export type WithDefaults<T> = { [Name in keyof T]-?: Exclude<T[Name], undefined> }
 
 /** A copy without the options that are `undefined`, which count as left out. */
-export function givenOptions<T extends object>(options: T): Partial<Filled<T>> {
-  return Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined)) as Partial<Filled<T>>
+export function omitUndefined<T extends object>(options: T): Partial<WithDefaults<T>> {
+  return Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined)) as Partial<
+    WithDefaults<T>
+  >
 }
 
 /** How an {@link OptionReader} differs from the usual one. */
-export interface ReaderRules {
+export interface OptionReaderConfig {
   /** Where the options were written, such as `package.json`. Errors begin with it. */
   readonly source?: string
   /** Path of a nested object in messages, such as `http`. */
@@ -22,19 +24,19 @@ export interface ReaderRules {
    */
   readonly warnsIn?: string
   /** Whether an array is refused, even an empty one. */
-  readonly refusesArrays?: boolean
+  readonly rejectsArrays?: boolean
   /** Converts a further spelling of a name to the declared one. */
-  readonly respell?: (name: string) => string
+  readonly normalizeName?: (name: string) => string
 }
 
 /** Reads the names of one kind of options object. The functions below check the values. */
 export class OptionReader<T extends object> {
   readonly #names: readonly string[]
-  readonly #rules: ReaderRules
+  readonly #config: OptionReaderConfig
 
-  constructor(names: readonly (keyof T & string)[], rules: ReaderRules = {}) {
+  constructor(names: readonly (keyof T & string)[], config: OptionReaderConfig = {}) {
     this.#names = names
-    this.#rules = rules
+    this.#config = config
   }
 
   /**
@@ -45,114 +47,114 @@ export class OptionReader<T extends object> {
    * with different values
    */
   read(options: unknown): T {
-    if (typeof options !== 'object' || options === null || (this.#rules.refusesArrays && Array.isArray(options))) {
-      return this.#withoutObject(options)
+    if (typeof options !== 'object' || options === null || (this.#config.rejectsArrays && Array.isArray(options))) {
+      return this.#handleNonObject(options)
     }
     for (const name in options) {
-      if (!this.#names.includes(name)) return this.#respelled(options as Record<string, unknown>)
+      if (!this.#names.includes(name)) return this.#normalizeNames(options as Record<string, unknown>)
     }
     return options as T
   }
 
-  #withoutObject(options: unknown): T {
-    const { path, warnsIn } = this.#rules
+  #handleNonObject(options: unknown): T {
+    const { path, warnsIn } = this.#config
     const name = path === undefined ? 'options' : `option ${path}`
     if (warnsIn === undefined || options === null) {
-      throw this.#error(`${name} must be an object, got ${describeMisplaced(options)}`)
+      throw this.#error(`${name} must be an object, got ${describePossibleSecret(options)}`)
     }
     // as a listener of a signal, a method receives the signal's name
     if (typeof options === 'string' && /^SIG[A-Z]/.test(options)) return {} as T
-    warnOnce(warnsIn, `${name} of ${warnsIn} must be an object, got ${describeMisplaced(options)}; it is ignored`)
+    warnOnce(warnsIn, `${name} of ${warnsIn} must be an object, got ${describePossibleSecret(options)}; it is ignored`)
     return {} as T
   }
 
-  #respelled(options: Record<string, unknown>): T {
+  #normalizeNames(options: Record<string, unknown>): T {
     const found: Record<string, unknown> = {}
     for (const name of this.#names) if (options[name] !== undefined) found[name] = options[name]
     for (const given in options) {
       if (this.#names.includes(given)) continue
-      const spelling = this.#rules.respell?.(given) ?? given
-      const name = this.#names.find((known) => withOneUnit(known) === withOneUnit(spelling))
+      const spelling = this.#config.normalizeName?.(given) ?? given
+      const name = this.#names.find((known) => normalizeUnitSuffix(known) === normalizeUnitSuffix(spelling))
       if (name === undefined) {
-        if (Object.hasOwn(options, given)) this.#unknown(given, spelling)
+        if (Object.hasOwn(options, given)) this.#handleUnknown(given, spelling)
       } else if (found[name] === undefined) {
         if (options[given] !== undefined) found[name] = options[given]
       } else if (options[given] !== undefined && !isSame(found[name], options[given])) {
-        const values = `${describe(found[name])} and ${describe(options[given])} as ${given}`
-        throw this.#error(`option ${this.#full(name)} was specified twice, got ${values}`)
+        const values = `${describeValue(found[name])} and ${describeValue(options[given])} as ${given}`
+        throw this.#error(`option ${this.#qualifiedName(name)} was specified twice, got ${values}`)
       }
     }
     return found as T
   }
 
-  #unknown(given: string, spelling: string): void {
-    const name = this.#full(excerpt(given, nameLengthMax))
-    const known = nearest(spelling, this.#names)
+  #handleUnknown(given: string, spelling: string): void {
+    const name = this.#qualifiedName(excerpt(given, maxNameLength))
+    const known = closestName(spelling, this.#names)
     const hint = resembles(spelling, known)
-      ? `the nearest known is ${this.#full(known)}`
+      ? `the nearest known is ${this.#qualifiedName(known)}`
       : `known are ${this.#names.join(', ')}`
-    const { warnsIn } = this.#rules
+    const { warnsIn } = this.#config
     if (warnsIn === undefined) throw this.#error(`unknown option ${name}: ${hint}`)
     warnOnce(`${warnsIn} ${name}`, `${warnsIn} ignores the unknown option ${name}: ${hint}`)
   }
 
   #error(message: string): TelepathineError {
-    const { source } = this.#rules
+    const { source } = this.#config
     return redactedError('ERR_OPTION', source === undefined ? message : `${source}: ${message}`)
   }
 
-  #full(name: string): string {
-    return this.#rules.path === undefined ? name : `${this.#rules.path}.${name}`
+  #qualifiedName(name: string): string {
+    return this.#config.path === undefined ? name : `${this.#config.path}.${name}`
   }
 }
 
-const nameLengthMax = 100
+const maxNameLength = 100
 
 /** @throws TelepathineError `ERR_OPTION` */
 export function checkNumber(name: string, value: unknown, min: number, max: number): number {
   if (typeof value === 'number' && value >= min && value <= max) return value
-  throw refuse(name, value, `a number from ${min} to ${max}`)
+  throw invalidArgument(name, value, `a number from ${min} to ${max}`)
 }
 
 /** @throws TelepathineError `ERR_OPTION` */
 export function checkInteger(name: string, value: unknown, min: number, max: number): number {
   if (typeof value === 'number' && Number.isInteger(value) && value >= min && value <= max) return value
-  throw refuse(name, value, `an integer from ${min} to ${max}`)
+  throw invalidArgument(name, value, `an integer from ${min} to ${max}`)
 }
 
 /** @throws TelepathineError `ERR_OPTION` */
 export function checkFlag(name: string, value: unknown): boolean {
   if (typeof value === 'boolean') return value
-  throw refuse(name, value, 'true or false')
+  throw invalidArgument(name, value, 'true or false')
 }
 
 /** @throws TelepathineError `ERR_OPTION` */
-export function checkText(name: string, value: unknown, lengthMax = 4_096): string {
-  if (typeof value === 'string' && value.length > 0 && value.length <= lengthMax) return value
-  throw refuse(name, value, `a string of 1 to ${lengthMax} characters`)
+export function checkString(name: string, value: unknown, maxLength = 4_096): string {
+  if (typeof value === 'string' && value.length > 0 && value.length <= maxLength) return value
+  throw invalidArgument(name, value, `a string of 1 to ${maxLength} characters`)
 }
 
 /** Returns a copy. @throws TelepathineError `ERR_OPTION` */
-export function checkTexts(name: string, value: unknown): readonly string[] {
-  if (!Array.isArray(value)) throw refuse(name, value, 'an array of strings')
+export function checkStringArray(name: string, value: unknown): readonly string[] {
+  if (!Array.isArray(value)) throw invalidArgument(name, value, 'an array of strings')
   const at = value.findIndex((item) => typeof item !== 'string')
-  if (at >= 0) throw refuse(`${name}[${at}]`, value[at], 'a string')
+  if (at >= 0) throw invalidArgument(`${name}[${at}]`, value[at], 'a string')
   return [...(value as string[])]
 }
 
 /** @throws TelepathineError `ERR_OPTION` */
 export function checkChoice<C extends string>(name: string, value: unknown, choices: readonly C[]): C {
   if (choices.includes(value as C)) return value as C
-  throw refuse(name, value, choices.join(', '))
+  throw invalidArgument(name, value, choices.join(', '))
 }
 
 /** @throws TelepathineError `ERR_OPTION` */
 export function checkSignal(signal: unknown): AbortSignal | undefined {
   if (signal === undefined || signal instanceof AbortSignal) return signal
-  throw refuse('signal', signal, 'an AbortSignal')
+  throw invalidArgument('signal', signal, 'an AbortSignal')
 }
 
-function withOneUnit(name: string): string {
+function normalizeUnitSuffix(name: string): string {
   return name.replace(/Ms$/, 'MS')
 }
 
@@ -162,20 +164,20 @@ function isSame(a: unknown, b: unknown): boolean {
 }
 
 /** The known name that is most like a given one. */
-export function nearest(given: string, names: readonly string[]): string {
+export function closestName(given: string, names: readonly string[]): string {
   // a name may come from the network, and the distance takes time for each letter
-  const name = given.slice(0, nameLengthMax)
-  return names.reduce((best, other) => (distance(name, other) < distance(name, best) ? other : best))
+  const name = given.slice(0, maxNameLength)
+  return names.reduce((best, other) => (editDistance(name, other) < editDistance(name, best) ? other : best))
 }
 
 /** Whether `given` may be a misspelling of `known`. Otherwise a suggestion would mislead. */
 function resembles(given: string, known: string): boolean {
-  const [a, b] = [given.slice(0, nameLengthMax).toLowerCase(), known.toLowerCase()]
-  return a.includes(b) || b.includes(a) || distance(a, b) * 2 <= Math.max(a.length, b.length)
+  const [a, b] = [given.slice(0, maxNameLength).toLowerCase(), known.toLowerCase()]
+  return a.includes(b) || b.includes(a) || editDistance(a, b) * 2 <= Math.max(a.length, b.length)
 }
 
 /** How many letters must be changed, added or taken out to make one word of the other (Levenshtein), capitals aside. */
-function distance(a: string, b: string): number {
+function editDistance(a: string, b: string): number {
   let row = Array.from({ length: b.length + 1 }, (_, j) => j)
   for (let i = 1; i <= a.length; i++) {
     const above = row

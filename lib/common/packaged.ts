@@ -11,12 +11,12 @@ import { TelepathineError } from './errors.js'
  * @param module URL of this module; undefined in a CommonJS bundle
  * @throws TelepathineError `ERR_OPTION` in a bundle, which does not contain the file
  */
-export function packagedProgram(path: string, module: string | undefined = import.meta.url): URL {
+export function resolveProgramURL(path: string, module: string | undefined = import.meta.url): URL {
   const file = module?.endsWith('.ts') ? path.replace(/\.js$/, '.ts') : path
   const program = module === undefined ? undefined : new URL(`../${file}`, module)
   if (program && existsSync(program)) return program
-  const mend =
+  const remedy =
     'exclude telepathine from the bundle (for esbuild: --external:telepathine; for Next.js: ' +
     'serverExternalPackages) and install it alongside the bundle'
-  throw new TelepathineError('ERR_OPTION', `${path} is missing, because telepathine was bundled: ${mend}`)
+  throw new TelepathineError('ERR_OPTION', `${path} is missing, because telepathine was bundled: ${remedy}`)
 }

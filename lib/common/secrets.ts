@@ -5,7 +5,7 @@
  */
 
 /** Minimum length of a secret. */
-export const secretLengthMin = { network: 16, token: 8 } as const
+export const minSecretLength = { network: 16, token: 8 } as const
 
 /** The body may be truncated, or have escaped line breaks. */
 const pemBlock =
@@ -31,8 +31,8 @@ const mayHaveSecret = /-----|:\/|=|":|[\w+/-]{43}/
 const closingCharacters = `"'\\)]},;:`
 
 /** Secrets that have no recognizable shape, and the text to show instead. */
-const registered = new Map<string, string>()
-const registeredMax = 256
+const registeredSecrets = new Map<string, string>()
+const maxRegistered = 256
 
 /** Replaces keys, PEM blocks, URL logins and queries, values such as `token=…`, and registered secrets with `…`. */
 export function redact(text: string): string {
@@ -42,7 +42,7 @@ export function redact(text: string): string {
   return known
     .replace(pemBlock, '$1…')
     .replace(url, (_, scheme: string, slashes: string, rest: string) => slashes + redactAfterScheme(scheme, rest))
-    .replace(secretField, (field, name: string) => `${name}…${closingOf(field)}`)
+    .replace(secretField, (field, name: string) => `${name}…${trailingPunctuation(field)}`)
     .replace(base64Run, redactKeys)
 }
 
@@ -65,8 +65,8 @@ export function redactLogin(address: string): string {
 
 /** Hides `secret` in all later errors and warnings of this process. */
 export function registerSecret(secret: string, replacement = '…'): void {
-  if (registered.size >= registeredMax) registered.delete(registered.keys().next().value ?? '')
-  registered.set(secret, replacement)
+  if (registeredSecrets.size >= maxRegistered) registeredSecrets.delete(registeredSecrets.keys().next().value ?? '')
+  registeredSecrets.set(secret, replacement)
 }
 
 /** Registers the keys in a hostname, which are no longer recognizable once it is converted to lowercase. */
@@ -77,7 +77,7 @@ export function registerKeysIn(host: string): void {
 /** Hides only the secrets passed to {@link registerSecret}, for text that may show key-like values on purpose. */
 export function redactRegistered(text: string): string {
   let redacted = text
-  for (const [secret, replacement] of registered) {
+  for (const [secret, replacement] of registeredSecrets) {
     redacted = redacted.replaceAll(secret, (_, at: number, whole: string) =>
       /[a-z\d]/i.test(whole.charAt(at + secret.length)) ? secret : replacement,
     )
@@ -122,12 +122,12 @@ function redactAfterScheme(scheme: string, rest: string): string {
   const isPath = /^(http|ws)/.test(scheme) && /^(\[[\da-f:]+\]|[^/:@]*):\d+\//.test(rest)
   const loginEnd = /^[^/:@]*[:@]/.test(rest) && !isPath ? rest.lastIndexOf('@') : -1
   const queryAt = rest.search(/\?[\w.-]+=/)
-  if (queryAt >= 0 && queryAt < loginEnd) return `…${closingOf(rest)}`
-  const address = queryAt < 0 ? rest : `${rest.slice(0, queryAt)}?…${closingOf(rest)}`
+  if (queryAt >= 0 && queryAt < loginEnd) return `…${trailingPunctuation(rest)}`
+  const address = queryAt < 0 ? rest : `${rest.slice(0, queryAt)}?…${trailingPunctuation(rest)}`
   return loginEnd < 0 ? address : `…${address.slice(loginEnd)}`
 }
 
-function closingOf(text: string): string {
+function trailingPunctuation(text: string): string {
   let at = text.length
   while (at > 0 && closingCharacters.includes(text.charAt(at - 1))) at--
   return text.slice(at)

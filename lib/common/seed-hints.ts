@@ -19,7 +19,7 @@ export type SeedResult = 'addresses' | 'empty' | 'unlisted' | 'shared' | 'failed
 
 const listeners = new Set<(hint: SeedHint) => void>()
 
-export function giveSeedHint(hint: SeedHint): void {
+export function publishSeedHint(hint: SeedHint): void {
   for (const listener of listeners) listener(hint)
 }
 

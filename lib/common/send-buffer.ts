@@ -1,4 +1,4 @@
-import { type BorrowedBytes, forOneCall } from './pure/borrowed.js'
+import { type BorrowedBytes, asTransientBytes } from './pure/borrowed.js'
 import { awaited, type Clock } from './time/clock.js'
 
 /** Takes the place of a removed message, so that its memory is free before the list is compacted. */
@@ -7,14 +7,14 @@ const removed = new Uint8Array(0)
 /** Options of a {@link SendBuffer}. */
 export interface SendBufferOptions {
   /** Most bytes of all messages. */
-  readonly bytesMax: number
+  readonly maxBytes: number
   /** Counted for each message beside its length. Default 0. */
   readonly overheadBytes?: number
   /** Number of the first message. Default 1. */
   readonly first?: number
 }
 
-interface Wait {
+interface FlushWaiter {
   /** The wait is over when all messages below this number are removed. */
   readonly before: number
   end(): void
@@ -25,10 +25,10 @@ interface Wait {
  * are numbered in order. A message leaves the buffer by an acknowledgement, or is returned to the sender.
  */
 export class SendBuffer {
-  readonly #bytesMax: number
+  readonly #maxBytes: number
   readonly #overheadBytes: number
   readonly #messages: Uint8Array[] = []
-  readonly #waits = new Set<Wait>()
+  readonly #waiters = new Set<FlushWaiter>()
   /** Number of the message at index 0. */
   #base: number
   /** Index of the oldest message. */
@@ -38,8 +38,8 @@ export class SendBuffer {
   #bytes = 0
   #sentBytes = 0
 
-  constructor({ bytesMax, overheadBytes = 0, first = 1 }: SendBufferOptions) {
-    this.#bytesMax = bytesMax
+  constructor({ maxBytes, overheadBytes = 0, first = 1 }: SendBufferOptions) {
+    this.#maxBytes = maxBytes
     this.#overheadBytes = overheadBytes
     this.#base = first
   }
@@ -77,8 +77,8 @@ export class SendBuffer {
 
   /** Adds a copy of a message. Returns false, and adds nothing, if it does not fit. */
   add(message: BorrowedBytes): boolean {
-    if (this.#bytes + this.#costOf(message) > this.#bytesMax) return false
-    this.#push(Buffer.from(forOneCall(message)))
+    if (this.#bytes + this.#costOf(message) > this.#maxBytes) return false
+    this.#push(Buffer.from(asTransientBytes(message)))
     return true
   }
 
@@ -86,10 +86,10 @@ export class SendBuffer {
    * Adds messages that never change, without a copy, so that the buffers of several receivers share their memory.
    * Returns false, and adds none, if they do not all fit.
    */
-  share(messages: readonly Uint8Array[]): boolean {
+  addShared(messages: readonly Uint8Array[]): boolean {
     let bytes = this.#bytes
     for (const message of messages) bytes += this.#costOf(message)
-    if (bytes > this.#bytesMax) return false
+    if (bytes > this.#maxBytes) return false
     for (const message of messages) this.#push(message)
     return true
   }
@@ -145,19 +145,19 @@ export class SendBuffer {
       new Promise((resolve) => {
         const end = (): void => {
           cancel()
-          this.#waits.delete(wait)
+          this.#waiters.delete(waiter)
           resolve()
         }
-        const wait = { before: this.end, end }
+        const waiter = { before: this.end, end }
         const cancel = clock.after(ms, end)
-        this.#waits.add(wait)
+        this.#waiters.add(waiter)
       }),
     )
   }
 
   /** Resolves all promises of {@link SendBuffer.flushed}, and keeps the messages. */
-  endWaits(): void {
-    for (const wait of this.#waits) wait.end()
+  releaseWaiters(): void {
+    for (const waiter of this.#waiters) waiter.end()
   }
 
   #costOf(message: { readonly length: number }): number {
@@ -183,7 +183,7 @@ export class SendBuffer {
       if (this.#head < this.#next) this.#sentBytes -= bytes
     }
     this.#next = Math.max(this.#next, this.#head)
-    for (const wait of this.#waits) if (this.first >= wait.before) wait.end()
+    for (const waiter of this.#waiters) if (this.first >= waiter.before) waiter.end()
     if (this.#head < this.size) return
     this.#messages.splice(0, this.#head)
     this.#base += this.#head

@@ -1,18 +1,18 @@
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
 import { activityKinds } from '../http/live/protocol.js'
-import { Cluster } from './pages/cluster.js'
-import { Details } from './pages/details.js'
-import { diagnosisOf } from './data/diagnosis.js'
-import { Events, type EventsQuery } from './pages/events.js'
+import { ClusterView } from './pages/cluster.js'
+import { PeerDetails } from './pages/details.js'
+import { diagnoseMirror } from './data/diagnosis.js'
+import { EventsView, type EventsQuery } from './pages/events.js'
 import type { Feed } from './data/feed.js'
-import { Lock } from './parts/form.js'
-import { span, visible } from './data/format.js'
-import { Queues } from './pages/queues.js'
+import { TokenControl } from './parts/form.js'
+import { formatAge, escapeInvisible } from './data/format.js'
+import { QueuesView } from './pages/queues.js'
 import { SharedContext, useFeed, useHash, useNow, useShared } from './data/hooks.js'
 import { StateView, type StateQuery } from './pages/state.js'
 import { Text } from './parts/text.js'
 import { currentTheme, nextTheme } from './theme.js'
-import { Work } from './pages/work.js'
+import { WorkView } from './pages/work.js'
 
 const views = ['cluster', 'state', 'events', 'work', 'queues'] as const
 
@@ -20,7 +20,7 @@ const views = ['cluster', 'state', 'events', 'work', 'queues'] as const
 export function App({ feed }: { readonly feed: Feed }) {
   const [hash, query = ''] = useHash().split('?')
   const view = views.find((name) => name === hash) ?? 'cluster'
-  const [chosen, choose] = useState<string>()
+  const [selectedPeer, selectPeer] = useState<string>()
   const [state, setState] = useState<StateQuery>({ text: '', peer: '' })
   const [events, setEvents] = useState<EventsQuery>({ text: '', kinds: activityKinds })
   const shared = useMemo(() => {
@@ -28,20 +28,20 @@ export function App({ feed }: { readonly feed: Feed }) {
       setState({ text: '', peer })
       location.hash = 'state'
     }
-    return { feed, chosen, choose, showKeys }
-  }, [feed, chosen])
+    return { feed, selectedPeer, selectPeer, showKeys }
+  }, [feed, selectedPeer])
   const help = useRef<HTMLDialogElement>(null)
-  useKeyboard({ escape: () => choose(undefined), help: () => help.current?.showModal() })
+  useKeyboard({ escape: () => selectPeer(undefined), help: () => help.current?.showModal() })
   return (
     <SharedContext.Provider value={shared}>
       <Header view={view} />
       <ConnectionAlert />
-      {view === 'cluster' && <Cluster />}
-      {view === 'state' && <StateView query={state} change={setState} />}
-      {view === 'events' && <Events query={events} change={setEvents} />}
-      {view === 'work' && <Work />}
-      {view === 'queues' && <Queues query={new URLSearchParams(query)} />}
-      <Details />
+      {view === 'cluster' && <ClusterView />}
+      {view === 'state' && <StateView query={state} onChange={setState} />}
+      {view === 'events' && <EventsView query={events} onChange={setEvents} />}
+      {view === 'work' && <WorkView />}
+      {view === 'queues' && <QueuesView query={new URLSearchParams(query)} />}
+      <PeerDetails />
       <dialog ref={help} aria-label="Keyboard shortcuts">
         <h2>Keyboard shortcuts</h2>
         <dl>
@@ -82,10 +82,10 @@ function Header({ view }: { readonly view: string }) {
   const { mirror, status } = useFeed('status', 'peers', 'rumours', 'refusals', 'problems', 'queues')
   const [theme, setTheme] = useState(currentTheme())
   const { self } = mirror
-  const level = diagnosisOf(mirror)?.level
+  const level = diagnoseMirror(mirror)?.level
   useEffect(() => {
     const sign = status === 'live' && level !== undefined ? { good: '', warn: '▲ ', bad: '✕ ' }[level] : '… '
-    document.title = self ? `${sign}${visible(self.name)} · ${visible(self.cluster)}` : 'telepathine'
+    document.title = self ? `${sign}${escapeInvisible(self.name)} · ${escapeInvisible(self.cluster)}` : 'telepathine'
   }, [self, level, status])
   return (
     <header class="top">
@@ -111,7 +111,7 @@ function Header({ view }: { readonly view: string }) {
         <span class={`status ${status}`} role="status">
           {status === 'denied' ? 'locked' : status}
         </span>
-        <Lock />
+        <TokenControl />
         <button
           type="button"
           class="theme"
@@ -133,12 +133,12 @@ function ConnectionAlert() {
   useNow()
   if (status !== 'lost') return null
   if (feed.receivedAt === 0)
-    return feed.problem === undefined ? null : (
+    return feed.connectionError === undefined ? null : (
       <p class="lost" role="alert">
-        {feed.problem}
+        {feed.connectionError}
       </p>
     )
-  const age = span(performance.now() - feed.receivedAt)
+  const age = formatAge(performance.now() - feed.receivedAt)
   return (
     <p class="lost" role="alert">
       Connection to this peer lost. The data is {age} old.
@@ -149,15 +149,15 @@ function ConnectionAlert() {
 /** Keyboard shortcuts of the whole page. All but Escape are off while an input has the focus. */
 function useKeyboard({ escape, help }: { readonly escape: () => void; readonly help: () => void }): void {
   useEffect(() => {
-    const pressed = (event: KeyboardEvent): void => {
+    const onKeyDown = (event: KeyboardEvent): void => {
       const { key, target, ctrlKey, metaKey, altKey } = event
-      const isWriting = target instanceof Element && target.matches('input, textarea, select')
+      const isTyping = target instanceof Element && target.matches('input, textarea, select')
       if (ctrlKey || metaKey || altKey) return
       if (key === 'Escape') {
-        if (isWriting) (target as HTMLElement).blur()
+        if (isTyping) (target as HTMLElement).blur()
         return escape()
       }
-      if (isWriting) return
+      if (isTyping) return
       const view = document.querySelectorAll<HTMLElement>('nav a')[Number(key) - 1]
       if (view) view.click()
       else if (key === '/') document.querySelector<HTMLElement>('input.search')?.focus()
@@ -167,7 +167,7 @@ function useKeyboard({ escape, help }: { readonly escape: () => void; readonly h
       else return
       event.preventDefault()
     }
-    addEventListener('keydown', pressed)
-    return () => removeEventListener('keydown', pressed)
+    addEventListener('keydown', onKeyDown)
+    return () => removeEventListener('keydown', onKeyDown)
   }, [escape, help])
 }

@@ -7,5 +7,5 @@ import './style.css'
 import { restoreTheme } from './theme.js'
 
 restoreTheme()
-const place = document.querySelector('#app')
-if (place) render(<App feed={new Feed()} />, place)
+const container = document.querySelector('#app')
+if (container) render(<App feed={new Feed()} />, container)

@@ -8,39 +8,39 @@ const themes: readonly Theme[] = ['auto', 'light', 'dark']
 
 /** The selected theme. */
 export function currentTheme(): Theme {
-  return themes.find((theme) => theme === stored()) ?? 'auto'
+  return themes.find((theme) => theme === storedTheme()) ?? 'auto'
 }
 
 /** Applies the theme of the previous visit. */
 export function restoreTheme(): void {
-  show(currentTheme())
+  applyTheme(currentTheme())
 }
 
 /** Switches to the next theme and returns it. */
 export function nextTheme(): Theme {
   const next = themes[(themes.indexOf(currentTheme()) + 1) % themes.length] ?? 'auto'
-  chosen = next
+  selectedTheme = next
   try {
     localStorage.setItem(storageKey, next)
   } catch {
     // storage is disabled: the theme lasts until the page is closed
   }
-  show(next)
+  applyTheme(next)
   return next
 }
 
-let chosen: Theme | undefined
+let selectedTheme: Theme | undefined
 
 /** The theme selected on this page or on the previous visit. */
-function stored(): string | null {
+function storedTheme(): string | null {
   try {
-    return chosen ?? localStorage.getItem(storageKey)
+    return selectedTheme ?? localStorage.getItem(storageKey)
   } catch {
     return null
   }
 }
 
-function show(theme: Theme): void {
+function applyTheme(theme: Theme): void {
   if (theme === 'auto') delete document.documentElement.dataset['theme']
   else document.documentElement.dataset['theme'] = theme
 }

@@ -1,22 +1,22 @@
-import { describe, refuse } from '../common/arguments.js'
+import { describeValue, invalidArgument } from '../common/arguments.js'
 import { TelepathineError } from '../common/errors.js'
 import { checkInteger, OptionReader } from '../common/options.js'
 import { checkDuration } from '../common/time/times.js'
 import type { CloseReason, Entity, EntityDefinition, EntityType } from './types.js'
 
 /** A method or a hook. */
-export type Act = (entity: Entity, ...args: unknown[]) => unknown
+export type EntityFunction = (entity: Entity, ...args: unknown[]) => unknown
 
 /** A checked definition, with its defaults. */
-export interface Definition {
+export interface ResolvedDefinition {
   readonly name: string
   readonly state: (key: string) => unknown
   readonly version: number
   readonly migrate: ((state: unknown, from: number) => unknown) | undefined
   readonly idleMs: number
-  readonly open: Act | undefined
+  readonly open: EntityFunction | undefined
   readonly close: ((entity: Entity, reason: CloseReason) => unknown) | undefined
-  readonly methods: ReadonlyMap<string, Act>
+  readonly methods: ReadonlyMap<string, EntityFunction>
 }
 
 const reader = new OptionReader<EntityDefinition<unknown, object>>([
@@ -32,7 +32,7 @@ const reader = new OptionReader<EntityDefinition<unknown, object>>([
 /** `await` and `JSON.stringify` would call these on a stub. */
 const reservedNames = new Set(['then', 'toJSON'])
 
-const definitions = new WeakMap<object, Definition>()
+const definitions = new WeakMap<object, ResolvedDefinition>()
 
 // a default of `Methods` that names `State` would fix it before the compiler has read `state: (key) => …`
 /**
@@ -46,14 +46,14 @@ export function defineEntity<State = undefined, Methods = object, Event = unknow
   definition: EntityDefinition<State, Methods, Event>,
 ): EntityType<Methods, Event> {
   if (typeof name !== 'string' || !/^[\w.:-]{1,100}$/.test(name)) {
-    throw refuse('name', name, '1 to 100 letters, digits, -, _, . or :', 'ERR_KEY')
+    throw invalidArgument('name', name, '1 to 100 letters, digits, -, _, . or :', 'ERR_KEY')
   }
   const { state, version = 1, migrate, idleMS = 60_000, open, close, methods } = reader.read(definition)
   for (const [what, value] of Object.entries({ state, migrate, open, close })) {
     if (value !== undefined) checkFunction(what, value)
   }
   if (checkInteger('version', version, 1, 2 ** 31) > 1 && migrate === undefined) {
-    throw refuse('migrate', migrate, `a function that converts earlier states to version ${version}`)
+    throw invalidArgument('migrate', migrate, `a function that converts earlier states to version ${version}`)
   }
   const type = Object.freeze({ name })
   definitions.set(type, {
@@ -70,27 +70,30 @@ export function defineEntity<State = undefined, Methods = object, Event = unknow
 }
 
 /** @throws TelepathineError `ERR_OPTION` */
-export function definitionOf(type: unknown): Definition {
+export function getDefinition(type: unknown): ResolvedDefinition {
   const definition = definitions.get(type as object)
-  if (definition === undefined) throw refuse('type', type, 'the result of defineEntity()')
+  if (definition === undefined) throw invalidArgument('type', type, 'the result of defineEntity()')
   return definition
 }
 
-function checkMethods(methods: unknown): Map<string, Act> {
+function checkMethods(methods: unknown): Map<string, EntityFunction> {
   const entries = typeof methods === 'object' && methods !== null ? Object.entries(methods) : []
-  if (entries.length === 0) throw refuse('methods', methods, 'a plain object with at least one function')
+  if (entries.length === 0) throw invalidArgument('methods', methods, 'a plain object with at least one function')
   return new Map(
     entries.map(([name, method]) => {
       if (reservedNames.has(name)) {
-        throw new TelepathineError('ERR_OPTION', `a method must not be named then or toJSON, got ${describe(name)}`)
+        throw new TelepathineError(
+          'ERR_OPTION',
+          `a method must not be named then or toJSON, got ${describeValue(name)}`,
+        )
       }
       return [name, checkFunction(`methods.${name}`, method).bind(methods)]
     }),
   )
 }
 
-function checkFunction(name: string, value: unknown): Act {
-  if (typeof value !== 'function') throw refuse(name, value, 'a function')
-  if (!Object.prototype.toString.call(value).includes('Generator')) return value as Act
+function checkFunction(name: string, value: unknown): EntityFunction {
+  if (typeof value !== 'function') throw invalidArgument(name, value, 'a function')
+  if (!Object.prototype.toString.call(value).includes('Generator')) return value as EntityFunction
   throw new TelepathineError('ERR_OPTION', `${name} must be a function, got a generator: use emit() and listen()`)
 }

@@ -1,21 +1,21 @@
 import { TelepathineError } from '../common/errors.js'
 import { awaited } from '../common/time/clock.js'
 import type { PeerPort } from '../peer/port.js'
-import { OwnStop } from '../peer/own-stop.js'
+import { LayerShutdown } from '../peer/own-stop.js'
 import type { Schema } from '../peer/schema.js'
-import { need } from '../queue/capabilities.js'
+import { requireCapability } from '../queue/capabilities.js'
 import { Caller } from '../work/client/caller.js'
-import { type Dispatcher, type DispatcherParts, partsOf } from '../work/dispatcher.js'
-import type { Dependent } from '../work/lifecycle.js'
-import { namedGrace, timeoutMsDefault } from '../work/options.js'
+import { type Dispatcher, type DispatcherInternals, getDispatcherInternals } from '../work/dispatcher.js'
+import type { DependentLayer } from '../work/lifecycle.js'
+import { readExplicitGrace, defaultCallTimeoutMs } from '../work/options.js'
 import { outsideHandler } from '../work/server/handler.js'
 import type { WithdrawOptions } from '../work/types.js'
 import type { EntityStats } from '../work/routing/entity-stats.js'
-import { Calls } from './client/calls.js'
-import { Listener, type ClientDeps } from './client/listener.js'
-import { Routes } from './client/routes.js'
+import { EntityCaller } from './client/calls.js'
+import { EntityListener, type EntityClientDeps } from './client/listener.js'
+import { ShardRouter } from './client/routes.js'
 import { callOwner, listKeys } from './client/stored-states.js'
-import { type Definition, definitionOf } from './definition.js'
+import { type ResolvedDefinition, getDefinition } from './definition.js'
 import { EntityHost, type HostSetup } from './host/host.js'
 import {
   callLimits,
@@ -23,7 +23,7 @@ import {
   entitiesSettings,
   keysSettings,
   listenSettings,
-  warnOfIgnoredOptions,
+  warnAboutIgnoredOptions,
 } from './options.js'
 import { Placement } from './placement.js'
 import type {
@@ -38,7 +38,7 @@ import type {
   ListenOptions,
   StoredEntity,
 } from './types.js'
-import { OwnMethod } from './wire.js'
+import { AdminMethod } from './wire.js'
 
 const noStats: EntityStats = Object.freeze({ open: 0, waiting: 0, listeners: 0, shards: 0 })
 
@@ -52,21 +52,21 @@ const noStats: EntityStats = Object.freeze({ open: 0, waiting: 0, listeners: 0, 
  * ```
  */
 export class Entities<Methods = EntityMethods, Event = unknown> {
-  readonly #work: DispatcherParts
-  readonly #definition: Definition
-  readonly #client: ClientDeps
-  readonly #steps: Dependent = {
+  readonly #work: DispatcherInternals
+  readonly #definition: ResolvedDefinition
+  readonly #client: EntityClientDeps
+  readonly #shutdownSteps: DependentLayer = {
     hasWork: () => this.#isBusy(),
-    retire: () => this.#host?.retireIfReplaceable(),
-    retireFully: () => this.#host?.retire(),
+    stopAcceptingRemoteWork: () => this.#host?.retireIfReplaceable(),
+    rejectAllRemoteWork: () => this.#host?.retire(),
     withdraw: (graceMs) => this.#withdraw(graceMs),
-    abort: () => {
+    abortWork: () => {
       void this.#withdraw(0)
       void this.#host?.stop(0)
     },
     close: () => this.#end(),
   }
-  readonly #ownStop: OwnStop
+  readonly #shutdown: LayerShutdown
   readonly #unregister: () => void
   readonly #unobserve: () => void
   /** Undefined while the peer does not run. */
@@ -81,8 +81,8 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
    *   store state; `ERR_BUSY` if this peer already hosts the type; or `ERR_STOPPED`.
    */
   constructor(work: Dispatcher<Schema>, type: EntityType<Methods, Event>, options: EntitiesOptions = {}) {
-    const parts = partsOf(work)
-    const definition = definitionOf(type)
+    const parts = getDispatcherInternals(work)
+    const definition = getDefinition(type)
     const settings = entitiesSettings(options)
     const { router, lifecycle } = parts
     const { port } = router
@@ -95,33 +95,33 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
       )
     }
     const engine = settings.isHost ? router.durable?.engine : undefined
-    const values = engine && need(engine, 'values', 'an entity host')
-    warnOfIgnoredOptions(options, values !== undefined)
+    const values = engine && requireCapability(engine, 'values', 'an entity host')
+    warnAboutIgnoredOptions(options, values !== undefined)
     // Without a queue, a state moves to its next host inside a call, so it must fit the payload limit.
     if (values === undefined)
-      settings.stateBytesMax = Math.min(settings.stateBytesMax, parts.settings.maxPayloadBytes >> 2)
+      settings.maxStateBytes = Math.min(settings.maxStateBytes, parts.settings.maxPayloadBytes >> 2)
     // `Calls` applies `maxPending` itself, so that searches, listeners and hand-overs are never refused for that limit.
     const caller = new Caller(router, { ...parts.settings, maxPending: Infinity })
     const placement = new Placement(router.registry, name)
-    const routes = new Routes(port, caller, name, placement)
-    const ids = port.own(Ids, () => new Ids(port))
-    const calls = new Calls({ work: parts, caller, routes, placement, type: name, newId: () => ids.next() })
+    const routes = new ShardRouter(port, caller, name, placement)
+    const ids = port.getOrCreate(IdGenerator, () => new IdGenerator(port))
+    const calls = new EntityCaller({ work: parts, caller, routes, placement, type: name, newId: () => ids.next() })
     this.#work = parts
     this.#definition = definition
     this.#client = { clock: port.clock, caller, calls, routes, placement, listeners: new Set() }
     this.#isHosting = settings.isHost
-    this.#ownStop = new OwnStop(port, {
-      ...this.#steps,
-      isAwaited: () => lifecycle.isBeforeDependents,
-      run: () => this.#withdraw(this.#ownStop.graceMs).then(() => this.#end()),
+    this.#shutdown = new LayerShutdown(port, {
+      ...this.#shutdownSteps,
+      isAwaitedByLowerLayer: () => lifecycle.isBeforeDependents,
+      finishAndClose: () => this.#withdraw(this.#shutdown.graceMs).then(() => this.#end()),
     })
-    lifecycle.dependents.add(this.#steps)
-    this.#unregister = port.stops.add({
-      refuse: () => this.#host?.retire(),
+    lifecycle.dependents.add(this.#shutdownSteps)
+    this.#unregister = port.shutdown.add({
+      stopAcceptingWork: () => this.#host?.retire(),
       isBusy: () => this.#isBusy(),
-      abort: () => this.#host?.abort(),
-      handOver: (limitMs) => this.#handOver(limitMs),
-      flush: (limitMs) => (port.stops.isFinishing ? undefined : this.#handOver(limitMs)),
+      abortWork: () => this.#host?.abort(),
+      handOffState: (limitMs) => this.#handOff(limitMs),
+      flush: (limitMs) => (port.shutdown.isFinishing ? undefined : this.#handOff(limitMs)),
       abortFlush: () => this.#host?.abort(),
       close: () => {
         this.#end()
@@ -170,7 +170,7 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
     checkKey(key)
     const settings = listenSettings(options)
     this.#client.calls.checkRunning()
-    return new Listener(this.#client, key, settings)
+    return new EntityListener(this.#client, key, settings)
   }
 
   /**
@@ -192,7 +192,7 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
    * @throws Rejects with the same errors as a method call. See {@link Entities.get}.
    */
   async read(key: string, options?: EntityCallOptions): Promise<StoredEntity | undefined> {
-    return (await callOwner(this.#client, checkKey(key), OwnMethod.read, callLimits(options))) as
+    return (await callOwner(this.#client, checkKey(key), AdminMethod.read, callLimits(options))) as
       | StoredEntity
       | undefined
   }
@@ -205,7 +205,7 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
    * @throws Rejects with the same errors as a method call. See {@link Entities.get}.
    */
   async delete(key: string, options?: EntityCallOptions): Promise<boolean> {
-    return (await callOwner(this.#client, checkKey(key), OwnMethod.delete, callLimits(options))) as boolean
+    return (await callOwner(this.#client, checkKey(key), AdminMethod.delete, callLimits(options))) as boolean
   }
 
   /** Statistics for this entity type on this peer. */
@@ -219,7 +219,7 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
    * off the entities.
    */
   async stop(options?: WithdrawOptions): Promise<void> {
-    await this.#ownStop.stop(namedGrace(options), timeoutMsDefault)
+    await this.#shutdown.stop(readExplicitGrace(options), defaultCallTimeoutMs)
   }
 
   /** Calls {@link Entities.stop}, to support `await using`. */
@@ -236,7 +236,7 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
     return this.#client.calls.pending > 0 || this.#host?.isBusy === true
   }
 
-  #handOver(limitMs: number): Promise<void> | undefined {
+  #handOff(limitMs: number): Promise<void> | undefined {
     this.#client.routes.isLeaving = true
     return this.#host?.stopWithin(limitMs)
   }
@@ -258,7 +258,7 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
     caller.state = 'stopped'
     this.#unobserve()
     this.#unregister()
-    this.#work.lifecycle.dependents.delete(this.#steps)
+    this.#work.lifecycle.dependents.delete(this.#shutdownSteps)
     if (this.#isHosting) this.#work.router.entities.delete(this.#definition.name)
     this.#isHosting = false
     this.#host?.halt()
@@ -275,7 +275,7 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
 }
 
 /** Generates IDs that are unique across peers and restarts. */
-class Ids {
+class IdGenerator {
   readonly #port: PeerPort
   readonly #salt: string
   #count = 0

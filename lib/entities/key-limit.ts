@@ -12,20 +12,20 @@ export class KeyLimit {
     this.#limit = limit
   }
 
-  amountOf(key: string): number {
+  getUsage(key: string): number {
     return this.#amounts.get(key) ?? 0
   }
 
   hasRoom(key: string, amount: number): boolean {
     if (this.total + amount <= this.#limit) return true
-    const own = this.amountOf(key)
+    const own = this.getUsage(key)
     const keys = this.#amounts.size + (own === 0 ? 1 : 0)
     return (own + amount) * keys <= Math.min(this.#limit, 2 * this.#limit - this.total)
   }
 
   /** @param amount negative to release an amount */
   add(key: string, amount: number): void {
-    const own = this.amountOf(key) + amount
+    const own = this.getUsage(key) + amount
     this.total += amount
     if (own === 0) this.#amounts.delete(key)
     else this.#amounts.set(key, own)

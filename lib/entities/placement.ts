@@ -1,6 +1,6 @@
 import { hash32, mix32 } from '../common/pure/hash.js'
 import type { Endpoint, ServiceRegistry } from '../work/routing/service-registry.js'
-import { servicesOf } from './wire.js'
+import { getServiceNames } from './wire.js'
 
 /** Queues store owners by shard, so neither this number nor {@link shardOf} may change. */
 export const shardCount = 1_024
@@ -18,7 +18,7 @@ export function compareKeys(a: string, b: string): number {
 export const noQueue = ''
 
 /** What a host advertises as its `since` once it has seen that the hosts of another queue have the entities. */
-export const standingBy = Number.MAX_SAFE_INTEGER
+export const standbyMarker = Number.MAX_SAFE_INTEGER
 
 /**
  * The hosts of one type as gossip shows them, and the host that it proposes for each shard (rendezvous hashing).
@@ -30,20 +30,20 @@ export const standingBy = Number.MAX_SAFE_INTEGER
  */
 export class Placement {
   /** This peer's name while it finishes its work in a stop. The peer keeps the shards if no other host exists. */
-  lastResort: string | undefined
+  fallbackHost: string | undefined
   readonly #registry: ServiceRegistry
-  readonly #services: ReturnType<typeof servicesOf>
+  readonly #services: ReturnType<typeof getServiceNames>
   readonly #seed: number
   #endpoints: readonly Endpoint[] | undefined
   /** The hash of each host's name. */
   #hosts = new Map<string, number>()
   #store = noQueue
   #place = ''
-  #proposed: (string | undefined)[] = []
+  #assignments: (string | undefined)[] = []
 
   constructor(registry: ServiceRegistry, type: string) {
     this.#registry = registry
-    this.#services = servicesOf(type)
+    this.#services = getServiceNames(type)
     this.#seed = hash32(type, 0)
   }
 
@@ -71,18 +71,20 @@ export class Placement {
 
   /** The earliest `since` among the live hosts of the store that counts; Infinity without such a host. */
   get since(): number {
-    const adverts = this.endpoints.map(advertOf)
-    return Math.min(...adverts.filter((each) => this.counts(each)).map(({ since }) => since))
+    const adverts = this.endpoints.map(parseHostAdvert)
+    return Math.min(...adverts.filter((each) => this.usesActiveStore(each)).map(({ since }) => since))
   }
 
   /** Whether a host uses the store that counts. Only such hosts get shards. */
-  counts({ store, place }: HostAdvert): boolean {
+  usesActiveStore({ store, place }: HostAdvert): boolean {
     return store === this.store && mayBeSame(place, this.#place)
   }
 
   /** The live hosts whose store differs from that of a host. */
-  strangersTo({ store, place }: HostAdvert): (HostAdvert & { readonly peer: string })[] {
-    return this.endpoints.map(advertOf).filter((other) => other.store !== store || !mayBeSame(other.place, place))
+  hostsWithOtherStore({ store, place }: HostAdvert): (HostAdvert & { readonly peer: string })[] {
+    return this.endpoints
+      .map(parseHostAdvert)
+      .filter((other) => other.store !== store || !mayBeSame(other.place, place))
   }
 
   /** Whether a peer advertises a store, whichever that is. */
@@ -90,20 +92,20 @@ export class Placement {
     return this.endpoints.some((each) => each.peer === peer)
   }
 
-  hasHostBeside(peer: string): boolean {
+  hasOtherHost(peer: string): boolean {
     this.#update()
     return this.#hosts.size > (this.#hosts.has(peer) ? 1 : 0)
   }
 
   isHost(peer: string): boolean {
     this.#update()
-    return this.#hosts.size === 0 ? peer === this.lastResort : this.#hosts.has(peer)
+    return this.#hosts.size === 0 ? peer === this.fallbackHost : this.#hosts.has(peer)
   }
 
   /** The host that should own a shard; undefined while there is no host. */
-  proposed(shard: number): string | undefined {
+  getAssignedHost(shard: number): string | undefined {
     this.#update()
-    return this.#hosts.size === 0 ? this.lastResort : (this.#proposed[shard] ??= this.#choose(shard))
+    return this.#hosts.size === 0 ? this.fallbackHost : (this.#assignments[shard] ??= this.#choose(shard))
   }
 
   #choose(shard: number): string | undefined {
@@ -121,13 +123,13 @@ export class Placement {
     const { endpoints } = this
     if (endpoints === this.#endpoints) return
     this.#endpoints = endpoints
-    const adverts = endpoints.map(advertOf)
+    const adverts = endpoints.map(parseHostAdvert)
     const byAge = adverts.filter(({ store }) => store !== noQueue).sort((a, b) => a.since - b.since)
     this.#store = byAge[0]?.store ?? noQueue
     this.#place = byAge.find(({ store, place }) => store === this.#store && place !== '')?.place ?? ''
-    const hosts = adverts.filter((each) => this.counts(each) && each.isReady && each.since !== standingBy)
+    const hosts = adverts.filter((each) => this.usesActiveStore(each) && each.isReady && each.since !== standbyMarker)
     this.#hosts = new Map(hosts.map(({ peer }) => [peer, hash32(peer, this.#seed)]))
-    this.#proposed = Array.from({ length: shardCount }, () => undefined)
+    this.#assignments = Array.from({ length: shardCount }, () => undefined)
   }
 }
 
@@ -149,7 +151,7 @@ function mayBeSame(place: string, other: string): boolean {
   return place === '' || other === '' || place === other
 }
 
-function advertOf({ peer, offer }: Endpoint): HostAdvert & { readonly peer: string } {
+function parseHostAdvert({ peer, offer }: Endpoint): HostAdvert & { readonly peer: string } {
   const [store = noQueue, since, readiness, place = ''] = offer.tags
   return { peer, store, place, since: Number(since), isReady: readiness === '+' }
 }

@@ -10,7 +10,7 @@ const mutators = /^(set.*|add|delete|clear|pop|shift|splice|sort|reverse)$/
  *
  * A frozen copy would drop the writes of non-strict code without an error, and a proxy cannot be cloned.
  */
-export class StrayCopy {
+export class OutOfContextState {
   readonly value: unknown
   /** Whether the copy lacked a change of the method when other code got it. */
   isStale = false
@@ -40,20 +40,20 @@ export class StrayCopy {
     if (isDeepStrictEqual(own, changed)) return
     this.isStale = true
     if (!isObject(own) || ArrayBuffer.isView(own)) return
-    const note = (): void => void (this.#isWritten = true)
+    const markWritten = (): void => void (this.#isWritten = true)
     const other = (isObject(changed) ? changed : {}) as Fields
     const isPlain = Object.getPrototypeOf(own) === Object.prototype
     for (const name of Object.getOwnPropertyNames(Object.getPrototypeOf(own) ?? {}))
-      if (mutators.test(name)) Object.defineProperty(own, name, { value: note, configurable: true })
+      if (mutators.test(name)) Object.defineProperty(own, name, { value: markWritten, configurable: true })
     if (own instanceof Map && changed instanceof Map) for (const [key, part] of own) this.#watch(part, changed.get(key))
     for (const [name, part] of Object.entries(own)) {
       if (isDeepStrictEqual(part, other[name])) continue
-      Object.defineProperty(own, name, { get: () => part as unknown, set: note })
+      Object.defineProperty(own, name, { get: () => part as unknown, set: markWritten })
       this.#watch(part, other[name])
     }
     for (const name of isPlain ? Object.keys(other) : []) {
       if (name in own) continue
-      Object.defineProperty(own, name, { set: note, configurable: true })
+      Object.defineProperty(own, name, { set: markWritten, configurable: true })
       this.#hidden.set(own, (this.#hidden.get(own) ?? new Set<string>()).add(name))
     }
   }

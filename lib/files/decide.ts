@@ -2,7 +2,7 @@
 import { type FileVersion, isNewer, type Lineage } from './record.js'
 
 /** A file as it is on disk. */
-export interface OnDisk {
+export interface DiskState {
   /** Hash of the contents; `''` for a file that was seen being deleted. */
   readonly hash: string
   /** Time of the change, if it is one, unix ms. */
@@ -12,7 +12,7 @@ export interface OnDisk {
 }
 
 /** The step that brings a file closer to agreement. */
-export type Action =
+export type SyncAction =
   | { readonly kind: 'rest' }
   /** Make the disk equal to the remote version. In a conflict, keep the contents of the disk first. */
   | { readonly kind: 'take'; readonly isConflict: boolean }
@@ -30,27 +30,28 @@ export type Action =
  *
  * @param disk undefined for a missing file that was not seen being deleted
  */
-export function decide(
+export function decideSyncAction(
   base: FileVersion | undefined,
-  disk: OnDisk | undefined,
+  disk: DiskState | undefined,
   remote: FileVersion | undefined,
-): Action {
-  const news = remote && isNewer(remote, base) ? remote : undefined
-  if (!disk) return news || (remote && base?.hash) ? take : rest
+): SyncAction {
+  const incoming = remote && isNewer(remote, base) ? remote : undefined
+  if (!disk) return incoming || (remote && base?.hash) ? takeRemote : noAction
   const isEdited = disk.hash !== base?.hash
   const after = (version: FileVersion | undefined): number => Math.max(disk.time, (version?.time ?? -Infinity) + 1)
-  if (!news) return isEdited || disk.hasNewMode ? { kind: 'share', time: after(base) } : rest
-  if (news.hash === disk.hash && !disk.hasNewMode) return take
+  if (!incoming) return isEdited || disk.hasNewMode ? { kind: 'share', time: after(base) } : noAction
+  if (incoming.hash === disk.hash && !disk.hasNewMode) return takeRemote
   // the other side has the contents from which this side began, so only this side has changed
-  const isOneSided = news.hash === base?.hash || (!isEdited && isPassedBy(news, base))
-  if (isOneSided) return { kind: 'share', time: after(news), remote: 'included' }
+  const isOneSided = incoming.hash === base?.hash || (!isEdited && isSupersededBy(incoming, base))
+  if (isOneSided) return { kind: 'share', time: after(incoming), remote: 'included' }
   const time = after(base)
-  if (isEdited && isNewer({ time, hash: disk.hash }, news)) {
-    const isLost = news.seen === undefined && news.hash !== '' && news.hash !== disk.hash && base !== undefined
+  if (isEdited && isNewer({ time, hash: disk.hash }, incoming)) {
+    const isLost =
+      incoming.seen === undefined && incoming.hash !== '' && incoming.hash !== disk.hash && base !== undefined
     return { kind: 'share', time, ...(isLost && { remote: 'lost' }) }
   }
-  const isKept = disk.hash === '' || disk.hash === news.hash || disk.hash === news.replaced
-  return { kind: 'take', isConflict: !isKept && (isEdited || !descends(news, base)) }
+  const isKept = disk.hash === '' || disk.hash === incoming.hash || disk.hash === incoming.replaced
+  return { kind: 'take', isConflict: !isKept && (isEdited || !descendsFrom(incoming, base)) }
 }
 
 /** Stands for contents that a folder has never held. It sorts before every real hash. */
@@ -61,7 +62,7 @@ export const foreignHash = '!'
  * conflict with the synced version, and the loser is kept.
  * With `yields`, the file wins even with an earlier time
  */
-export function foreignBase({ time }: FileVersion, { yields }: { yields?: boolean | undefined } = {}): FileVersion {
+export function toForeignBase({ time }: FileVersion, { yields }: { yields?: boolean | undefined } = {}): FileVersion {
   return { time: yields ? time : -1, hash: foreignHash }
 }
 
@@ -69,28 +70,28 @@ export function foreignBase({ time }: FileVersion, { yields }: { yields?: boolea
  * Whether a file from another folder loses to a version that was made without it. The file may be a restored backup.
  * It may have been shared already, because the other peers offer their version only after that.
  */
-export function isTakenForStale(base: FileVersion | undefined, hash: string, remote: FileVersion): boolean {
+export function isPresumedStale(base: FileVersion | undefined, hash: string, remote: FileVersion): boolean {
   if (!base || hash === '' || hash === remote.hash) return false
   return base.hash === foreignHash || (base.replaced === foreignHash && base.hash === hash && !hasSeen(remote, base))
 }
 
 /** Editors that a lineage names. Beyond, the oldest are dropped, which can only show a conflict too many. */
-export const editorsMax = 32
+export const maxLineageEditors = 32
 
 /** The lineage of a new version by `editor`. */
-export function lineageOf(editor: string, time: number, parents: readonly (Lineage | undefined)[]): Lineage {
+export function mergeLineage(editor: string, time: number, parents: readonly (Lineage | undefined)[]): Lineage {
   const times = new Map([[editor, time]])
   for (const [name, at] of parents.flatMap((parent) => Object.entries(parent ?? {}))) {
     times.set(name, Math.max(at, times.get(name) ?? at))
   }
-  return Object.fromEntries([...times].sort(([, a], [, b]) => b - a).slice(0, editorsMax))
+  return Object.fromEntries([...times].sort(([, a], [, b]) => b - a).slice(0, maxLineageEditors))
 }
 
 /** Whether a later version descends from the contents of `base`. */
-function descends(news: FileVersion, base: FileVersion | undefined): boolean {
-  if (news.replaced === base?.hash) return true
+function descendsFrom(incoming: FileVersion, base: FileVersion | undefined): boolean {
+  if (incoming.replaced === base?.hash) return true
   // no lineage can name a version that an earlier release has synced, so only its hash proves that it was seen
-  return base?.seen === undefined ? news.seen === undefined : hasSeen(news, base)
+  return base?.seen === undefined ? incoming.seen === undefined : hasSeen(incoming, base)
 }
 
 /** Whether a later version includes the change that made `base`. A record of an earlier release has only its time. */
@@ -101,12 +102,16 @@ export function hasSeen({ seen }: FileVersion, base: FileVersion | undefined): b
 }
 
 /** Whether `base` has replaced the contents of a version that only has a later time. */
-function isPassedBy(news: FileVersion, base: FileVersion | undefined): boolean {
-  if (news.replaced === foreignHash) return false
+function isSupersededBy(incoming: FileVersion, base: FileVersion | undefined): boolean {
+  if (incoming.replaced === foreignHash) return false
   return (
-    base !== undefined && base.hash !== '' && news.hash !== '' && news.hash === base.replaced && !descends(news, base)
+    base !== undefined &&
+    base.hash !== '' &&
+    incoming.hash !== '' &&
+    incoming.hash === base.replaced &&
+    !descendsFrom(incoming, base)
   )
 }
 
-const rest: Action = { kind: 'rest' }
-const take: Action = { kind: 'take', isConflict: false }
+const noAction: SyncAction = { kind: 'rest' }
+const takeRemote: SyncAction = { kind: 'take', isConflict: false }

@@ -13,27 +13,27 @@ import {
   utimes,
 } from 'node:fs/promises'
 import { dirname, join, sep } from 'node:path'
-import { createDurable } from '../common/disk/durable-file.js'
+import { createDurableFile } from '../common/disk/durable-file.js'
 import { redactedError } from '../common/arguments.js'
 import { TelepathineError } from '../common/errors.js'
-import { FolderModes } from './folder-modes.js'
-import { type Home, homeOf, isSameFolder } from './home.js'
-import { nameFault } from './name.js'
-import { partialIn, partialName, removePartial } from './partial.js'
+import { DirectoryModes } from './folder-modes.js'
+import { type DirectoryIdentity, identifyParentDir, isSameDirectory } from './home.js'
+import { fileNameError } from './name.js'
+import { tempPathIn, tempFilePattern, removeTempFile } from './partial.js'
 
 /** Most attempts to read a file that changes meanwhile. */
-const attemptsMax = 3
+const maxReadAttempts = 3
 
 /** Receives each file before a {@link Folder} replaces or removes it. */
-export interface Keeper {
+export interface BackupStore {
   /** If it rejects, the file stays. */
-  keep(name: string, path: string): Promise<void>
+  backUp(name: string, path: string): Promise<void>
   /** Runs a write of so many bytes in the folder. While the disk is full, gives up copies and repeats it. */
-  withRoom<T>(bytes: number, write: () => Promise<T>): Promise<T>
+  retryIfDiskFull<T>(bytes: number, write: () => Promise<T>): Promise<T>
 }
 
 /** Limits in bytes. */
-export interface FolderLimits {
+export interface DirectoryLimits {
   /** Largest file. */
   readonly maxFileSize: number
   /** Largest sum of all written files. */
@@ -55,7 +55,7 @@ export interface FileOnDisk {
 export type Permissions = Pick<FileOnDisk, 'executable' | 'mode'>
 
 /** The state in which a file was read. A file in another state has changed since, and must stay. */
-export interface Expected {
+export interface ExpectedFileState {
   /** Modification time, unix ms; undefined for a missing file. */
   readonly time: number | undefined
   /** See {@link Folder.changeTimeOf}. It shows an edit that has restored the modification time. */
@@ -76,42 +76,42 @@ export interface WriteOptions {
    */
   readonly mayReplace?: (time: number) => Promise<boolean>
   /** The state of the old file, without which it stays. */
-  readonly expected?: Expected
+  readonly expected?: ExpectedFileState
 }
 
 /**
  * Reads and writes shared files in a folder, and never outside it. Names are checked ({@link nameFault}), and symbolic
  * links are neither followed nor replaced. A file appears complete, with its name and modification time, or not at all.
  */
-export class Folder {
-  readonly modes: FolderModes
+export class SharedDirectory {
+  readonly modes: DirectoryModes
   readonly #root: string
-  readonly #limits: FolderLimits
-  readonly #keeper: Keeper | undefined
+  readonly #limits: DirectoryLimits
+  readonly #backups: BackupStore | undefined
   /** The subfolders that this object has created, by path. The user may have put another one at that path since. */
-  readonly #made = new Map<string, Home | undefined>()
+  readonly #createdDirs = new Map<string, DirectoryIdentity | undefined>()
   /** Sizes of the written files. Bounded by `maxTotalSize`. */
   readonly #sizes = new Map<string, number>()
   #totalBytes = 0
   /** The root when it was opened. */
-  readonly #opened: Stats
+  readonly #rootStats: Stats
   /** Whether the system knows the birth of a folder. Some give the time of the last change instead. */
-  #hasBirth = false
+  #hasBirthTime = false
 
-  private constructor(root: string, opened: Stats, limits: FolderLimits, keeper: Keeper | undefined) {
-    this.#keeper = keeper
+  private constructor(root: string, rootStats: Stats, limits: DirectoryLimits, backups: BackupStore | undefined) {
+    this.#backups = backups
     this.#root = root
-    this.modes = new FolderModes(root)
-    this.#opened = opened
+    this.modes = new DirectoryModes(root)
+    this.#rootStats = rootStats
     this.#limits = limits
   }
 
   /** Opens a folder, and creates it if necessary. */
-  static async open(path: string, limits: FolderLimits, keeper?: Keeper): Promise<Folder> {
+  static async open(path: string, limits: DirectoryLimits, backups?: BackupStore): Promise<SharedDirectory> {
     const isNew = (await mkdir(path, { recursive: true })) !== undefined
-    const folder = new Folder(await realpath(path), await stat(path), limits, keeper)
-    if (isNew) folder.modes.made(folder.root)
-    return folder
+    const dir = new SharedDirectory(await realpath(path), await stat(path), limits, backups)
+    if (isNew) dir.modes.markCreated(dir.root)
+    return dir
   }
 
   /** Real path of the folder. */
@@ -120,29 +120,29 @@ export class Folder {
   }
 
   /** Rejects if the folder itself is missing, for example unmounted. Its files then do not count as deleted. */
-  async mustExist(): Promise<void> {
+  async assertExists(): Promise<void> {
     await lstat(this.#root)
   }
 
   /** What a path leads to now: this folder, another one or nothing. */
   async compare(path: string): Promise<'same' | 'replaced' | 'missing'> {
-    const now = await stat(path).catch(ifMissing)
+    const now = await stat(path).catch(ignoreMissing)
     if (!now) return 'missing'
-    const opened = this.#opened
-    this.#hasBirth ||= [opened, now].some(({ birthtimeMs, ctimeMs }) => birthtimeMs !== ctimeMs)
+    const rootStats = this.#rootStats
+    this.#hasBirthTime ||= [rootStats, now].some(({ birthtimeMs, ctimeMs }) => birthtimeMs !== ctimeMs)
     // a new folder can reuse the inode of the old one
-    const isReborn = this.#hasBirth && now.birthtimeMs !== opened.birthtimeMs
-    return now.dev === opened.dev && now.ino === opened.ino && !isReborn ? 'same' : 'replaced'
+    const isRecreated = this.#hasBirthTime && now.birthtimeMs !== rootStats.birthtimeMs
+    return now.dev === rootStats.dev && now.ino === rootStats.ino && !isRecreated ? 'same' : 'replaced'
   }
 
   /** Modification time of a file, unix ms; undefined if the name is not a regular file. */
-  async timeOf(name: string): Promise<number | undefined> {
+  async getModifiedTime(name: string): Promise<number | undefined> {
     const stats = await this.#stat(this.#path(name))
     return stats?.isFile() ? Math.round(stats.mtimeMs) : undefined
   }
 
   /** Time of the last change of a file, including a rename, unix ms; undefined if it is missing. */
-  async changeTimeOf(name: string): Promise<number | undefined> {
+  async getChangeTime(name: string): Promise<number | undefined> {
     const stats = await this.#stat(this.#path(name))
     return stats && Math.round(stats.ctimeMs)
   }
@@ -158,7 +158,7 @@ export class Folder {
     if (folders?.wanted) this.modes.apply(name, folders.wanted, folders.before)
     const before = (await lstat(path)).mode & 0o7777
     const wanted = mode ?? (executable === undefined ? before : withExecutable(before, executable))
-    if (wanted !== before) await chmod(path, writable(wanted))
+    if (wanted !== before) await chmod(path, writableOnWindows(wanted))
     return permissionsOnDisk((await lstat(path)).mode)
   }
 
@@ -169,8 +169,8 @@ export class Folder {
    */
   async read(name: string, maxFileSize = this.#limits.maxFileSize): Promise<FileOnDisk | undefined> {
     const path = this.#path(name)
-    if (!(await this.#parentsAreFolders(name))) return undefined
-    return readWhole(path, name, maxFileSize)
+    if (!(await this.#parentsAreDirectories(name))) return undefined
+    return readStableFile(path, name, maxFileSize)
   }
 
   /**
@@ -190,14 +190,14 @@ export class Folder {
     const oldBytes = this.#sizes.get(name) ?? 0
     const totalBytes = this.#totalBytes - oldBytes + data.length
     const { maxFileSize, maxTotalSize } = this.#limits
-    if (data.length > maxFileSize) throw tooLarge(name, data.length, maxFileSize)
-    if (totalBytes > maxTotalSize) throw tooLarge('the total of all files', totalBytes, maxTotalSize)
+    if (data.length > maxFileSize) throw tooLargeError(name, data.length, maxFileSize)
+    if (totalBytes > maxTotalSize) throw tooLargeError('the total of all files', totalBytes, maxTotalSize)
     // counted before the write, because writes of other files may overlap
     this.#setSize(name, Math.max(oldBytes, data.length))
     let permissions: Permissions | undefined
     try {
       const write = (): Promise<Permissions | undefined> => this.#write(name, data, time, options)
-      permissions = await (this.#keeper?.withRoom(data.length, write) ?? write())
+      permissions = await (this.#backups?.retryIfDiskFull(data.length, write) ?? write())
       return permissions
     } finally {
       this.#setSize(name, permissions ? data.length : oldBytes)
@@ -220,18 +220,22 @@ export class Folder {
     await this.#makeParents(name)
     if (folders?.wanted) this.modes.apply(name, folders.wanted, folders.before)
     const stats = await this.#stat(path)
-    if (stats?.isDirectory() && !(await removeEmptyTree(path))) throw inTheWay(name, 'a directory')
-    if (stats && !stats.isFile() && !stats.isDirectory()) throw inTheWay(name, 'a link or a device')
-    const partial = partialIn(dirname(path))
+    if (stats?.isDirectory() && !(await removeEmptyTree(path))) throw pathBlockedError(name, 'a directory')
+    if (stats && !stats.isFile() && !stats.isDirectory()) throw pathBlockedError(name, 'a link or a device')
+    const partial = tempPathIn(dirname(path))
     const old = stats?.isFile() ? stats : undefined
     const kept = old && mode === undefined ? withExecutable(old.mode & 0o777, executable) : undefined
     let written: Stats
     try {
-      const file = await createDurable(partial, 'wx', writable(kept ?? mode ?? usualMode(executable)))
+      const file = await createDurableFile(
+        partial,
+        'wx',
+        writableOnWindows(kept ?? mode ?? defaultFileMode(executable)),
+      )
       try {
         // chown needs privileges, and some file systems refuse chown and chmod
         if (old) await file.chown(old.uid, old.gid).catch(() => undefined)
-        if (kept !== undefined) await file.chmod(writable(kept)).catch(() => undefined)
+        if (kept !== undefined) await file.chmod(writableOnWindows(kept)).catch(() => undefined)
         await file.writeFile(data)
         await file.utimes(time / 1_000, time / 1_000)
         written = await file.stat()
@@ -239,9 +243,9 @@ export class Folder {
       } finally {
         await file.close()
       }
-      const isRefused = mayReplace && !(await mayReplace(Math.round(written.mtimeMs)))
-      if (!isRefused) await this.#keep(name, expected, data)
-      if (isRefused || hasChanged(path, expected)) {
+      const isVetoed = mayReplace && !(await mayReplace(Math.round(written.mtimeMs)))
+      if (!isVetoed) await this.#backUp(name, expected, data)
+      if (isVetoed || hasChanged(path, expected)) {
         await unlink(partial)
         return undefined
       }
@@ -254,15 +258,16 @@ export class Folder {
   }
 
   /** Passes a file to the keeper, unless it stays or has the contents `next`. No other wait may follow this one. */
-  async #keep(name: string, expected: Expected | undefined, next?: Uint8Array): Promise<void> {
+  async #backUp(name: string, expected: ExpectedFileState | undefined, next?: Uint8Array): Promise<void> {
     const path = this.#path(name)
     let kept: Stats | undefined
-    for (let attempt = 0; this.#keeper && attempt < attemptsMax; attempt++) {
+    for (let attempt = 0; this.#backups && attempt < maxReadAttempts; attempt++) {
       const now = lstatSync(path, { throwIfNoEntry: false })
       if (!now?.isFile() || hasChanged(path, expected)) return
       if (now.ino === kept?.ino && now.ctimeMs === kept.ctimeMs && now.size === kept.size) return
-      const old = now.size === next?.length ? await readWhole(path, name, now.size).catch(() => undefined) : undefined
-      if (!next || !old?.data.equals(next)) await this.#keeper.keep(name, path)
+      const old =
+        now.size === next?.length ? await readStableFile(path, name, now.size).catch(() => undefined) : undefined
+      if (!next || !old?.data.equals(next)) await this.#backups.backUp(name, path)
       kept = now
     }
   }
@@ -271,15 +276,19 @@ export class Folder {
    * Removes a regular file, and the empty folders above it that this object has created. Resolves to false if there was
    * no such file.
    */
-  async remove(name: string, expected?: Expected): Promise<boolean> {
+  async remove(name: string, expected?: ExpectedFileState): Promise<boolean> {
     const path = this.#path(name)
     this.#setSize(name, 0)
-    if (!(await this.#parentsAreFolders(name)) || !(await this.#stat(path))?.isFile()) return false
-    await this.#keep(name, expected)
-    if (!removeUnchanged(path, expected)) return false
-    for (let parent = dirname(path); this.#made.has(parent); parent = dirname(parent)) {
-      if (!isSameFolder(this.#made.get(parent), homeOf(parent, '')) || !(await removeEmpty(parent))) break
-      this.#made.delete(parent)
+    if (!(await this.#parentsAreDirectories(name)) || !(await this.#stat(path))?.isFile()) return false
+    await this.#backUp(name, expected)
+    if (!removeIfUnchanged(path, expected)) return false
+    for (let parent = dirname(path); this.#createdDirs.has(parent); parent = dirname(parent)) {
+      if (
+        !isSameDirectory(this.#createdDirs.get(parent), identifyParentDir(parent, '')) ||
+        !(await removeIfEmpty(parent))
+      )
+        break
+      this.#createdDirs.delete(parent)
     }
     return true
   }
@@ -287,18 +296,18 @@ export class Folder {
   /** Removes the unfinished files that killed processes have left in the root and beside the given files. */
   async removePartials(names: Iterable<string>): Promise<void> {
     const parents = new Set([this.#root])
-    for (const name of names) if (!nameFault(name)) parents.add(dirname(this.#path(name)))
+    for (const name of names) if (!fileNameError(name)) parents.add(dirname(this.#path(name)))
     for (const parent of parents) {
       if ((await realpath(parent).catch(() => undefined)) !== parent) continue
       for (const entry of await readdir(parent).catch(() => [])) {
-        if (partialName.test(entry)) await removePartial(join(parent, entry))
+        if (tempFilePattern.test(entry)) await removeTempFile(join(parent, entry))
       }
     }
   }
 
   #path(name: string): string {
-    const fault = nameFault(name)
-    if (fault) throw redactedError('ERR_KEY', `the file name ${JSON.stringify(name)} ${fault}`)
+    const issue = fileNameError(name)
+    if (issue) throw redactedError('ERR_KEY', `the file name ${JSON.stringify(name)} ${issue}`)
     return join(this.#root, ...name.split('/'))
   }
 
@@ -317,14 +326,15 @@ export class Folder {
       const path = join(this.#root, ...parts.slice(0, depth))
       const stats = await this.#stat(path)
       if (stats?.isDirectory()) continue
-      if (stats) throw inTheWay(name, stats.isFile() ? `the file "${parent}"` : `"${parent}", a link or a device,`)
-      if (mkdirSync(path, { recursive: true }) !== undefined) this.#made.set(path, homeOf(path, ''))
-      this.modes.made(path)
+      if (stats)
+        throw pathBlockedError(name, stats.isFile() ? `the file "${parent}"` : `"${parent}", a link or a device,`)
+      if (mkdirSync(path, { recursive: true }) !== undefined) this.#createdDirs.set(path, identifyParentDir(path, ''))
+      this.modes.markCreated(path)
     }
-    await this.#mustBeInside(join(this.#root, ...parts))
+    await this.#assertInsideRoot(join(this.#root, ...parts))
   }
 
-  async #parentsAreFolders(name: string): Promise<boolean> {
+  async #parentsAreDirectories(name: string): Promise<boolean> {
     const parts = name.split('/').slice(0, -1)
     for (let depth = 1; depth <= parts.length; depth++) {
       if (!(await this.#stat(join(this.#root, ...parts.slice(0, depth))))?.isDirectory()) return false
@@ -333,7 +343,7 @@ export class Folder {
   }
 
   /** Checks the real path as well, because a link may have been created since its parents were checked. */
-  async #mustBeInside(path: string): Promise<void> {
+  async #assertInsideRoot(path: string): Promise<void> {
     const real = await realpath(path)
     const root = this.#root.endsWith(sep) ? this.#root : this.#root + sep
     if (real === this.#root || real.startsWith(root)) return
@@ -345,20 +355,20 @@ export class Folder {
 export function openFile(path: string): Promise<FileHandle | undefined> {
   const flags = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK
   return open(path, flags).catch((error: NodeJS.ErrnoException) => {
-    if (noFile.has(error.code)) return undefined
+    if (notAFileCodes.has(error.code)) return undefined
     throw error
   })
 }
 
 /** Reads a regular file as {@link Folder.read} does. Errors contain `name` instead of the path. */
-export async function readWhole(path: string, name: string, maxFileSize: number): Promise<FileOnDisk | undefined> {
+export async function readStableFile(path: string, name: string, maxFileSize: number): Promise<FileOnDisk | undefined> {
   const file = await openFile(path)
   if (!file) return undefined
   try {
-    for (let attempt = 0; attempt < attemptsMax; attempt++) {
+    for (let attempt = 0; attempt < maxReadAttempts; attempt++) {
       const before = await file.stat()
       if (!before.isFile()) return undefined
-      if (before.size > maxFileSize) throw tooLarge(name, before.size, maxFileSize)
+      if (before.size > maxFileSize) throw tooLargeError(name, before.size, maxFileSize)
       const data = Buffer.alloc(before.size)
       const { bytesRead } = await file.read(data, 0, before.size, 0)
       const after = await file.stat()
@@ -375,7 +385,7 @@ export async function readWhole(path: string, name: string, maxFileSize: number)
  * Whether a file is not in the expected state. This check and the change after it must be synchronous: during a
  * backlog, an asynchronous call waits behind many others, and an edit in that time would be lost.
  */
-function hasChanged(path: string, expected: Expected | undefined): boolean {
+function hasChanged(path: string, expected: ExpectedFileState | undefined): boolean {
   if (!expected) return false
   const stats = lstatSync(path, { throwIfNoEntry: false })
   const { changedAt } = expected
@@ -387,18 +397,18 @@ function hasChanged(path: string, expected: Expected | undefined): boolean {
  * Removes a file if it is in the expected state. Another process can write it between the check and the removal, so
  * the file is first moved out of reach, and then checked again.
  */
-function removeUnchanged(path: string, expected: Expected | undefined): boolean {
+function removeIfUnchanged(path: string, expected: ExpectedFileState | undefined): boolean {
   if (hasChanged(path, expected)) return false
-  const aside = partialIn(dirname(path))
-  renameSync(path, aside)
-  const isChanged = hasChanged(aside, expected && { time: expected.time })
-  if (isChanged && !existsSync(path)) renameSync(aside, path)
-  else unlinkSync(aside)
+  const tempPath = tempPathIn(dirname(path))
+  renameSync(path, tempPath)
+  const isChanged = hasChanged(tempPath, expected && { time: expected.time })
+  if (isChanged && !existsSync(path)) renameSync(tempPath, path)
+  else unlinkSync(tempPath)
   return !isChanged
 }
 
 /** Error codes of `open` for a missing file, a file among the parents, a link, a folder and a socket. */
-const noFile = new Set<string | undefined>(['ENOENT', 'ENOTDIR', 'ELOOP', 'EISDIR', 'ENXIO'])
+const notAFileCodes = new Set<string | undefined>(['ENOENT', 'ENOTDIR', 'ELOOP', 'EISDIR', 'ENXIO'])
 
 /** Whether an error of the system says that a path does not exist. */
 export function isMissing(error: unknown): boolean {
@@ -407,13 +417,13 @@ export function isMissing(error: unknown): boolean {
 }
 
 /** Handles a rejection: a missing path becomes undefined. */
-export function ifMissing(error: unknown): undefined {
+export function ignoreMissing(error: unknown): undefined {
   if (isMissing(error)) return undefined
   throw error
 }
 
 /** The mode of a file that has no other. */
-export function usualMode(executable: boolean): number {
+export function defaultFileMode(executable: boolean): number {
   return executable ? 0o755 : 0o644
 }
 
@@ -425,7 +435,8 @@ export function sharedMode(mode: number): number {
 function permissionsOnDisk(bits: number): Permissions {
   const executable = isExecutable(bits)
   const mode = sharedMode(bits)
-  const isRestricted = process.platform !== 'win32' && (mode & usualMode(executable)) !== usualMode(executable)
+  const isRestricted =
+    process.platform !== 'win32' && (mode & defaultFileMode(executable)) !== defaultFileMode(executable)
   return { ...(executable && { executable }), ...(isRestricted && { mode }) }
 }
 
@@ -436,7 +447,7 @@ function withExecutable(mode: number, executable: boolean): number {
 }
 
 /** Windows cannot replace a file that is read-only. */
-function writable(mode: number): number {
+function writableOnWindows(mode: number): number {
   return process.platform === 'win32' ? mode | 0o200 : mode
 }
 
@@ -447,29 +458,29 @@ function isExecutable(mode: number): boolean {
 
 /** Removes a folder that holds nothing but empty folders. Otherwise all of them stay. */
 async function removeEmptyTree(path: string): Promise<boolean> {
-  const folders = [path]
-  for (const folder of folders) {
-    for (const entry of await readdir(folder, { withFileTypes: true }).catch(() => [])) {
+  const dirs = [path]
+  for (const dir of dirs) {
+    for (const entry of await readdir(dir, { withFileTypes: true }).catch(() => [])) {
       if (!entry.isDirectory()) return false
-      folders.push(join(folder, entry.name))
+      dirs.push(join(dir, entry.name))
     }
   }
-  for (const folder of folders.toReversed()) if (!(await removeEmpty(folder))) return false
+  for (const dir of dirs.toReversed()) if (!(await removeIfEmpty(dir))) return false
   return true
 }
 
 /** Removes a folder if it is empty, and resolves to whether it has. */
-export async function removeEmpty(path: string): Promise<boolean> {
+export async function removeIfEmpty(path: string): Promise<boolean> {
   return rmdir(path).then(
     () => true,
     () => false,
   )
 }
 
-function tooLarge(what: string, bytes: number, maxBytes: number): TelepathineError {
+function tooLargeError(what: string, bytes: number, maxBytes: number): TelepathineError {
   return new TelepathineError('ERR_TOO_LARGE', `${what} must be at most ${maxBytes} bytes, got ${bytes}`)
 }
 
-function inTheWay(name: string, what: string): TelepathineError {
+function pathBlockedError(name: string, what: string): TelepathineError {
   return new TelepathineError('ERR_DENIED', `${name} cannot be written: ${what} is in the way`)
 }

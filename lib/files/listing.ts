@@ -1,9 +1,9 @@
 import { hostname } from 'node:os'
 import type { PeerPort } from '../peer/port.js'
-import { hashOf } from './record.js'
+import { hashContents } from './record.js'
 
 /** What a listing says about a name. */
-export const Listed = {
+export const ListingStatus = {
   /** The input has deleted a file that an ended peer still has. */
   deleted: 0,
   /** The file exists, even if it cannot be shared. A name that ends in `/` is a folder whose files are unknown. */
@@ -20,29 +20,29 @@ export interface Origin {
   /** The same for inputs that replace each other. */
   readonly source: string
   /** Stands for the path. */
-  readonly place: string
+  readonly pathHash: string
   /** Start of the run, unix ms. */
   readonly since: number
 }
 
 /** Reads the text form of an origin; undefined if it is malformed. */
-export function toOrigin(text: string | undefined): Origin | undefined {
-  const [, source, place, since] = /^([^.]{12})\.([^.]{12})\.(\d{1,16})$/.exec(text ?? '') ?? []
-  return source === undefined || place === undefined ? undefined : { source, place, since: Number(since) }
+export function parseOrigin(text: string | undefined): Origin | undefined {
+  const [, source, pathHash, since] = /^([^.]{12})\.([^.]{12})\.(\d{1,16})$/.exec(text ?? '') ?? []
+  return source === undefined || pathHash === undefined ? undefined : { source, pathHash, since: Number(since) }
 }
 
 /** The beginning of the adverts of all listings for a key prefix. */
 export function advertPrefix(keyPrefix: string): string {
-  return `files ${digest(keyPrefix)} `
+  return `files ${shortHash(keyPrefix)} `
 }
 
 /** A short text that stands for another one. */
-export function digest(text: string, length = 12): string {
-  return hashOf(Buffer.from(text)).slice(0, length).replaceAll('/', '_').replaceAll('+', '-')
+export function shortHash(text: string, length = 12): string {
+  return hashContents(Buffer.from(text)).slice(0, length).replaceAll('/', '_').replaceAll('+', '-')
 }
 
 /** The listings of one peer. They outlast their inputs, as the keys of the files do. */
-class Listings extends Map<string, Listing> {}
+class PeerListings extends Map<string, Listing> {}
 
 /**
  * The names in the folder of a {@link FileInput}, as adverts of its peer.
@@ -56,19 +56,19 @@ export class Listing {
   /** The {@link Origin} as text. */
   readonly origin: string
   readonly #port: PeerPort
-  readonly #advert: string
+  readonly #advertKey: string
   readonly #entries = new Map<string, number>()
 
   private constructor(port: PeerPort, keyPrefix: string, origin: string) {
     this.origin = origin
     this.#port = port
-    this.#advert = advertPrefix(keyPrefix) + origin
+    this.#advertKey = advertPrefix(keyPrefix) + origin
   }
 
   /** The listing of an absolute path. A new input on the same peer continues that of the last one. */
   static of(port: PeerPort, keyPrefix: string, path: string, source = `${hostname()} ${path}`): Listing {
-    const all = port.own(Listings, () => new Listings())
-    const id = `${digest(source)}.${digest(path)}`
+    const all = port.getOrCreate(PeerListings, () => new PeerListings())
+    const id = `${shortHash(source)}.${shortHash(path)}`
     const listing = all.get(keyPrefix + id) ?? new Listing(port, keyPrefix, `${id}.${Date.now()}`)
     all.set(keyPrefix + id, listing)
     return listing
@@ -83,13 +83,13 @@ export class Listing {
   set(name: string, listed: number | undefined): void {
     if (this.#entries.get(name) === listed) return
     const value = listed === undefined ? undefined : Buffer.concat([Buffer.of(listed), Buffer.from(name)])
-    this.#port.advertise(`${this.#advert} ${digest(name, 20)}`, value)
+    this.#port.advertise(`${this.#advertKey} ${shortHash(name, 20)}`, value)
     if (listed === undefined) this.#entries.delete(name)
     else this.#entries.set(name, listed)
   }
 
   /** Publishes that all existing files are listed. @throws TelepathineError `ERR_TOO_LARGE` */
-  complete(): void {
-    this.#port.advertise(this.#advert, Buffer.of(1))
+  markComplete(): void {
+    this.#port.advertise(this.#advertKey, Buffer.of(1))
   }
 }

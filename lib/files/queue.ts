@@ -7,9 +7,9 @@ const batchSize = 32
  * Processes file names in order: one at a time, or in batches during a backlog. A name that already waits is not added
  * again, because the work reads the state of the file when it starts. Bounded by the number of names.
  */
-export class NameQueue {
+export class FileNameQueue {
   readonly #waiting = new Set<string | (() => void)>()
-  readonly #work: (name: string) => Promise<void>
+  readonly #process: (name: string) => Promise<void>
   readonly #mayOverlap: (name: string) => boolean
   #running: Promise<void> | undefined
   #closed = false
@@ -18,8 +18,8 @@ export class NameQueue {
    * @param work processes a name; must not reject
    * @param mayOverlap whether a name may be part of a batch
    */
-  constructor(work: (name: string) => Promise<void>, mayOverlap: (name: string) => boolean = () => false) {
-    this.#work = work
+  constructor(processName: (name: string) => Promise<void>, mayOverlap: (name: string) => boolean = () => false) {
+    this.#process = processName
     this.#mayOverlap = mayOverlap
   }
 
@@ -41,7 +41,7 @@ export class NameQueue {
   }
 
   /** Resolves when the names that wait now are done. Later ones may keep the queue busy for ever. */
-  async passed(): Promise<void> {
+  async flush(): Promise<void> {
     if (!this.#running) return
     await new Promise<void>((resolve) => this.#waiting.add(resolve))
   }
@@ -58,16 +58,16 @@ export class NameQueue {
     // the last names of a backlog run alone, so no batch outlasts the loop
     const batch = new Map<unknown, Promise<void>>()
     for (const name of this.#waiting) {
-      const joins = () => typeof name === 'string' && this.#waiting.size > batchSize && this.#mayOverlap(name)
-      if (batch.size > 0 && (batch.size === batchSize || batch.has(name) || !joins())) {
+      const canBatch = () => typeof name === 'string' && this.#waiting.size > batchSize && this.#mayOverlap(name)
+      if (batch.size > 0 && (batch.size === batchSize || batch.has(name) || !canBatch())) {
         await Promise.all(batch.values())
         batch.clear()
       }
-      const isInBatch = joins()
+      const isInBatch = canBatch()
       this.#waiting.delete(name)
       if (typeof name !== 'string') name()
-      else if (isInBatch) batch.set(name, this.#work(name))
-      else await this.#work(name)
+      else if (isInBatch) batch.set(name, this.#process(name))
+      else await this.#process(name)
     }
     this.#running = undefined
   }

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import { sharedMode, usualMode, type FileOnDisk } from './folder.js'
+import { sharedMode, defaultFileMode, type FileOnDisk } from './folder.js'
 
 /**
  * The value stored under a shared file's key. If two peers publish the same filename, the record with the later `time`
@@ -69,55 +69,55 @@ export interface FileVersion extends Ancestry {
   readonly folders?: readonly number[] | undefined
 }
 
-const timeMax = 8.64e15
-const originMax = 64
+const maxTimestamp = 8.64e15
+const maxIdLength = 64
 /** Most entries of a lineage, and most folders of a name. */
-const listMax = 1_024
+const maxListLength = 1_024
 
 /** Reads a file record that a peer published; undefined if it is malformed. A string as `data` counts as UTF-8. */
-export function toRecord(value: unknown): FileRecord | undefined {
+export function parseRecord(value: unknown): FileRecord | undefined {
   if (typeof value !== 'object' || value === null) return undefined
   const fields = value as Record<keyof SharedFile | 'deleted', unknown>
   const { data, time = 0, deleted, executable, mode, origin, modified, folders } = fields
   if (!isTime(time)) return undefined
-  if (deleted === true) return { deleted, time, ...ancestryOf(fields) }
-  const mark = {
-    ...ancestryOf(fields),
+  if (deleted === true) return { deleted, time, ...pickAncestry(fields) }
+  const metadata = {
+    ...pickAncestry(fields),
     ...(isTime(modified) && { modified }),
     ...(isListOf(folders, Number.isInteger) && { folders: folders.map((bits) => bits & 0o755) }),
     ...(typeof executable === 'boolean' && { executable }),
     ...(typeof mode === 'number' && { mode: sharedMode(mode) }),
-    ...(typeof origin === 'string' && origin.length <= originMax && { origin }),
+    ...(typeof origin === 'string' && origin.length <= maxIdLength && { origin }),
   }
-  if (typeof data === 'string') return { data: Buffer.from(data), time, ...mark }
-  return data instanceof Uint8Array ? { data, time, ...mark } : undefined
+  if (typeof data === 'string') return { data: Buffer.from(data), time, ...metadata }
+  return data instanceof Uint8Array ? { data, time, ...metadata } : undefined
 }
 
 /** Returns the well-formed fields about ancestors. */
-export function ancestryOf({ seen, replaced }: { readonly seen?: unknown; readonly replaced?: unknown }): Ancestry {
+export function pickAncestry({ seen, replaced }: { readonly seen?: unknown; readonly replaced?: unknown }): Ancestry {
   const isLineage = typeof seen === 'object' && seen !== null && isListOf(Object.values(seen), isTime)
   return {
     ...(isLineage && { seen: seen as Lineage }),
-    ...(typeof replaced === 'string' && replaced.length <= originMax && { replaced }),
+    ...(typeof replaced === 'string' && replaced.length <= maxIdLength && { replaced }),
   }
 }
 
 function isTime(value: unknown): value is number {
-  return Number.isSafeInteger(value) && Math.abs(value as number) <= timeMax
+  return Number.isSafeInteger(value) && Math.abs(value as number) <= maxTimestamp
 }
 
 function isListOf(value: unknown, fits: (item: unknown) => boolean): value is number[] {
-  return Array.isArray(value) && value.length <= listMax && value.every((item) => fits(item))
+  return Array.isArray(value) && value.length <= maxListLength && value.every((item) => fits(item))
 }
 
 /** Returns the version of a record. Hashes the data. */
 export function versionOf(record: FileRecord): FileVersion {
-  if ('deleted' in record) return { time: record.time, hash: '', ...ancestryOf(record) }
-  return { time: record.time, hash: hashOf(record.data), ...permissionsOf(record), ...ancestryOf(record) }
+  if ('deleted' in record) return { time: record.time, hash: '', ...pickAncestry(record) }
+  return { time: record.time, hash: hashContents(record.data), ...pickPermissions(record), ...pickAncestry(record) }
 }
 
 /** Returns the fields about permissions that have a value. */
-export function permissionsOf({
+export function pickPermissions({
   executable,
   mode,
   folders,
@@ -138,23 +138,23 @@ export function originOf(record: FileRecord | undefined): string | undefined {
  * Returns the record of a file whose last version was `before`. Only files that are or were executable have that field,
  * and the same holds for restricted modes. Receivers otherwise keep the permissions of their copies.
  */
-export function recordOf(
+export function createRecord(
   { data, time, executable, mode }: FileOnDisk,
   before: FileVersion | undefined,
-  above: readonly number[] = [],
+  dirModes: readonly number[] = [],
 ): SharedFile {
-  const folders = before?.folders || above.some((bits) => bits !== 0o755) ? above : undefined
+  const folders = before?.folders || dirModes.some((bits) => bits !== 0o755) ? dirModes : undefined
   const hasField = executable === true || before?.executable !== undefined
-  const bits = mode ?? (before?.mode === undefined ? undefined : usualMode(executable === true))
+  const bits = mode ?? (before?.mode === undefined ? undefined : defaultFileMode(executable === true))
   return {
     data,
     time,
-    ...permissionsOf({ executable: hasField ? executable === true : undefined, mode: bits, folders }),
+    ...pickPermissions({ executable: hasField ? executable === true : undefined, mode: bits, folders }),
   }
 }
 
 /** Returns the hash of a file's contents. */
-export function hashOf(data: Uint8Array): string {
+export function hashContents(data: Uint8Array): string {
   return createHash('sha256').update(data).digest('base64')
 }
 
@@ -165,14 +165,14 @@ export function isNewer(a: FileVersion, b: FileVersion | undefined): boolean {
 }
 
 /** Whether a record has this version. Hashes the data only if the times are equal. */
-export function isVersion(record: FileRecord | undefined, version: FileVersion): boolean {
+export function hasVersion(record: FileRecord | undefined, version: FileVersion): boolean {
   if (record?.time !== version.time) return false
   const other = versionOf(record)
   return !isNewer(other, version) && !isNewer(version, other)
 }
 
 /** Returns the newest record, or undefined. */
-export function newest(records: Iterable<FileRecord>): FileRecord | undefined {
+export function newestRecord(records: Iterable<FileRecord>): FileRecord | undefined {
   let best: FileRecord | undefined
   for (const record of records) {
     if (!best || record.time > best.time) best = record

@@ -1,11 +1,11 @@
 import { type FSWatcher, unlinkSync, watch, writeFileSync } from 'node:fs'
 import { basename } from 'node:path'
-import { deferred, within } from '../common/async/wait.js'
+import { deferred, raceTimeout } from '../common/async/wait.js'
 import { systemClock } from '../common/time/clock.js'
-import { partialIn } from './partial.js'
+import { tempPathIn } from './partial.js'
 
 /** How long to wait for the event about a probe file. */
-const probeMs = 1_000
+const probeTimeoutMs = 1_000
 
 /**
  * Identifies a directory by an inotify watcher, which stays with the original even if a new directory reuses its path
@@ -33,7 +33,7 @@ export class RootGuard {
    */
   async isSameAs(earlier: RootGuard): Promise<boolean | undefined> {
     if (!this.#watcher || !earlier.#watcher) return undefined
-    const probe = partialIn(this.#path)
+    const probe = tempPathIn(this.#path)
     const seen = deferred<true>()
     let isSame = false
     const onOwn = (_: string, name: unknown): void => void (name === basename(probe) && seen.resolve(true))
@@ -43,7 +43,7 @@ export class RootGuard {
       // Removed immediately, because `tar` and `cp` fail if a file that they have listed disappears.
       writeFileSync(probe, '', { flag: 'wx' })
       unlinkSync(probe)
-      if (!(await within(systemClock, probeMs, seen.promise))) return undefined
+      if (!(await raceTimeout(systemClock, probeTimeoutMs, seen.promise))) return undefined
       // The order in which two watchers receive an event isn't specified.
       await new Promise(setImmediate)
       return isSame

@@ -3,15 +3,15 @@ import { outsideRequest } from '../common/async/context.js'
 import { systemClock } from '../common/time/clock.js'
 import { createDebug } from '../common/debug.js'
 import { TelepathineError } from '../common/errors.js'
-import { claimPrefix, type FolderUse } from './prefixes.js'
+import { claimPrefix, type DirectoryUsage } from './prefixes.js'
 import type { Trash } from './trash.js'
-import { NameQueue } from './queue.js'
-import { newest, toRecord, type FileRecord } from './record.js'
+import { FileNameQueue } from './queue.js'
+import { newestRecord, parseRecord, type FileRecord } from './record.js'
 import type { Telepathine } from '../telepathine.js'
-import { warnUnheard } from '../common/warnings.js'
+import { warnUnhandledError } from '../common/warnings.js'
 import { redactError, throwRedacted } from '../common/secrets.js'
-import type { Watch } from './watch.js'
-import { portOf } from '../peer/port.js'
+import type { FileWatcher } from './watch.js'
+import { getPeerPort } from '../peer/port.js'
 
 const debug = createDebug('telepathine:files')
 
@@ -19,9 +19,9 @@ const debug = createDebug('telepathine:files')
 export const taskPrefix = '\0'
 
 /** Pause before failed files are tried again. It doubles while some still fail. */
-const retryMs = { first: 1_000, last: 300_000 }
+const retryDelaysMs = { first: 1_000, last: 300_000 }
 /** Time that `close` waits for an overloaded peer. */
-const overloadMs = 5_000
+const closeDrainTimeoutMs = 5_000
 
 /** The events emitted by {@link FileInput}, {@link FileOutput} and {@link FileSync}. */
 export interface FileEvents {
@@ -55,37 +55,37 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
   /** The prefix added to each file's name to form its key. */
   protected readonly keyPrefix: string
   /** @internal Files to update. */
-  protected readonly queue = new NameQueue(
-    (name) => this.#attempt(name),
+  protected readonly queue = new FileNameQueue(
+    (name) => this.#tryUpdate(name),
     (name) => this.mayOverlap(name),
   )
   /** @internal The trash of a receiver, once it is open. */
   protected trash: Trash | undefined
   /** Files that could not be updated because the peer was stopped. They are updated when it starts again. */
-  readonly #missed = new Set<string>()
+  readonly #pendingUntilStart = new Set<string>()
   /** The error code of each file whose last update failed. */
-  readonly #failed = new Map<string, string | undefined>()
+  readonly #errorCodes = new Map<string, string | undefined>()
   /** Failed files that wait in the queue for another attempt. The same error is not reported again. */
-  readonly #retried = new Set<string>()
+  readonly #queuedRetries = new Set<string>()
   /** Failed files for which something was in the way. */
   readonly #blocked = new Set<string>()
-  #retryMs = retryMs.first
+  #retryDelayMs = retryDelaysMs.first
   #cancelRetry: (() => void) | undefined
   /** Peers that have had the mark of a {@link FileSync}, until they are forgotten. */
-  readonly #syncing = new Set<string>()
+  readonly #syncingPeers = new Set<string>()
   /** Whether `close` has waited in vain for the peer to drain. */
-  #hasGivenUp = false
+  #hasDrainTimedOut = false
   #draining: Promise<void> | undefined
   #hasOpened = false
   #opening: Promise<void> | undefined
   #closing: Promise<void> | undefined
-  readonly #undo = new Set<() => void>()
+  readonly #cleanups = new Set<() => void>()
 
   constructor(peer: Telepathine, keyPrefix: string) {
     super()
     this.peer = peer
     this.keyPrefix = keyPrefix
-    for (const prefix of [keyPrefix, this.syncMark]) portOf(peer).ownKeys(prefix)
+    for (const prefix of [keyPrefix, this.syncMark]) getPeerPort(peer).registerLayerPrefix(prefix)
   }
 
   /**
@@ -105,7 +105,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
    * remain available from the other syncing peers.
    */
   close(): Promise<void> {
-    if (!this.#closing) this.watch?.mark()
+    if (!this.#closing) this.watch?.snapshotForClose()
     this.#closing ??= this.#close()
     return this.#closing
   }
@@ -134,7 +134,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
   protected finish(): void {}
 
   /** @internal The watch of the folder, once it is open. */
-  protected get watch(): Watch | undefined {
+  protected get watch(): FileWatcher | undefined {
     return undefined
   }
 
@@ -145,14 +145,14 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
 
   /** Starts syncing. Subclasses must call this at the end of their constructor. */
   protected begin(): void {
-    this.atClose(portOf(this.peer).stops.add({ handOver: () => this.close() }))
+    this.atClose(getPeerPort(this.peer).shutdown.add({ handOffState: () => this.close() }))
     this.#opening = outsideRequest(() => this.#open()).catch(throwRedacted)
     this.#opening.catch((error: unknown) => this.report(error))
   }
 
   /** @internal Warns if another folder of the peer has the same keys. Call it before any file is handled. */
-  protected claim(use: FolderUse): void {
-    this.atClose(claimPrefix(portOf(this.peer), use, this.keyPrefix))
+  protected claim(use: DirectoryUsage): void {
+    this.atClose(claimPrefix(getPeerPort(this.peer), use, this.keyPrefix))
   }
 
   /** Adds an event listener to the peer, and removes it when this instance is closed. */
@@ -164,17 +164,17 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
 
   /** Registers a cleanup function to run at the start of {@link close}. */
   protected atClose(undo: () => void): void {
-    this.#undo.add(undo)
+    this.#cleanups.add(undo)
   }
 
   /** Calls `handler` for each file that other peers have already published, and for every later change. */
   protected listenForFiles(handler: (name: string, peer: string) => void): void {
     const handle = (peer: string, key: string) => {
-      if (key === this.syncMark) this.#syncing.add(peer)
+      if (key === this.syncMark) this.#syncingPeers.add(peer)
       else if (key.startsWith(this.keyPrefix)) handler(key.slice(this.keyPrefix.length), peer)
     }
     for (const event of ['set', 'delete', 'key:expired']) this.listen(event, handle)
-    this.listen('peer:forgotten', (peer: string) => this.#syncing.delete(peer))
+    this.listen('peer:forgotten', (peer: string) => this.#syncingPeers.delete(peer))
     for (const peer of this.peer.allPeers()) {
       for (const key of this.peer.getRemoteKeys(peer)) handle(peer, key)
     }
@@ -182,7 +182,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
 
   /** Returns whether the given peer is or was taking part in a two-way sync. */
   protected hasSynced(peer: string): boolean {
-    return this.#syncing.has(peer)
+    return this.#syncingPeers.has(peer)
   }
 
   /** Returns the names of the files published by another peer. */
@@ -195,24 +195,24 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
 
   /** Returns the record that another peer has published for a file. */
   protected remote(peer: string, name: string): FileRecord | undefined {
-    return toRecord(this.peer.getRemote(peer, this.keyPrefix + name))
+    return parseRecord(this.peer.getRemote(peer, this.keyPrefix + name))
   }
 
   /** Returns the newest record for a file among the given peers, or `undefined` if none of them publishes it. */
   protected newestOf(peers: readonly string[], name: string): FileRecord | undefined {
-    return newest(peers.map((peer) => this.remote(peer, name)).filter((record) => record !== undefined))
+    return newestRecord(peers.map((peer) => this.remote(peer, name)).filter((record) => record !== undefined))
   }
 
   /** Publishes a file record. Resolves when the peer is ready to accept another. */
   protected async share(name: string, record: FileRecord, expiresAt?: number): Promise<void> {
     for (;;) {
       try {
-        if (!this.peer.set(this.keyPrefix + name, record, expiresAt) && !this.closed) await this.#drained()
+        if (!this.peer.set(this.keyPrefix + name, record, expiresAt) && !this.closed) await this.#waitForDrain()
         return
       } catch (error) {
         const isOverload = error instanceof TelepathineError && error.code === 'ERR_OVERLOAD'
-        if (!isOverload || this.#hasGivenUp) throw error
-        await this.#drained()
+        if (!isOverload || this.#hasDrainTimedOut) throw error
+        await this.#waitForDrain()
       }
     }
   }
@@ -227,7 +227,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
     const known = redactError(error instanceof Error ? error : new Error(String(error)))
     debug('%s', known.message)
     if (this.listenerCount('error') > 0) this.emit('error', known)
-    else warnUnheard(known, portOf(this.peer).reporter)
+    else warnUnhandledError(known, getPeerPort(this.peer).reporter)
   }
 
   /** Schedules a retry for files whose paths were blocked. Call this after removing a file. */
@@ -236,53 +236,53 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
     this.#blocked.clear()
   }
 
-  async #attempt(name: string): Promise<void> {
-    const isRetry = this.#retried.delete(name)
+  async #tryUpdate(name: string): Promise<void> {
+    const isRetry = this.#queuedRetries.delete(name)
     try {
       await this.update(name)
-      this.#failed.delete(name)
+      this.#errorCodes.delete(name)
       this.#blocked.delete(name)
-      if (this.#failed.size === 0) this.#retryMs = retryMs.first
+      if (this.#errorCodes.size === 0) this.#retryDelayMs = retryDelaysMs.first
     } catch (error) {
-      if (isStopped(error)) return void this.#missed.add(name)
+      if (isStoppedError(error)) return void this.#pendingUntilStart.add(name)
       const { code } = (error ?? {}) as NodeJS.ErrnoException
-      const isKnown = isRetry && this.#failed.get(name) === code
+      const isKnown = isRetry && this.#errorCodes.get(name) === code
       if (code !== 'ERR_KEY') this.#retryLater(name, code)
       if (!isKnown) this.report(error)
     }
   }
 
   #retryLater(name: string, code: string | undefined): void {
-    this.#failed.set(name, code)
+    this.#errorCodes.set(name, code)
     if (code === 'ERR_DENIED') this.#blocked.add(name)
-    this.#cancelRetry ??= systemClock.after(this.#retryMs, () => {
+    this.#cancelRetry ??= systemClock.after(this.#retryDelayMs, () => {
       this.#cancelRetry = undefined
-      this.#retryMs = Math.min(2 * this.#retryMs, retryMs.last)
-      for (const failed of this.#failed.keys()) this.#retry(failed)
+      this.#retryDelayMs = Math.min(2 * this.#retryDelayMs, retryDelaysMs.last)
+      for (const failed of this.#errorCodes.keys()) this.#retry(failed)
     })
   }
 
   #retry(name: string): void {
-    if (!this.queue.has(name)) this.#retried.add(name)
+    if (!this.queue.has(name)) this.#queuedRetries.add(name)
     this.queue.add(name)
   }
 
   /** Resolves when the peer has drained its buffers or is stopped, when `close` begins, or when that gives up. */
-  #drained(): Promise<void> {
+  #waitForDrain(): Promise<void> {
     return (this.#draining ??= new Promise((resolve) => {
       const done = () => {
         this.#draining = undefined
         this.peer.off('drain', done)
         this.peer.off('stop', done)
-        this.#undo.delete(done)
+        this.#cleanups.delete(done)
         clearTimeout(timer)
         resolve()
       }
       const giveUp = () => {
-        this.#hasGivenUp = true
+        this.#hasDrainTimedOut = true
         done()
       }
-      const timer = this.closed ? setTimeout(giveUp, overloadMs) : undefined
+      const timer = this.closed ? setTimeout(giveUp, closeDrainTimeoutMs) : undefined
       this.peer.on('drain', done)
       this.peer.on('stop', done)
       if (!this.closed) this.atClose(done)
@@ -294,8 +294,8 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
     if (this.closed) return
     this.#hasOpened = true
     this.listen('start', () => {
-      for (const name of this.#missed) this.queue.add(name)
-      this.#missed.clear()
+      for (const name of this.#pendingUntilStart) this.queue.add(name)
+      this.#pendingUntilStart.clear()
     })
     await this.open()
   }
@@ -313,29 +313,29 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
     this.#cancelRetry?.()
     await this.trash?.close()
     this.finish()
-    const [first, ...others] = [...this.#missed].filter((name) => !name.startsWith(taskPrefix))
+    const [first, ...others] = [...this.#pendingUntilStart].filter((name) => !name.startsWith(taskPrefix))
     if (first === undefined) return
     const what = `${JSON.stringify(first)}${others.length > 0 ? ` and ${others.length} more files` : ''}`
     const remedy = 'await close() before the peer stops'
-    portOf(this.peer).reporter.report({
+    getPeerPort(this.peer).reporter.report({
       code: 'ERR_STOPPED',
       subject: this.keyPrefix,
       cause: `the last change of ${what} was not shared`,
       remedy,
-      lost: 'files',
+      reportLostMessages: 'files',
       count: others.length + 1,
-      isHeard: true,
+      isHandled: true,
     })
     this.report(new TelepathineError('ERR_STOPPED', `the last change of ${what} was not shared: ${remedy}`))
   }
 
   #removeListeners(): void {
-    for (const undo of this.#undo) undo()
-    this.#undo.clear()
+    for (const undo of this.#cleanups) undo()
+    this.#cleanups.clear()
   }
 }
 
 /** Whether an error says that the peer is stopped. */
-export function isStopped(error: unknown): boolean {
+export function isStoppedError(error: unknown): boolean {
   return error instanceof TelepathineError && error.code === 'ERR_STOPPED'
 }

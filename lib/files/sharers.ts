@@ -1,46 +1,46 @@
 import { systemClock } from '../common/time/clock.js'
 import type { Telepathine } from '../telepathine.js'
-import { type FileVersion, isNewer, toRecord } from './record.js'
-import { isStopped } from './share.js'
+import { type FileVersion, isNewer, parseRecord } from './record.js'
+import { isStoppedError } from './share.js'
 
 /** Time that each peer before this one gets to take over a file. It may not have the file. */
-const takeOverMs = 2_000
+const takeoverDelayMs = 2_000
 /** A record stays shared for so long after `close`, if it is younger. It may not have reached other peers yet. */
 const lingerMs = 60_000
 
 /** What {@link Sharers} needs to know of other peers. */
-export interface Others {
+export interface ElectionContext {
   /** Whether a peer syncs now. */
-  syncs(peer: string): boolean
+  isSyncing(peer: string): boolean
   /** Whether a peer shares this version, and has not closed. */
-  shares(peer: string, name: string, version: FileVersion): boolean
+  publishes(peer: string, name: string, version: FileVersion): boolean
   /** The time of the peers before this one is over: choose again. */
-  waited(name: string): void
+  onWaitExpired(name: string): void
 }
 
 /**
  * Chooses the one peer that shares each file of a {@link FileSync}: the one that changed it last, or after its
  * departure the first of the others by name. The others have the file only on disk.
  */
-export class Sharers {
+export class PublisherElection {
   readonly #peer: Telepathine
   readonly #keyPrefix: string
-  readonly #others: Others
+  readonly #context: ElectionContext
   /** Versions that this peer shares, with the time of their publication. */
-  readonly #shared = new Map<string, FileVersion & { readonly at: number }>()
+  readonly #published = new Map<string, FileVersion & { readonly at: number }>()
   /** Files without a sharer that another peer should take over, and whether it has had the time. */
   readonly #orphans = new Map<string, boolean>()
   #cancelTakeOver: (() => void) | undefined
 
-  constructor(peer: Telepathine, keyPrefix: string, others: Others) {
+  constructor(peer: Telepathine, keyPrefix: string, context: ElectionContext) {
     this.#peer = peer
     this.#keyPrefix = keyPrefix
-    this.#others = others
+    this.#context = context
   }
 
   /** Notes a record that this peer has published. */
-  published(name: string, version: FileVersion): void {
-    this.#shared.set(name, { ...version, at: systemClock.now() })
+  recordPublished(name: string, version: FileVersion): void {
+    this.#published.set(name, { ...version, at: systemClock.now() })
   }
 
   /**
@@ -48,33 +48,33 @@ export class Sharers {
    *
    * @param mayWait whether peers before this one get the time to take the file over
    */
-  choose(name: string, version: FileVersion, mayWait: boolean): boolean {
+  shouldPublish(name: string, version: FileVersion, mayWait: boolean): boolean {
     const self = this.#peer.name
     const hasWaited = this.#orphans.get(name)
     this.#orphans.delete(name)
     const live = this.#peer.livePeers()
-    const sharers = live.filter((peer) => this.#others.shares(peer, name, version))
-    const shared = this.#shared.get(name)
+    const publishers = live.filter((peer) => this.#context.publishes(peer, name, version))
+    const shared = this.#published.get(name)
     const isOurs = shared !== undefined && !isNewer(shared, version) && !isNewer(version, shared)
-    if (!isOurs || sharers.some((peer) => peer < self)) this.withdraw(name)
-    if (isOurs || sharers.length > 0) return false
-    const rank = live.filter((peer) => peer < self && this.#others.syncs(peer)).length
+    if (!isOurs || publishers.some((peer) => peer < self)) this.withdraw(name)
+    if (isOurs || publishers.length > 0) return false
+    const rank = live.filter((peer) => peer < self && this.#context.isSyncing(peer)).length
     if (rank === 0 || hasWaited === true || !mayWait) return true
     this.#orphans.set(name, false)
-    this.#cancelTakeOver ??= systemClock.after(rank * takeOverMs, () => {
+    this.#cancelTakeOver ??= systemClock.after(rank * takeoverDelayMs, () => {
       this.#cancelTakeOver = undefined
       for (const orphan of this.#orphans.keys()) {
         this.#orphans.set(orphan, true)
-        this.#others.waited(orphan)
+        this.#context.onWaitExpired(orphan)
       }
     })
     return false
   }
 
   withdraw(name: string): void {
-    if (!this.#shared.has(name)) return
+    if (!this.#published.has(name)) return
     this.#peer.delete(this.#keyPrefix + name)
-    this.#shared.delete(name)
+    this.#published.delete(name)
   }
 
   /** Ends the wait for other peers. */
@@ -83,24 +83,24 @@ export class Sharers {
   }
 
   /** Leaves all files to the other peers. @throws TelepathineError `ERR_STOPPED` */
-  handOver(): void {
+  handOff(): void {
     // a record that is set again moves to the end of the log, so those that may be unsent come first
-    for (const [name, { hash, at }] of [...this.#shared].sort(([, a], [, b]) => b.at - a.at)) {
+    for (const [name, { hash, at }] of [...this.#published].sort(([, a], [, b]) => b.at - a.at)) {
       // a deletion expires by itself
       if (hash === '') continue
-      if (systemClock.now() - at < lingerMs) this.#linger(name)
+      if (systemClock.now() - at < lingerMs) this.#expireSoon(name)
       else this.withdraw(name)
     }
   }
 
   /** Gives a shared record a short lifetime. If the peer is overloaded, the record stays as it is. */
-  #linger(name: string): void {
+  #expireSoon(name: string): void {
     const key = this.#keyPrefix + name
-    const record = toRecord(this.#peer.get(key))
+    const record = parseRecord(this.#peer.get(key))
     try {
       if (record) this.#peer.set(key, record, Date.now() + lingerMs)
     } catch (error) {
-      if (isStopped(error)) throw error
+      if (isStoppedError(error)) throw error
     }
   }
 }

@@ -3,32 +3,32 @@ import { chmodSync, existsSync, lstatSync, mkdirSync, readdirSync, realpathSync,
 import { type FileHandle, opendir, stat, statfs, unlink } from 'node:fs/promises'
 import { basename, dirname, join, sep } from 'node:path'
 import { every } from '../common/async/timers.js'
-import { createDurable } from '../common/disk/durable-file.js'
-import { codeOf } from '../common/thrown.js'
+import { createDurableFile } from '../common/disk/durable-file.js'
+import { errorCodeOf } from '../common/thrown.js'
 import { systemClock } from '../common/time/clock.js'
 import type { Reporter } from '../common/warnings.js'
-import { ifMissing, type Keeper, openFile, readWhole, removeEmpty } from './folder.js'
-import { digest } from './listing.js'
+import { ignoreMissing, type BackupStore, openFile, readStableFile, removeIfEmpty } from './folder.js'
+import { shortHash } from './listing.js'
 import { journalPrefix } from './name.js'
 import { blockBytes, type TrashLimits } from './options.js'
-import { partialIn, partialName, removePartial } from './partial.js'
+import { tempPathIn, tempFilePattern, removeTempFile } from './partial.js'
 
 /** Longest time between two readings of the trash, which find expired copies and the changes of its owner. */
-const sweepMs = 3_600_000
+const maxSweepIntervalMs = 3_600_000
 const chunkBytes = 1 << 20
 /** A longer file name leaves no room for the time. */
-const nameBytesMax = 230
-const copyName = /^(.+)~(\d{4}-\d\d-\d\dT\d\d)-(\d\d)-(\d\d\.\d{3}Z)$/s
+const maxNameBytes = 230
+const copyNamePattern = /^(.+)~(\d{4}-\d\d-\d\dT\d\d)-(\d\d)-(\d\d\.\d{3}Z)$/s
 
 /** What a {@link Trash} serves. */
 export interface TrashOwner {
   /** Path of the shared folder. */
-  readonly folder: string
+  readonly dir: string
   /** Path of its journal; `''` if there is no place for one. */
   readonly journal: string
   readonly reporter: Pick<Reporter, 'report'>
   /** Stores contents if the trash refuses them, except for a full disk. Resolves to their path. */
-  readonly keepElsewhere?: (name: string, data: Uint8Array) => Promise<string>
+  readonly saveElsewhere?: (name: string, data: Uint8Array) => Promise<string>
 }
 
 interface TrashedFile {
@@ -48,7 +48,7 @@ interface TrashedFile {
  *
  * Files are copied. A moved file could still change through a hard link or an open descriptor.
  */
-export class Trash implements Keeper {
+export class Trash implements BackupStore {
   readonly #owner: TrashOwner
   readonly #limits: TrashLimits
   /** Name of the trash without its random part. That part is not stored, as a web server may publish the journal. */
@@ -56,44 +56,44 @@ export class Trash implements Keeper {
   readonly #cancelSweeps: () => void
   #root: string | undefined
   /** The last copy of each file by its stem, and all other copies. Both are in the order in which they give way. */
-  readonly #last = new Map<string, TrashedFile>()
-  readonly #older = new Set<TrashedFile>()
+  readonly #latestCopies = new Map<string, TrashedFile>()
+  readonly #olderCopies = new Set<TrashedFile>()
   #bytes = 0
-  #steps: Promise<unknown> = Promise.resolve()
+  #operationQueue: Promise<unknown> = Promise.resolve()
 
   /** Applies the limits until {@link close}. The folder is created with its first copy. */
   constructor(owner: TrashOwner, limits: TrashLimits) {
     this.#owner = owner
     this.#limits = limits
-    const { folder, journal } = owner
-    this.#prefix = `${journalPrefix}trash-${beginningOf(basename(folder), 60)}-${digest(basename(journal), 8)}-`
-    this.#cancelSweeps = every(systemClock, Math.min(sweepMs, limits.maxAgeMS), () => this.#sweep())
+    const { dir, journal } = owner
+    this.#prefix = `${journalPrefix}trash-${truncateToBytes(basename(dir), 60)}-${shortHash(basename(journal), 8)}-`
+    this.#cancelSweeps = every(systemClock, Math.min(maxSweepIntervalMs, limits.maxAgeMS), () => this.#sweep())
     this.#sweep()
-    if (journal === '' || !isInside(journal, folder)) return
+    if (journal === '' || !isInside(journal, dir)) return
     owner.reporter.report({
       code: 'ERR_OPTION',
-      subject: `trash inside ${folder}`,
-      cause: `the trash is ${exposedIn(folder)}`,
+      subject: `trash inside ${dir}`,
+      cause: `the trash is ${describeExposure(dir)}`,
       remedy: 'set the stateDirectory option to a directory outside it, or set the trash option to false',
     })
   }
 
   /** Keeps a copy of a file, or warns. Rejects only if `keepElsewhere` fails too, and not for a full disk. */
-  async keep(name: string, path: string): Promise<void> {
+  async backUp(name: string, path: string): Promise<void> {
     try {
       const file = await openFile(path)
       if (file) await this.#copy(name, file).finally(() => file.close())
     } catch (error) {
-      if (isFull(error)) return this.#warnOfNoCopy(name)
-      const { folder, keepElsewhere, reporter } = this.#owner
-      const file = keepElsewhere && (await readWhole(path, name, Infinity))
-      const keptAt = file && (await keepElsewhere(name, file.data).catch(ifFull))
+      if (isDiskFull(error)) return this.#warnNoRoomForCopy(name)
+      const { dir, saveElsewhere, reporter } = this.#owner
+      const file = saveElsewhere && (await readStableFile(path, name, Infinity))
+      const keptAt = file && (await saveElsewhere(name, file.data).catch(ignoreDiskFull))
       const effect = keptAt ? `are kept in ${dirname(keptAt)}, with no limit` : 'are not kept'
-      const risk = keptAt && isInside(keptAt, folder) ? `, so the copy is stored ${exposedIn(folder)}` : ''
+      const risk = keptAt && isInside(keptAt, dir) ? `, so the copy is stored ${describeExposure(dir)}` : ''
       reporter.report({
         code: 'ERR_DENIED',
-        subject: `trash ${(error as NodeJS.ErrnoException).code} ${folder}`,
-        cause: `a file in ${folder} cannot be copied to the trash${risk}`,
+        subject: `trash ${(error as NodeJS.ErrnoException).code} ${dir}`,
+        cause: `a file in ${dir} cannot be copied to the trash${risk}`,
         detail: `old contents such as those of ${JSON.stringify(name)} ${effect} (${String(error)})`,
         remedy:
           'set the stateDirectory option to a writable directory with free space, or set the trash option to false',
@@ -101,12 +101,12 @@ export class Trash implements Keeper {
     }
   }
 
-  async withRoom<T>(bytes: number, write: () => Promise<T>): Promise<T> {
+  async retryIfDiskFull<T>(bytes: number, write: () => Promise<T>): Promise<T> {
     for (;;) {
       try {
         return await write()
       } catch (error) {
-        if (!isFull(error) || !(await this.#inTurn(() => this.#giveWay(inBlocks(bytes))))) throw error
+        if (!isDiskFull(error) || !(await this.#enqueue(() => this.#freeSpaceFor(roundUpToBlocks(bytes))))) throw error
       }
     }
   }
@@ -114,21 +114,21 @@ export class Trash implements Keeper {
   /** Resolves when the trash no longer changes. */
   async close(): Promise<void> {
     this.#cancelSweeps()
-    await this.#steps
+    await this.#operationQueue
   }
 
   async #copy(name: string, file: FileHandle): Promise<void> {
     const { size, mode, mtime, dev } = await file.stat()
-    const bytes = inBlocks(size)
-    if (bytes > this.#limits.maxSize) return this.#warnOfSize(name, bytes)
+    const bytes = roundUpToBlocks(size)
+    if (bytes > this.#limits.maxSize) return this.#warnTooLarge(name, bytes)
     const root = this.#ensureRoot()
     // the file is about to go, so its room counts as free
     const freed = lstatSync(root).dev === dev ? bytes : 0
-    if (!(await this.#inTurn(() => this.#prepareFor(bytes, freed)))) return this.#warnOfNoCopy(name)
-    const partial = partialIn(root)
+    if (!(await this.#enqueue(() => this.#makeRoom(bytes, freed)))) return this.#warnNoRoomForCopy(name)
+    const tempPath = tempPathIn(root)
     try {
       // the folder keeps other users out, so a copy can have the mode that the file needs when it is restored
-      const copy = await createDurable(partial, 'wx', (mode & 0o777) | 0o600)
+      const copy = await createDurableFile(tempPath, 'wx', (mode & 0o777) | 0o600)
       try {
         const chunk = Buffer.allocUnsafe(Math.min(size, chunkBytes))
         for (let at = 0; at < size;) {
@@ -142,15 +142,17 @@ export class Trash implements Keeper {
       } finally {
         await copy.close()
       }
-      await this.#inTurn(() => this.#admit(partial, join(root, dirname(name), shortened(basename(name))), bytes, freed))
+      await this.#enqueue(() =>
+        this.#commitCopy(tempPath, join(root, dirname(name), shortenName(basename(name))), bytes, freed),
+      )
     } catch (error) {
-      await unlink(partial).catch(() => undefined)
+      await unlink(tempPath).catch(() => undefined)
       throw error
     }
   }
 
   /** Makes room for a copy. Resolves to false if it would exceed the trash's half of the disk even alone. */
-  async #prepareFor(bytes: number, freed: number): Promise<boolean> {
+  async #makeRoom(bytes: number, freed: number): Promise<boolean> {
     const free = await this.#freeBytes()
     const half = (this.#bytes + free + freed) / 2
     if (bytes > half) await this.#shrinkTo(half)
@@ -159,9 +161,9 @@ export class Trash implements Keeper {
   }
 
   /** Drops copies for a write that found the disk full. Resolves to false if that cannot help. */
-  async #giveWay(bytes: number): Promise<boolean> {
-    const { folder, journal } = this.#owner
-    const places = await Promise.all([folder, dirname(journal)].map((path) => stat(path).catch(() => undefined)))
+  async #freeSpaceFor(bytes: number): Promise<boolean> {
+    const { dir, journal } = this.#owner
+    const places = await Promise.all([dir, dirname(journal)].map((path) => stat(path).catch(() => undefined)))
     const free = await this.#freeBytes()
     if (this.#bytes === 0 || places[0]?.dev !== places[1]?.dev || this.#bytes + free < bytes) return false
     // at least one copy goes, because a quota or the number of files does not show in the free space
@@ -169,23 +171,23 @@ export class Trash implements Keeper {
     return true
   }
 
-  async #admit(partial: string, stem: string, bytes: number, freed: number): Promise<void> {
+  async #commitCopy(tempPath: string, stem: string, bytes: number, freed: number): Promise<void> {
     // the versions of a file stay in order when the clock is set back
-    const copy = { stem, bytes, time: Math.max(Date.now(), (this.#last.get(stem)?.time ?? 0) + 1) }
-    while (existsSync(pathOf(copy))) copy.time++
+    const copy = { stem, bytes, time: Math.max(Date.now(), (this.#latestCopies.get(stem)?.time ?? 0) + 1) }
+    while (existsSync(trashPathFor(copy))) copy.time++
     mkdirSync(dirname(stem), { recursive: true, mode: 0o700 })
-    renameSync(partial, pathOf(copy))
+    renameSync(tempPath, trashPathFor(copy))
     this.#add(copy)
     await this.#trim(freed)
   }
 
   /** Synchronous, so that overlapping copies create one folder. */
   #ensureRoot(): string {
-    if (this.#root !== undefined && isOwnFolder(this.#root)) return this.#root
+    if (this.#root !== undefined && isTrustedDir(this.#root)) return this.#root
     if (this.#owner.journal === '') throw new Error('there is no home directory')
     const directory = dirname(this.#owner.journal)
     mkdirSync(directory, { recursive: true, mode: 0o700 })
-    const [root = join(directory, this.#prefix + randomBytes(12).toString('hex'))] = this.#roots()
+    const [root = join(directory, this.#prefix + randomBytes(12).toString('hex'))] = this.#findTrashDirs()
     mkdirSync(root, { recursive: true, mode: 0o700 })
     // the owner has removed the trash, so its copies no longer count
     if (this.#root !== undefined) this.#sweep()
@@ -193,53 +195,53 @@ export class Trash implements Keeper {
   }
 
   /** Two processes with one journal can each create a trash at the same moment. The limits hold for both together. */
-  #roots(): string[] {
+  #findTrashDirs(): string[] {
     const directory = dirname(this.#owner.journal)
     if (this.#owner.journal === '' || !existsSync(join(directory, sep))) return []
     const names = readdirSync(directory).filter((name) => name.startsWith(this.#prefix))
-    return names.map((name) => join(directory, name)).filter(isOwnFolder)
+    return names.map((name) => join(directory, name)).filter(isTrustedDir)
   }
 
   #sweep(): void {
-    this.#inTurn(async () => {
+    this.#enqueue(async () => {
       const found: TrashedFile[] = []
-      for (const root of this.#roots()) {
+      for (const root of this.#findTrashDirs()) {
         makePrivate(root)
-        await collect(root, found)
+        await collectCopies(root, found)
       }
-      this.#last.clear()
-      this.#older.clear()
+      this.#latestCopies.clear()
+      this.#olderCopies.clear()
       this.#bytes = 0
       for (const copy of found.sort((a, b) => a.time - b.time)) this.#add(copy)
-      for (const copy of found) if (Date.now() - copy.time > this.#limits.maxAgeMS) await this.#drop(copy)
+      for (const copy of found) if (Date.now() - copy.time > this.#limits.maxAgeMS) await this.#evict(copy)
       await this.#trim()
-    }).catch((error: unknown) => this.#warnOfBound(error))
+    }).catch((error: unknown) => this.#warnEvictionFailed(error))
   }
 
   #add(copy: TrashedFile): void {
-    const before = this.#last.get(copy.stem)
-    if (before) this.#older.add(before)
-    this.#last.delete(copy.stem)
-    this.#last.set(copy.stem, copy)
+    const before = this.#latestCopies.get(copy.stem)
+    if (before) this.#olderCopies.add(before)
+    this.#latestCopies.delete(copy.stem)
+    this.#latestCopies.set(copy.stem, copy)
     this.#bytes += copy.bytes
   }
 
   async #trim(freed = 0): Promise<void> {
     if (this.#bytes === 0) return
     const half = (this.#bytes + freed + (await this.#freeBytes())) / 2
-    await this.#dropDownTo(this.#limits.maxSize, this.#older)
-    await this.#dropDownTo(this.#limits.maxSize, this.#last.values())
+    await this.#evictDownTo(this.#limits.maxSize, this.#olderCopies)
+    await this.#evictDownTo(this.#limits.maxSize, this.#latestCopies.values())
     await this.#shrinkTo(half)
   }
 
   /** Drops copies for free space, with a warning if a last copy is among them. */
   async #shrinkTo(bytes: number): Promise<void> {
-    await this.#dropDownTo(bytes, this.#older)
+    await this.#evictDownTo(bytes, this.#olderCopies)
     if (this.#bytes <= bytes) return
-    const [first] = this.#last.keys()
-    await this.#dropDownTo(bytes, this.#last.values())
+    const [first] = this.#latestCopies.keys()
+    await this.#evictDownTo(bytes, this.#latestCopies.values())
     const detail = `the last copies of files such as ${JSON.stringify(basename(first ?? ''))} were removed`
-    this.#warnOfRoom('drops last copies early', detail)
+    this.#warnDiskFull('drops last copies early', detail)
   }
 
   /** Infinity if the file system does not report it. */
@@ -250,62 +252,62 @@ export class Trash implements Keeper {
     return stats.bavail * ((stats as { frsize?: number }).frsize || stats.bsize)
   }
 
-  async #dropDownTo(bytes: number, copies: Iterable<TrashedFile>): Promise<void> {
+  async #evictDownTo(bytes: number, copies: Iterable<TrashedFile>): Promise<void> {
     for (const copy of copies) {
       if (this.#bytes <= bytes) return
-      await this.#drop(copy)
+      await this.#evict(copy)
     }
   }
 
-  async #drop(copy: TrashedFile): Promise<void> {
+  async #evict(copy: TrashedFile): Promise<void> {
     this.#bytes -= copy.bytes
-    await unlink(pathOf(copy))
-      .catch(ifMissing)
-      .catch((error: unknown) => this.#warnOfBound(error))
-    if (this.#older.delete(copy)) return
-    this.#last.delete(copy.stem)
+    await unlink(trashPathFor(copy))
+      .catch(ignoreMissing)
+      .catch((error: unknown) => this.#warnEvictionFailed(error))
+    if (this.#olderCopies.delete(copy)) return
+    this.#latestCopies.delete(copy.stem)
     let parent = dirname(copy.stem)
-    while (!basename(parent).startsWith(this.#prefix) && (await removeEmpty(parent))) parent = dirname(parent)
+    while (!basename(parent).startsWith(this.#prefix) && (await removeIfEmpty(parent))) parent = dirname(parent)
   }
 
-  #inTurn<T>(step: () => Promise<T>): Promise<T> {
-    const done = this.#steps.then(step)
-    this.#steps = done.catch(() => undefined)
+  #enqueue<T>(step: () => Promise<T>): Promise<T> {
+    const done = this.#operationQueue.then(step)
+    this.#operationQueue = done.catch(() => undefined)
     return done
   }
 
-  #warnOfSize(name: string, bytes: number): void {
-    const { folder, reporter } = this.#owner
+  #warnTooLarge(name: string, bytes: number): void {
+    const { dir, reporter } = this.#owner
     reporter.report({
       code: 'ERR_TOO_LARGE',
-      subject: `trash size ${join(folder, name)}`,
-      cause: `a file in ${folder} is larger than the entire trash`,
+      subject: `trash size ${join(dir, name)}`,
+      cause: `a file in ${dir} is larger than the entire trash`,
       detail: `the old contents of ${JSON.stringify(name)} are not kept`,
       remedy: `raise the trash.maxSize option from ${this.#limits.maxSize} to at least ${bytes}`,
     })
   }
 
-  #warnOfNoCopy(name: string): void {
-    this.#warnOfRoom('has no room for a copy', `the old contents of ${JSON.stringify(name)} are not kept`)
+  #warnNoRoomForCopy(name: string): void {
+    this.#warnDiskFull('has no room for a copy', `the old contents of ${JSON.stringify(name)} are not kept`)
   }
 
-  #warnOfRoom(effect: string, detail: string): void {
-    const { folder, reporter } = this.#owner
+  #warnDiskFull(effect: string, detail: string): void {
+    const { dir, reporter } = this.#owner
     reporter.report({
       code: 'ERR_TOO_LARGE',
-      subject: `trash ${effect} ${folder}`,
-      cause: `the trash of ${folder} ${effect}, because its disk is nearly full`,
+      subject: `trash ${effect} ${dir}`,
+      cause: `the trash of ${dir} ${effect}, because its disk is nearly full`,
       detail,
       remedy: 'free some space, or set the stateDirectory option to a directory on a larger disk',
     })
   }
 
-  #warnOfBound(error: unknown): void {
-    const { folder, reporter } = this.#owner
+  #warnEvictionFailed(error: unknown): void {
+    const { dir, reporter } = this.#owner
     reporter.report({
       code: 'ERR_DENIED',
-      subject: `trash bound ${folder}`,
-      cause: `old copies cannot be removed from the trash of ${folder}`,
+      subject: `trash bound ${dir}`,
+      cause: `old copies cannot be removed from the trash of ${dir}`,
       detail: String(error),
       remedy: 'give this user read and write access to the directory in the stateDirectory option',
     })
@@ -313,43 +315,45 @@ export class Trash implements Keeper {
 }
 
 /** Finds the copies below a folder. Links and files with other names are not the library's, and stay. */
-async function collect(folder: string, found: TrashedFile[]): Promise<void> {
-  for await (const { name } of (await opendir(folder).catch(ifMissing)) ?? []) {
-    const path = join(folder, name)
+async function collectCopies(dir: string, found: TrashedFile[]): Promise<void> {
+  for await (const { name } of (await opendir(dir).catch(ignoreMissing)) ?? []) {
+    const path = join(dir, name)
     const stats = lstatSync(path, { throwIfNoEntry: false })
-    const [, stem = '', ...parts] = copyName.exec(path) ?? []
+    const [, stem = '', ...parts] = copyNamePattern.exec(path) ?? []
     const time = Date.parse(parts.join(':'))
-    if (stats?.isDirectory()) await collect(path, found)
-    else if (partialName.test(name)) await removePartial(path)
-    else if (stats?.isFile() && !Number.isNaN(time)) found.push({ stem, time, bytes: inBlocks(stats.size) })
+    if (stats?.isDirectory()) await collectCopies(path, found)
+    else if (tempFilePattern.test(name)) await removeTempFile(path)
+    else if (stats?.isFile() && !Number.isNaN(time)) found.push({ stem, time, bytes: roundUpToBlocks(stats.size) })
   }
 }
 
 /** Windows allows no colon in a name. */
-function pathOf({ stem, time }: TrashedFile): string {
+function trashPathFor({ stem, time }: TrashedFile): string {
   return `${stem}~${new Date(time).toISOString().replaceAll(':', '-')}`
 }
 
-function shortened(name: string): string {
-  return Buffer.byteLength(name) <= nameBytesMax ? name : `${beginningOf(name, nameBytesMax - 13)}~${digest(name, 12)}`
+function shortenName(name: string): string {
+  return Buffer.byteLength(name) <= maxNameBytes
+    ? name
+    : `${truncateToBytes(name, maxNameBytes - 13)}~${shortHash(name, 12)}`
 }
 
 /** Cuts between characters. */
-function beginningOf(text: string, bytes: number): string {
+function truncateToBytes(text: string, bytes: number): string {
   return text.slice(0, new TextEncoder().encodeInto(text, new Uint8Array(bytes)).read)
 }
 
-function inBlocks(size: number): number {
+function roundUpToBlocks(size: number): number {
   return Math.max(1, Math.ceil(size / blockBytes)) * blockBytes
 }
 
-function isFull(error: unknown): boolean {
-  return codeOf(error) === 'ENOSPC' || codeOf(error) === 'EDQUOT'
+function isDiskFull(error: unknown): boolean {
+  return errorCodeOf(error) === 'ENOSPC' || errorCodeOf(error) === 'EDQUOT'
 }
 
 /** Handles a rejection: a full disk becomes undefined. */
-function ifFull(error: unknown): undefined {
-  if (isFull(error)) return undefined
+function ignoreDiskFull(error: unknown): undefined {
+  if (isDiskFull(error)) return undefined
   throw error
 }
 
@@ -357,7 +361,7 @@ function ifFull(error: unknown): undefined {
  * In a public place such as /tmp, another user can create a link or a folder with the name of a trash. Elsewhere the
  * owner proves nothing, because network file systems map users.
  */
-function isOwnFolder(path: string): boolean {
+function isTrustedDir(path: string): boolean {
   const stats = lstatSync(path, { throwIfNoEntry: false })
   if (!stats?.isDirectory()) return false
   return stats.uid === process.geteuid?.() || (lstatSync(join(dirname(path), sep)).mode & 0o1000) === 0
@@ -381,10 +385,10 @@ function realPathOf(path: string): string {
   }
 }
 
-function isInside(file: string, folder: string): boolean {
-  return join(realPathOf(dirname(file)), sep).startsWith(join(realPathOf(folder), sep))
+function isInside(file: string, dir: string): boolean {
+  return join(realPathOf(dirname(file)), sep).startsWith(join(realPathOf(dir), sep))
 }
 
-function exposedIn(folder: string): string {
-  return `inside the shared directory ${folder}, where a web server could publish deleted files`
+function describeExposure(dir: string): string {
+  return `inside the shared directory ${dir}, where a web server could publish deleted files`
 }

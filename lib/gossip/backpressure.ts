@@ -4,7 +4,7 @@ import type { GossipConfig } from './config.js'
 import type { EffectQueue } from './effect-queue.js'
 
 /** Covers every kind of write, because they all share the backlog. */
-export const backlogRemedy = "wait for the peer's drain event before you write more, or await each publish() in pub/sub"
+export const backlogAdvice = "wait for the peer's drain event before you write more, or await each publish() in pub/sub"
 
 type Sender = Pick<Components, 'broadcast' | 'flow'>
 
@@ -14,8 +14,8 @@ type Sender = Pick<Components, 'broadcast' | 'flow'>
  */
 export class Backpressure {
   /** How often a writer was asked to pause, and how often a write was refused. */
-  held = 0
-  refused = 0
+  throttledWrites = 0
+  rejectedWrites = 0
   readonly #config: GossipConfig
   readonly #effects: EffectQueue
   /** Whether a writer waits for a `drain` notice. */
@@ -31,15 +31,15 @@ export class Backpressure {
     const pending = sender?.broadcast.pendingBytes ?? 0
     if (pending < this.#config.maxBacklogBytes) return
     this.#isSaturated = true
-    this.refused++
-    throw new TelepathineError('ERR_OVERLOAD', `the send backlog is full at ${pending} bytes; ${backlogRemedy}`)
+    this.rejectedWrites++
+    throw new TelepathineError('ERR_OVERLOAD', `the send backlog is full at ${pending} bytes; ${backlogAdvice}`)
   }
 
   /** Call it after a write. If it returns false, the writer should wait for the `drain` notice. */
   hasRoom(sender: Sender | undefined): boolean {
     if (sender === undefined || sender.broadcast.pendingBytes < this.#budget(sender)) return true
     this.#isSaturated = true
-    this.held++
+    this.throttledWrites++
     return false
   }
 
@@ -51,6 +51,6 @@ export class Backpressure {
   }
 
   #budget({ flow }: Sender): number {
-    return flow.patience(this.#config.sendBudgetBytes)
+    return flow.backlogBudget(this.#config.sendBudgetBytes)
   }
 }

@@ -1,4 +1,4 @@
-import { ownCapabilities, type Capabilities } from './capabilities.js'
+import { localCapabilities, type Capabilities } from './capabilities.js'
 
 /**
  * Validated settings of the protocol; `lib/peer/options.ts` has the user's options. Durations are in milliseconds,
@@ -28,9 +28,9 @@ export interface GossipConfig {
   /** Lower bound for the standard deviation of heartbeat intervals. */
   readonly minDeviationMs: number
   /** Time from suspicion to death if enough observers confirm it. */
-  readonly suspicionMinMs: number
+  readonly minSuspicionMs: number
   /** Time from suspicion to death if no other observer confirms it. */
-  readonly suspicionMaxMs: number
+  readonly maxSuspicionMs: number
   /** How long the state of a dead peer is kept. It is shared with others for the first half. */
   readonly forgetAfterMs: number
   /** How long tombstones are kept. A peer that was away for longer may have to resync; a longer grace costs memory. */
@@ -65,13 +65,13 @@ export interface GossipConfig {
 export const entryOverheadBytes = 100
 
 /** Room beyond `maxStateBytes` for the library's own entries. */
-export const libraryBytes = 16 << 20
+export const reservedKeyHeadroomBytes = 16 << 20
 
 /** The opening of a log and its membership messages can have this size under any `maxValueBytes`. */
-export const protocolValueBytesMax = 1_024
+export const maxProtocolValueBytes = 1_024
 
 /** Highest `maxKeyBytes`. */
-export const keyBytesMax = 16_384
+export const maxWireKeyBytes = 16_384
 
 /**
  * Regular heartbeats with these defaults lead to a suspicion after 500 + 750 + 5.6 × 125 ≈ 1,950 ms of silence, and
@@ -80,7 +80,7 @@ export const keyBytesMax = 16_384
 export const defaultConfig: GossipConfig = {
   cluster: 'telepathine',
   metadata: new Uint8Array(0),
-  capabilities: ownCapabilities,
+  capabilities: localCapabilities,
   udp: true,
   identified: false,
   gossipIntervalMs: 1_000,
@@ -89,8 +89,8 @@ export const defaultConfig: GossipConfig = {
   phiThreshold: 8,
   acceptablePauseMs: 750,
   minDeviationMs: 125,
-  suspicionMinMs: 400,
-  suspicionMaxMs: 2_500,
+  minSuspicionMs: 400,
+  maxSuspicionMs: 2_500,
   forgetAfterMs: 15 * 60_000,
   tombstoneGraceMs: 60_000,
   arcs: 8,

@@ -1,4 +1,4 @@
-import { disconnect } from './components.js'
+import { notifyDisconnected } from './components.js'
 import { ConnectionState } from './membership/member-state/connection-state.js'
 import { LivenessState } from './membership/member-state/liveness-state.js'
 import type { RunState } from './run-state.js'
@@ -16,13 +16,13 @@ export class Connections {
     if (this.#run.running === undefined) return
     const { links, pulls, transfers, tables, broadcast, seeds } = this.#run.running
     if (links.isConnected(peer)) {
-      pulls.interrupted(peer)
-      transfers.interrupted(peer)
+      pulls.onConnectionLost(peer)
+      transfers.onConnectionLost(peer)
       tables.reconnected(peer)
     }
     links.opened(peer)
     broadcast.connected(peer)
-    seeds.connected(peer)
+    seeds.onConnected(peer)
     this.backlog(peer, 0, now)
   }
 
@@ -32,13 +32,13 @@ export class Connections {
     if (running === undefined) return
     this.#run.now = now
     const { memberList, liveness, seeds, joining } = running
-    leaving?.changed(now)
-    if (how === 'closed') leaving?.closed(peer, now)
-    else leaving?.failed(peer)
-    if (how !== 'closed') joining.failed(peer, now)
-    disconnect(running, peer)
-    if (how !== 'closed') seeds.failed(peer, now)
-    const member = memberList.named(peer)
+    leaving?.scheduleCheck(now)
+    if (how === 'closed') leaving?.onConnectionClosed(peer, now)
+    else leaving?.onDialFailed(peer)
+    if (how !== 'closed') joining.onDialFailed(peer, now)
+    notifyDisconnected(running, peer)
+    if (how !== 'closed') seeds.onDialFailed(peer, now)
+    const member = memberList.getByName(peer)
     if (member === undefined) return
     if (how === 'refused' && member.state === 'dead' && leaving !== undefined) LivenessState.markRefused(member)
     liveness.linkDown(member, how, now)
@@ -55,7 +55,7 @@ export class Connections {
     if (this.#run.running === undefined) return
     this.#run.now = now
     const { memberList, transfers, tables, broadcast } = this.#run.running
-    const member = memberList.named(peer)
+    const member = memberList.getByName(peer)
     const hasShrunk = member !== undefined && ConnectionState.reportBacklog(member, bytes)
     if (hasShrunk) broadcast.unblock()
     transfers.pump(peer, bytes, now)

@@ -1,30 +1,30 @@
 import type { RejectionCause } from '../common/pure/rejection-cause.js'
 import { Slices, type Steps } from '../common/pure/slices.js'
 import type { Effects, Notice, Send } from './effects.js'
-import { isShared } from './state/entry.js'
+import { isTableKey } from './state/entry.js'
 
 /** Classes of traffic in the metrics: broadcasts, anti-entropy, and failure detection. */
 export type TrafficClass = 'news' | 'repair' | 'liveness'
 
 /** Messages and bytes of one class. */
-export interface ClassTraffic {
+export interface TrafficCounter {
   messages: number
   bytes: number
 }
 
 /** New counters for each class. */
-export function noTraffic(): Record<TrafficClass, ClassTraffic> {
+export function createTrafficCounters(): Record<TrafficClass, TrafficCounter> {
   return { news: { messages: 0, bytes: 0 }, repair: { messages: 0, bytes: 0 }, liveness: { messages: 0, bytes: 0 } }
 }
 
 /** These notices name no peer, but must not overtake the keys of any. */
-const followsAll: ReadonlySet<Notice['kind']> = new Set(['joined', 'omitted'])
+const globallyOrderedNotices: ReadonlySet<Notice['kind']> = new Set(['joined', 'omitted'])
 
-const nothing: Effects = { sends: [], notices: [], links: undefined, drops: [] }
+const noEffects: Effects = { sends: [], notices: [], links: undefined, drops: [] }
 
 /** Collects effects until the host takes them. */
 export class EffectQueue {
-  readonly sent = noTraffic()
+  readonly sent = createTrafficCounters()
   /** Number of calls to `reject`. */
   rejected = 0
   /** Reports the keys of logs that were dropped. Later notices about the same peer wait here, to keep their order. */
@@ -45,7 +45,7 @@ export class EffectQueue {
   notify(notice: Notice): void {
     if (this.slices.isIdle) return this.#add(notice)
     const peer = 'peer' in notice ? notice.peer : undefined
-    const mustWait = peer === undefined ? followsAll.has(notice.kind) : this.slices.has(peer)
+    const mustWait = peer === undefined ? globallyOrderedNotices.has(notice.kind) : this.slices.has(peer)
     if (mustWait) this.slices.add(() => this.#add(notice), peer)
     else this.#add(notice)
   }
@@ -57,7 +57,7 @@ export class EffectQueue {
 
   *#addDeleted(peer: string, keys: Iterable<string | undefined>): Steps {
     for (const key of keys) {
-      if (key !== undefined && !isShared(key)) this.#add({ kind: 'delete', peer, key })
+      if (key !== undefined && !isTableKey(key)) this.#add({ kind: 'delete', peer, key })
       yield
     }
   }
@@ -85,7 +85,7 @@ export class EffectQueue {
   }
 
   take(): Effects {
-    const effects = this.#effects ?? nothing
+    const effects = this.#effects ?? noEffects
     this.#effects = undefined
     return effects
   }

@@ -11,40 +11,40 @@ export interface Identity {
   /** 48-bit hash of name and incarnation, used in digests. */
   readonly id: number
   /** Positions of the name on the two rings, 0 .. 2^32 - 1. */
-  readonly places: readonly [number, number]
+  readonly positions: readonly [number, number]
 }
 
 /** Identities of members, by name, so that the peers of one process hold each only once. Cleared when full. */
-const shared = new Map<string, Identity>()
+const cache = new Map<string, Identity>()
 
-export function identify(name: string, incarnation: number): Identity {
-  const before = shared.get(name)
-  return before?.incarnation === incarnation ? before : create(name, incarnation)
+export function getIdentity(name: string, incarnation: number): Identity {
+  const before = cache.get(name)
+  return before?.incarnation === incarnation ? before : createIdentity(name, incarnation)
 }
 
 /** Makes {@link identify} return this object. Only for members: other names would stay for good. */
-export function share(identity: Identity): void {
-  if (shared.size >= thresholds.identitiesMax && !shared.has(identity.name)) {
-    crossings.identitiesMax++
-    shared.clear()
+export function cacheIdentity(identity: Identity): void {
+  if (cache.size >= thresholds.maxIdentities && !cache.has(identity.name)) {
+    crossings.maxIdentities++
+    cache.clear()
   }
-  shared.set(identity.name, identity)
+  cache.set(identity.name, identity)
 }
 
 /** Ends {@link share} for a member that is forgotten or replaced. */
-export function unshare({ name, incarnation }: Identity): void {
-  if (shared.get(name)?.incarnation === incarnation) shared.delete(name)
+export function uncacheIdentity({ name, incarnation }: Identity): void {
+  if (cache.get(name)?.incarnation === incarnation) cache.delete(name)
 }
 
-function create(name: string, incarnation: number): Identity {
+function createIdentity(name: string, incarnation: number): Identity {
   const low = hash32(name, 2)
   const high = Math.floor(incarnation / 0x1_0000_0000) >>> 0
   const folded = mix32(low ^ mix32(incarnation >>> 0) ^ mix32(high + 0x9e3779b9))
   const id = (hash32(name, 3) & 0xffff) * 0x1_0000_0000 + folded
-  return { name, incarnation, id, places: [hash32(name, 0), hash32(name, 1)] }
+  return { name, incarnation, id, positions: [hash32(name, 0), hash32(name, 1)] }
 }
 
-const nameBytesMax = 300
+const maxNameBytes = 300
 const octet = '(?:25[0-5]|2[0-4]\\d|1\\d\\d|[1-9]?\\d)'
 const label = '[a-z0-9_](?:[a-z0-9_-]{0,61}[a-z0-9_])?'
 /** An IPv4 address or a DNS name. A numeric last label would make the name an address. */
@@ -56,18 +56,18 @@ const namePattern = new RegExp(`^(?:\\[([0-9a-f:]+)(?:%[0-9a-f]+)?\\]|(${host}))
  * Whether a name from the network is a valid address. Other modules parse names without checks, so this must not accept
  * anything that `parseAddress` rejects.
  */
-export function isName(name: string): boolean {
-  if (shared.has(name)) return true
-  const [, v6, dns = '', port] = (name.length <= nameBytesMax && namePattern.exec(name)) || []
-  return port !== undefined && Number(port) <= 65_535 && !/^0\d/.test(port) && dns.length <= 253 && isV6(v6 ?? '::')
+export function isPeerName(name: string): boolean {
+  if (cache.has(name)) return true
+  const [, v6, dns = '', port] = (name.length <= maxNameBytes && namePattern.exec(name)) || []
+  return port !== undefined && Number(port) <= 65_535 && !/^0\d/.test(port) && dns.length <= 253 && isIPv6(v6 ?? '::')
 }
 
 /** Eight groups, or fewer with one `::`. */
-function isV6(text: string): boolean {
+function isIPv6(text: string): boolean {
   const parts = text.split('::')
   const groups = parts.flatMap((part) => (part === '' ? [] : part.split(':')))
   const isWhole = parts.length === 1 ? groups.length === 8 : parts.length === 2 && groups.length < 8
   return isWhole && groups.every((group) => /^[0-9a-f]{1,4}$/i.test(group))
 }
 
-export { nameBytesMax }
+export { maxNameBytes }

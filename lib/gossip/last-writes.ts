@@ -8,15 +8,15 @@ export class LastWrites {
   readonly layerPrefixes = new Set<string>()
   /** Whether maps and counters are saved to disk, so that their writes survive even if no peer receives them. */
   areTablesSaved = false
-  #anyVersion = 0
+  #lastWriteVersion = 0
   #eventVersion = 0
   #losableVersion = 0
-  #volatileVersion = 0
-  #volatileAt = 0
+  #unsavedVersion = 0
+  #unsavedAt = 0
 
   /** Version of the last write of any kind, or 0 before the first. */
-  get anyVersion(): number {
-    return this.#anyVersion
+  get lastWriteVersion(): number {
+    return this.#lastWriteVersion
   }
 
   /** Version of the application's last event, or 0. */
@@ -30,13 +30,13 @@ export class LastWrites {
   }
 
   /** Like `losableVersion`, but excludes writes that are saved to disk. */
-  get volatileVersion(): number {
-    return this.#volatileVersion
+  get unsavedVersion(): number {
+    return this.#unsavedVersion
   }
 
   /** Whether all writes that other peers may be missing are saved to disk. */
   get areAllSaved(): boolean {
-    return this.areTablesSaved && this.#volatileVersion === 0
+    return this.areTablesSaved && this.#unsavedVersion === 0
   }
 
   /** Whether a key or an event belongs to a layer rather than the application. */
@@ -46,41 +46,41 @@ export class LastWrites {
   }
 
   /** Must be called for each new entry in the local log. */
-  wrote(kind: Kind, key: string, version: number, now: number): void {
+  recordWrite(kind: Kind, key: string, version: number, now: number): void {
     if (kind > Kind.event || (kind < Kind.event && isInternalKey(key))) return
-    this.#anyVersion = version
+    this.#lastWriteVersion = version
     // Deletions, presence and layer keys matter only while the peer is running, so they are never reported as lost.
     if (kind === Kind.tombstone || isPresence(key) || this.isLayerKey(key)) return
     if (kind === Kind.event) this.#eventVersion = version
     this.#losableVersion = version
     if (this.areTablesSaved && kind === Kind.set && isMapOrCounter(key)) return
-    this.#volatileVersion = version
-    this.#volatileAt = now
+    this.#unsavedVersion = version
+    this.#unsavedAt = now
   }
 
   /** Called when a new incarnation has renumbered the log, which now ends at `version`. */
-  renumbered(version: number): void {
-    if (this.#anyVersion > 0) this.#anyVersion = version
+  onRenumbered(version: number): void {
+    if (this.#lastWriteVersion > 0) this.#lastWriteVersion = version
     if (this.#eventVersion > 0) this.#eventVersion = version
     if (this.#losableVersion > 0) this.#losableVersion = version
-    if (this.#volatileVersion > 0) this.#volatileVersion = version
+    if (this.#unsavedVersion > 0) this.#unsavedVersion = version
   }
 
   /** A member that left after the write is assumed to have it, because a leaving member sends no receipt. */
-  areHeldBy({ replication, liveness, state }: Member): boolean {
-    if (replication.ackedVersion >= this.#volatileVersion) return true
-    return state === 'left' && liveness.stoppedAt >= this.#volatileAt
+  areReceivedBy({ replication, liveness, state }: Member): boolean {
+    if (replication.ackedVersion >= this.#unsavedVersion) return true
+    return state === 'left' && liveness.stoppedAt >= this.#unsavedAt
   }
 
   /** Keeps a member's receipt in effect after the member is forgotten. */
-  forgot(member: Member): void {
-    if (!this.areHeldBy(member)) return
-    if (this.#losableVersion === this.#volatileVersion) this.#losableVersion = 0
-    this.#volatileVersion = 0
+  onMemberForgotten(member: Member): void {
+    if (!this.areReceivedBy(member)) return
+    if (this.#losableVersion === this.#unsavedVersion) this.#losableVersion = 0
+    this.#unsavedVersion = 0
   }
 
   /** Shutdown has already reported any lost writes, so this keeps the next incarnation from reporting them again. */
-  left(): void {
-    this.#eventVersion = this.#losableVersion = this.#volatileVersion = 0
+  onLeft(): void {
+    this.#eventVersion = this.#losableVersion = this.#unsavedVersion = 0
   }
 }

@@ -1,7 +1,7 @@
 import type { Components } from './components.js'
 import type { Leaving } from './joining/leaving.js'
 import type { Member } from './membership/member.js'
-import { startKey, startLifetimeMs } from './state/start-key.js'
+import { startTimeKey, startTimeTtlMs } from './state/start-key.js'
 
 /** A peer's lifecycle state, which `Gossip` shares with `view`, `seeds`, `connections` and its log listener. */
 export class RunState {
@@ -13,13 +13,13 @@ export class RunState {
   now = 0
 
   member(name: string): Member | undefined {
-    return this.running?.memberList.named(name)
+    return this.running?.memberList.getByName(name)
   }
 
   /** When a peer started, on the same clock as `now`. Falls back on wall clocks if its log has no start time. */
-  startOf(peer: string, now: number, log = this.member(peer)?.space): number {
-    const published = log?.get(startKey, now)
-    if (published !== undefined) return published.deadline - startLifetimeMs
+  getStartTime(peer: string, now: number, log = this.member(peer)?.log): number {
+    const published = log?.get(startTimeKey, now)
+    if (published !== undefined) return published.deadline - startTimeTtlMs
     const localIncarnation = this.running?.memberList.self.identity.incarnation ?? 0
     return this.startedAt + (this.member(peer)?.identity.incarnation ?? 0) - localIncarnation
   }

@@ -1,18 +1,18 @@
 /** A peer's statistics: its counters and storage totals. */
 import type { Capabilities } from './capabilities.js'
 import type { GossipConfig } from './config.js'
-import type { ClassTraffic, TrafficClass } from './effect-queue.js'
+import type { TrafficCounter, TrafficClass } from './effect-queue.js'
 import type { MemberState } from './membership/member-state/liveness-state.js'
 import type { Member } from './membership/member.js'
-import type { KeySpace } from './state/keyspace.js'
-import { startKey } from './state/start-key.js'
+import type { KeyLog } from './state/keyspace.js'
+import { startTimeKey } from './state/start-key.js'
 
 /** Counters and gauges of one peer. */
 export interface GossipStats {
   /** Messages and bytes sent, by traffic class. */
-  readonly sent: Readonly<Record<TrafficClass, Readonly<ClassTraffic>>>
+  readonly sent: Readonly<Record<TrafficClass, Readonly<TrafficCounter>>>
   /** Messages and bytes received, by traffic class. */
-  readonly received: Readonly<Record<TrafficClass, Readonly<ClassTraffic>>>
+  readonly received: Readonly<Record<TrafficClass, Readonly<TrafficCounter>>>
   /** Messages dropped as malformed or from another cluster. */
   readonly rejected: number
   /** Messages, sections and entries of kinds that only a later release supports. */
@@ -20,7 +20,7 @@ export interface GossipStats {
   /** Bytes of local updates waiting to be sent. */
   readonly pendingBytes: number
   /** The send rate that flow control allows for local updates. */
-  readonly bytesPerSecondMax: number
+  readonly maxBytesPerSecond: number
   /** How often `set` and `say` returned false, and how often they threw `ERR_OVERLOAD`. */
   readonly held: number
   readonly refused: number
@@ -40,41 +40,41 @@ export interface GossipCensus {
   /** Peers by state, including this one. */
   readonly members: Readonly<Record<MemberState, number>>
   /** Highest suspicion level among the watched peers. */
-  readonly phiMax: number
+  readonly maxPhi: number
   /** Keys and events in the local log, and in all replicas. */
-  readonly own: HeldAmount
-  readonly others: HeldAmount
+  readonly own: StorageUsage
+  readonly others: StorageUsage
 }
 
 /** Number and size of entries. */
-export interface HeldAmount {
+export interface StorageUsage {
   keys: number
   /** As counted by `maxStateBytes` and `maxEventBytes`. */
   stateBytes: number
   eventBytes: number
 }
 
-export function censusOf(known: readonly Member[], own: KeySpace, config: GossipConfig, now: number): GossipCensus {
+export function takeCensus(known: readonly Member[], own: KeyLog, config: GossipConfig, now: number): GossipCensus {
   const members: Record<MemberState, number> = { alive: 0, suspect: 0, dead: 0, left: 0 }
-  const others: HeldAmount = { keys: 0, stateBytes: 0, eventBytes: 0 }
-  let phiMax = 0
+  const others: StorageUsage = { keys: 0, stateBytes: 0, eventBytes: 0 }
+  let maxPhi = 0
   for (const member of known) {
     if (!member.introduced) continue
     members[member.state]++
-    phiMax = Math.max(phiMax, member.liveness.detector?.phi(now) ?? 0)
-    const { space } = member
-    if (space === undefined || space === own) continue
-    others.keys += keyCount(space, member, now)
-    others.stateBytes += space.valueBytes
-    others.eventBytes += space.eventBytes
+    maxPhi = Math.max(maxPhi, member.liveness.detector?.phi(now) ?? 0)
+    const { log } = member
+    if (log === undefined || log === own) continue
+    others.keys += countKeys(log, member, now)
+    others.stateBytes += log.valueBytes
+    others.eventBytes += log.eventBytes
   }
   const { valueBytes: stateBytes, eventBytes } = own
-  const keys = keyCount(own, config, now)
-  return { members, phiMax, own: { keys, stateBytes, eventBytes }, others }
+  const keys = countKeys(own, config, now)
+  return { members, maxPhi, own: { keys, stateBytes, eventBytes }, others }
 }
 
 /** The number of keys in a log, excluding its owner's metadata, capabilities and start time. */
-function keyCount(space: KeySpace, owner: { readonly capabilities: Capabilities | undefined }, now: number): number {
+function countKeys(log: KeyLog, owner: { readonly capabilities: Capabilities | undefined }, now: number): number {
   const opening = owner.capabilities === undefined ? 1 : 2
-  return Math.max(0, space.valueCount - opening - (space.get(startKey, now) === undefined ? 0 : 1))
+  return Math.max(0, log.valueCount - opening - (log.get(startTimeKey, now) === undefined ? 0 : 1))
 }

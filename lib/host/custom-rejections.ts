@@ -1,7 +1,7 @@
 import type { RejectionCause } from '../common/pure/rejection-cause.js'
 
 /** The first match decides. */
-const signs: readonly (readonly [RejectionCause, RegExp])[] = [
+const causePatterns: readonly (readonly [RejectionCause, RegExp])[] = [
   ['slow', /^slow|within \d+ ms|for \d+ ms/],
   ['limit:connections', /connections|too many/],
   ['security:clock', /clocks differ/],
@@ -17,7 +17,7 @@ const signs: readonly (readonly [RejectionCause, RegExp])[] = [
  * Guesses the cause of a rejection by a custom transport, whose interface has only a text. Readiness and metrics depend
  * on it. Quoted names do not count.
  */
-export function causeOfCustomRejection(reason: string): RejectionCause {
+export function inferRejectionCause(reason: string): RejectionCause {
   const words = reason.replaceAll(/"(?:[^"\\]|\\.)*"/g, '""')
-  return signs.find(([, sign]) => sign.test(words))?.[0] ?? 'malformed'
+  return causePatterns.find(([, pattern]) => pattern.test(words))?.[0] ?? 'malformed'
 }

@@ -1,9 +1,9 @@
 /** Checks and stores the seeds that the user gives. `gossip/joining/seeds.ts` dials them. */
-import { refuse } from '../common/arguments.js'
+import { invalidArgument } from '../common/arguments.js'
 import {
   type Address,
-  addressLookup,
-  familyOf,
+  createAddressMapper,
+  ipFamily,
   formatAddress,
   isLoopback,
   parseAddress,
@@ -20,44 +20,44 @@ export type SeedFunction = () => readonly string[] | PromiseLike<readonly string
 export class SeedAddresses {
   readonly #addresses = new Set<string>()
   /** The seeds that were passed to the peer's constructor. */
-  readonly #given = new Set<string>()
-  readonly #mapped: ReturnType<typeof addressLookup>
-  #function: SeedFunction | undefined
+  readonly #initialSeeds = new Set<string>()
+  readonly #applyAddressMap: ReturnType<typeof createAddressMapper>
+  #seedFunction: SeedFunction | undefined
   /** The last result of the function. */
-  #listed: readonly string[] = []
+  #functionResult: readonly string[] = []
   /** Whether a seed, or an address from the function, has had a host name other than `localhost`. */
   hasHostName = false
   /** Further hosts at which this peer listens. */
   ownHosts: ReadonlySet<string> = new Set()
 
   constructor(addressMap: Readonly<Record<string, string>>) {
-    this.#mapped = addressLookup(addressMap)
+    this.#applyAddressMap = createAddressMapper(addressMap)
   }
 
   /**
    * Sets the seeds that the peer was made with.
    * @throws TelepathineError `ERR_ADDRESS`
    */
-  give(seeds: readonly string[] | SeedFunction): void {
-    if (typeof seeds === 'function') this.#function = seeds
-    else for (const seed of seeds) this.#given.add(this.add(seed))
+  setInitial(seeds: readonly string[] | SeedFunction): void {
+    if (typeof seeds === 'function') this.#seedFunction = seeds
+    else for (const seed of seeds) this.#initialSeeds.add(this.add(seed))
   }
 
-  isGiven(address: string): boolean {
-    return this.#given.has(address)
+  isInitial(address: string): boolean {
+    return this.#initialSeeds.has(address)
   }
 
   get hasFunction(): boolean {
-    return this.#function !== undefined
+    return this.#seedFunction !== undefined
   }
 
   /** Calls the seed function, and checks its result. No addresses without a function. */
-  async call(): Promise<string[]> {
-    const list = this.#function
+  async callFunction(): Promise<string[]> {
+    const list = this.#seedFunction
     const listed: unknown = list === undefined ? [] : await list()
-    if (!Array.isArray(listed)) throw refuse('its result', listed, 'an array of addresses', 'ERR_ADDRESS')
+    if (!Array.isArray(listed)) throw invalidArgument('its result', listed, 'an array of addresses', 'ERR_ADDRESS')
     const addresses = [...new Set(Array.from(listed, parseSeed))]
-    this.#listed = addresses
+    this.#functionResult = addresses
     this.hasHostName ||= addresses.some(hasHostName)
     return addresses
   }
@@ -74,13 +74,13 @@ export class SeedAddresses {
   }
 
   /** The seeds of the peer `name`: all addresses except its own. */
-  of(name: string): string[] {
+  excluding(name: string): string[] {
     return [...this.#addresses].filter((address) => !this.isOwn(address, name))
   }
 
   /** Whether the peer `name` is one of its own seeds. */
   includes(name: string): boolean {
-    return [...this.#addresses, ...this.#listed].some((address) => this.isOwn(address, name))
+    return [...this.#addresses, ...this.#functionResult].some((address) => this.isOwn(address, name))
   }
 
   /** All seeds, for a peer that has no name yet. */
@@ -89,13 +89,13 @@ export class SeedAddresses {
   }
 
   /** The host and port that a dial of an address uses. */
-  targetOf(address: string): Address {
-    return this.#mapped(parseAddress(address))
+  dialTarget(address: string): Address {
+    return this.#applyAddressMap(parseAddress(address))
   }
 
   /** The host name and port that a dial of a seed uses. Undefined for an IP address, and for `localhost`. */
-  hostNameOf(seed: string): Address | undefined {
-    const target = this.targetOf(seed)
+  hostNameTarget(seed: string): Address | undefined {
+    const target = this.dialTarget(seed)
     return isHostName(target.host) ? target : undefined
   }
 
@@ -105,7 +105,7 @@ export class SeedAddresses {
     const given = parseAddress(address)
     const isOwnHost = (host: string): boolean =>
       host === own.host || this.ownHosts.has(host) || (host === 'localhost' && isLoopback(own.host))
-    return [given, this.#mapped(given)].some(({ host, port }) => port === own.port && isOwnHost(host))
+    return [given, this.#applyAddressMap(given)].some(({ host, port }) => port === own.port && isOwnHost(host))
   }
 }
 
@@ -115,7 +115,7 @@ export function hasHostName(address: string): boolean {
 }
 
 function isHostName(host: string): boolean {
-  return familyOf(host) === 0 && !isLoopback(host)
+  return ipFamily(host) === 0 && !isLoopback(host)
 }
 
 /**

@@ -1,71 +1,71 @@
 /** Gets addresses from the user's seed function. `gossip/joining/seeds.ts` dials them. */
 import type { Clock } from '../common/time/clock.js'
-import { describe } from '../common/arguments.js'
+import { describeValue } from '../common/arguments.js'
 import { TelepathineError } from '../common/errors.js'
 import { onSeedHint, type SeedHint, type SeedResult } from '../common/seed-hints.js'
 import type { SeedAddresses } from './seed-addresses.js'
-import { lookEveryMs, retryMs } from './seed-lookups.js'
+import { seedPollIntervalMs, initialRetryDelayMs } from './seed-lookups.js'
 
 /** A call of the seed function counts as failed if it has no result after this many further intervals. */
-const looksMax = 6
+const timeoutIntervals = 6
 /** The first calls may come before a dispatcher has listed the peer. */
-const unlistedCallsMin = 3
+const minUnlistedCalls = 3
 /** The lease of a process in a queue. A killed predecessor on the same address stays listed for that long. */
 const leaseMs = 10_000
 
 /** Dependencies of {@link SeedCalls}. */
-export interface SeedCallDeps {
+export interface SeedFunctionPollerDeps {
   /** Name of the peer. */
   readonly name: string
   readonly seeds: SeedAddresses
   readonly clock: Clock
   /** Reports whether the function has yet to list its addresses. */
-  busy(isBusy: boolean): void
+  setBusy(isBusy: boolean): void
   /** Receives the present addresses, without the peer's own addresses. */
-  found(addresses: readonly string[]): void
+  onAddresses(addresses: readonly string[]): void
   /** Receives the first of several failures in a row. */
-  failed(error: Error): void
+  onError(error: Error): void
 }
 
 /** Calls the seed function at regular intervals, one call at a time, for one incarnation. A failure changes nothing. */
-export class SeedCalls {
+export class SeedFunctionPoller {
   /** The result of the last successful call, without the peer's own addresses. */
-  listed: readonly string[] = []
+  addresses: readonly string[] = []
   result: SeedResult = 'failed'
   /** Set during shutdown. Failures aren't reported then, because the queue behind the function may be closed. */
   isStopping = false
-  readonly #deps: SeedCallDeps
+  readonly #deps: SeedFunctionPollerDeps
   /** The pending call of the seed function, and the number of regular calls that were skipped for it. */
-  #call: { looks: number; isOutdated: boolean } | undefined
+  #call: { elapsedIntervals: number; isOutdated: boolean } | undefined
   /** Calls in a row whose queue has not listed this peer. */
   #unlistedCalls = 0
   /** When the queue started listing this peer's name more than once. */
-  #sharedSince = Infinity
+  #duplicateSince = Infinity
   #hasFailed = false
   #hasListed = false
   #isFinishing = false
   /** The pause before the next try, while there is no list. */
-  #retryMs = retryMs
+  #retryDelayMs = initialRetryDelayMs
   #stopListening: (() => void) | undefined
   #cancelRetry: (() => void) | undefined
   #cancelTimer: (() => void) | undefined
 
-  constructor(deps: SeedCallDeps) {
+  constructor(deps: SeedFunctionPollerDeps) {
     this.#deps = deps
   }
 
   start(): void {
-    this.#cancelTimer = this.#deps.clock.after(lookEveryMs, () => this.start())
-    if (this.#call !== undefined && ++this.#call.looks < looksMax) return
+    this.#cancelTimer = this.#deps.clock.after(seedPollIntervalMs, () => this.start())
+    if (this.#call !== undefined && ++this.#call.elapsedIntervals < timeoutIntervals) return
     const isOverdue = this.#call !== undefined
-    void this.#look()
-    if (isOverdue) this.#fail(new Error(`no result within ${(looksMax * lookEveryMs) / 1_000} s`))
+    void this.#poll()
+    if (isOverdue) this.#fail(new Error(`no result within ${(timeoutIntervals * seedPollIntervalMs) / 1_000} s`))
   }
 
   /** Calls the function now, or right after the call that is under way. */
   refresh(): void {
     if (this.#isFinishing) return
-    if (this.#call === undefined) void this.#look()
+    if (this.#call === undefined) void this.#poll()
     else this.#call.isOutdated = true
   }
 
@@ -75,7 +75,7 @@ export class SeedCalls {
     this.#stopListening?.()
     this.#cancelTimer?.()
     this.#cancelRetry?.()
-    if (this.#call === undefined) this.#deps.busy(false)
+    if (this.#call === undefined) this.#deps.setBusy(false)
   }
 
   stop(): void {
@@ -83,37 +83,37 @@ export class SeedCalls {
     this.finish()
   }
 
-  async #look(): Promise<void> {
+  async #poll(): Promise<void> {
     const { name, seeds, clock } = this.#deps
-    const call = (this.#call = { looks: 0, isOutdated: false })
+    const call = (this.#call = { elapsedIntervals: 0, isOutdated: false })
     this.#cancelRetry?.()
-    this.#deps.busy(!this.#hasListed)
+    this.#deps.setBusy(!this.#hasListed)
     const hints: SeedHint[] = []
     this.#stopListening?.()
     this.#stopListening = onSeedHint((hint) => hints.push(hint))
     const calledAt = clock.now()
-    const outcome = await seeds.call().catch((error: unknown) => ({ error }))
+    const outcome = await seeds.callFunction().catch((error: unknown) => ({ error }))
     if (this.#call !== call) return
     this.#stopListening()
     this.#call = undefined
     this.#hasListed ||= Array.isArray(outcome)
-    this.#deps.busy(!this.#hasListed && !this.#isFinishing)
+    this.#deps.setBusy(!this.#hasListed && !this.#isFinishing)
     if (call.isOutdated) this.refresh()
-    else if (!this.#hasListed && !this.#isFinishing && this.#retryMs < lookEveryMs / 2) {
-      this.#cancelRetry = clock.after(this.#retryMs, () => this.refresh())
-      this.#retryMs *= 2
+    else if (!this.#hasListed && !this.#isFinishing && this.#retryDelayMs < seedPollIntervalMs / 2) {
+      this.#cancelRetry = clock.after(this.#retryDelayMs, () => this.refresh())
+      this.#retryDelayMs *= 2
     }
     if (!Array.isArray(outcome)) return this.#fail(outcome.error)
     this.#hasFailed = false
     const isUnlisted = hints.length > 0 && ![outcome, ...hints.map(({ peers }) => peers)].flat().includes(name)
     this.#unlistedCalls = isUnlisted ? this.#unlistedCalls + 1 : 0
-    const isShared = hints.some(({ peers }) => peers.indexOf(name) !== peers.lastIndexOf(name))
-    this.#sharedSince = isShared ? Math.min(this.#sharedSince, clock.now()) : Infinity
-    if (this.#unlistedCalls >= unlistedCallsMin) this.result = 'unlisted'
-    else if (calledAt > this.#sharedSince + leaseMs) this.result = 'shared'
+    const isDuplicate = hints.some(({ peers }) => peers.indexOf(name) !== peers.lastIndexOf(name))
+    this.#duplicateSince = isDuplicate ? Math.min(this.#duplicateSince, clock.now()) : Infinity
+    if (this.#unlistedCalls >= minUnlistedCalls) this.result = 'unlisted'
+    else if (calledAt > this.#duplicateSince + leaseMs) this.result = 'shared'
     else this.result = outcome.length + hints.length > 0 ? 'addresses' : 'empty'
-    this.listed = outcome.filter((address) => !seeds.isOwn(address, name))
-    return this.#deps.found(this.listed)
+    this.addresses = outcome.filter((address) => !seeds.isOwn(address, name))
+    return this.#deps.onAddresses(this.addresses)
   }
 
   #fail(cause: unknown): void {
@@ -122,12 +122,12 @@ export class SeedCalls {
     this.#unlistedCalls = 0
     if (this.#hasFailed) return
     this.#hasFailed = true
-    this.#deps.failed(functionFailure(cause))
+    this.#deps.onError(seedFunctionError(cause))
   }
 }
 
 /** The error for a failed call of the seed function. */
-export function functionFailure(cause: unknown): TelepathineError {
-  const reason = cause instanceof Error ? cause.message : describe(cause)
+export function seedFunctionError(cause: unknown): TelepathineError {
+  const reason = cause instanceof Error ? cause.message : describeValue(cause)
   return new TelepathineError('ERR_ADDRESS', `the seed function failed: ${reason}`, { cause })
 }

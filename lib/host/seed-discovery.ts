@@ -1,11 +1,11 @@
 import type { SeedResult } from '../common/seed-hints.js'
 import type { Clock } from '../common/time/clock.js'
 import type { Gossip } from '../gossip/gossip.js'
-import { functionSeed } from '../gossip/joining/seeds.js'
+import { seedFunctionName } from '../gossip/joining/seeds.js'
 import type { Transport } from '../net/transport.js'
 import { findOwnAddress } from './auto-address.js'
 import { SeedAddresses, type SeedFunction } from './seed-addresses.js'
-import { SeedCalls } from './seed-calls.js'
+import { SeedFunctionPoller } from './seed-calls.js'
 import { SeedLookups } from './seed-lookups.js'
 
 /** Dependencies of a {@link SeedDiscovery}. */
@@ -17,7 +17,7 @@ interface SeedDiscoveryDeps {
   /** Ticks the gossip machine soon. */
   kick(): void
   /** The seed function has failed. */
-  failed(error: Error): void
+  onError(error: Error): void
 }
 
 /** Supplies the gossip machine with addresses to join through: the given seeds, and those of DNS or a function. */
@@ -26,7 +26,7 @@ export class SeedDiscovery {
   readonly #seeds: SeedAddresses
   /** Set while the peer runs. */
   #lookups: SeedLookups | undefined
-  #calls: SeedCalls | undefined
+  #poller: SeedFunctionPoller | undefined
 
   constructor(deps: SeedDiscoveryDeps) {
     this.#deps = deps
@@ -34,8 +34,8 @@ export class SeedDiscovery {
   }
 
   /** Sets the seeds that the peer was made with. */
-  give(seeds: readonly string[] | SeedFunction): void {
-    this.#seeds.give(seeds)
+  setInitial(seeds: readonly string[] | SeedFunction): void {
+    this.#seeds.setInitial(seeds)
     if (this.#seeds.hasFunction) this.#deps.gossip.seeds.expectFunction()
   }
 
@@ -44,7 +44,7 @@ export class SeedDiscovery {
     const { gossip, clock } = this.#deps
     const address = this.#seeds.add(seed)
     if (this.#seeds.isOwn(address, name)) return false
-    this.#lookups?.follow(address)
+    this.#lookups?.watch(address)
     const state = gossip.view.peer(address)?.state
     if (state === 'alive' || state === 'suspect') return false
     const isRunning = this.#lookups !== undefined
@@ -65,14 +65,14 @@ export class SeedDiscovery {
   start(name: string, knownPeers: readonly string[]): void {
     const { gossip, transport, clock } = this.#deps
     const seeds = this.#seeds
-    for (const seed of new Set([...seeds.of(name), ...knownPeers]))
-      gossip.seeds.add(seed, seeds.isGiven(seed) ? 'given' : 'added')
+    for (const seed of new Set([...seeds.excluding(name), ...knownPeers]))
+      gossip.seeds.add(seed, seeds.isInitial(seed) ? 'given' : 'added')
     const busy = { names: false, function: false }
     const setBusy = (kind: keyof typeof busy, isBusy: boolean): void => {
       busy[kind] = isBusy
       gossip.seeds.isLookingUp = busy.names || busy.function
     }
-    const found = (seed: string, addresses: readonly string[]): void => {
+    const onAddresses = (seed: string, addresses: readonly string[]): void => {
       gossip.seeds.list(seed, addresses, clock.now())
       this.#deps.kick()
     }
@@ -83,47 +83,47 @@ export class SeedDiscovery {
       clock,
       isLive: (peer) => gossip.view.peer(peer)?.state === 'alive',
       isJoined: (address) => gossip.view.isJoined(address),
-      busy: (isBusy) => setBusy('names', isBusy),
-      found,
+      setBusy: (isBusy) => setBusy('names', isBusy),
+      onAddresses,
     })
-    for (const seed of seeds.of(name)) this.#lookups.follow(seed)
+    for (const seed of seeds.excluding(name)) this.#lookups.watch(seed)
     if (!seeds.hasFunction) return
-    this.#calls = new SeedCalls({
+    this.#poller = new SeedFunctionPoller({
       name,
       seeds,
       clock,
-      busy: (isBusy) => setBusy('function', isBusy),
-      found: (addresses) => found(functionSeed, addresses),
-      failed: (error) => this.#deps.failed(error),
+      setBusy: (isBusy) => setBusy('function', isBusy),
+      onAddresses: (addresses) => onAddresses(seedFunctionName, addresses),
+      onError: (error) => this.#deps.onError(error),
     })
-    this.#calls.start()
+    this.#poller.start()
   }
 
   /** Calls the seed function now. */
   refresh(): void {
-    this.#calls?.refresh()
+    this.#poller?.refresh()
   }
 
   /** Called when shutdown starts. The peer is still running, but a seed function's queue may already be closed. */
-  silenceSeedReports(): void {
-    if (this.#calls !== undefined) this.#calls.isStopping = true
+  suppressErrors(): void {
+    if (this.#poller !== undefined) this.#poller.isStopping = true
   }
 
   /** Stops making new lookups and calls. Pending results are still used. */
   finish(): void {
     this.#lookups?.finish()
-    this.#calls?.finish()
+    this.#poller?.finish()
   }
 
   stop(): void {
     this.#lookups?.stop()
-    this.#calls?.stop()
-    this.#lookups = this.#calls = undefined
+    this.#poller?.stop()
+    this.#lookups = this.#poller = undefined
   }
 
   /** Addresses to join through, including those from the seed function but excluding this peer's own. */
   addresses(): string[] {
-    return [...new Set([...this.#seeds.of(this.#deps.gossip.view.name), ...(this.#calls?.listed ?? [])])]
+    return [...new Set([...this.#seeds.excluding(this.#deps.gossip.view.name), ...(this.#poller?.addresses ?? [])])]
   }
 
   /** The addresses that a seed stands for: those of its host name, otherwise the seed itself. */
@@ -134,7 +134,7 @@ export class SeedDiscovery {
 
   /** Undefined without a seed function, and during a stop. */
   get result(): SeedResult | undefined {
-    return this.#calls?.isStopping === false ? this.#calls.result : undefined
+    return this.#poller?.isStopping === false ? this.#poller.result : undefined
   }
 
   get hasFunction(): boolean {
@@ -152,12 +152,12 @@ export class SeedDiscovery {
   }
 
   /** Whether any of `addresses` leads to a peer other than `name`. They default to the given and added seeds. */
-  namesOther(name: string, addresses: readonly string[] = this.#seeds.all()): boolean {
+  includesOtherPeer(name: string, addresses: readonly string[] = this.#seeds.all()): boolean {
     return addresses.some((seed) => !this.isOwn(seed, name))
   }
 
   /** Whether an address leads to this peer, as its name or a dial shows. */
   isOwn(address: string, name: string): boolean {
-    return this.#seeds.isOwn(address, name) || this.#deps.transport.leadsHere?.(address) === true
+    return this.#seeds.isOwn(address, name) || this.#deps.transport.isOwnAddress?.(address) === true
   }
 }

@@ -9,11 +9,11 @@ import type { SeedAddresses } from './seed-addresses.js'
 const log = createDebug('telepathine:host')
 
 /** Time between two look-ups of a host name, and between two calls of the seed function. */
-export const lookEveryMs = 5_000
+export const seedPollIntervalMs = 5_000
 /** The interval for a hostname with no live peer. Its seed may restart at a new address and wait only 5 s for peers. */
-const missingEveryMs = 1_000
+const fastPollIntervalMs = 1_000
 /** Initial retry delay while no addresses are known yet. It doubles until the next periodic lookup takes over. */
-export const retryMs = 100
+export const initialRetryDelayMs = 100
 
 /** Dependencies of {@link SeedLookups}. */
 export interface SeedLookupDeps {
@@ -27,9 +27,9 @@ export interface SeedLookupDeps {
   /** Whether the peer behind a seed or a listed address is alive. Its name can differ from the address. */
   isJoined(address: string): boolean
   /** Reports whether a name has yet to list its addresses. */
-  busy(isBusy: boolean): void
+  setBusy(isBusy: boolean): void
   /** Receives the present addresses of a seed, with the peer's name in place of its own addresses. */
-  found(seed: string, addresses: readonly string[]): void
+  onAddresses(seed: string, addresses: readonly string[]): void
 }
 
 /** Looks up the host names among the seeds at regular intervals, for one incarnation. A failure changes nothing. */
@@ -38,11 +38,11 @@ export class SeedLookups {
   /** Seeds with a look-up in progress. */
   readonly #pending = new Set<string>()
   /** Seeds that have listed an address, with their latest addresses. */
-  readonly #listed = new Map<string, readonly string[]>()
+  readonly #resolved = new Map<string, readonly string[]>()
   /** Seeds that have not listed an address yet, each with a function that cancels its next try. */
-  readonly #unlisted = new Map<string, (() => void) | undefined>()
+  readonly #unresolved = new Map<string, (() => void) | undefined>()
   #cancelTimer: (() => void) | undefined
-  #sinceLookMs = 0
+  #sinceFullPollMs = 0
   #isFinishing = false
   #isStopped = false
 
@@ -51,26 +51,26 @@ export class SeedLookups {
   }
 
   /** If a seed has a hostname, resolves it immediately and then periodically. */
-  follow(seed: string): void {
+  watch(seed: string): void {
     const { seeds, transport, clock } = this.#deps
-    const target = seeds.hostNameOf(seed)
+    const target = seeds.hostNameTarget(seed)
     if (target === undefined || transport.addressesOf === undefined || this.#isFinishing) return
-    this.#cancelTimer ??= clock.after(missingEveryMs, () => this.#lookAgain())
+    this.#cancelTimer ??= clock.after(fastPollIntervalMs, () => this.#poll())
     if (!this.#pending.has(seed) && !this.#deps.isLive(seed)) void this.#lookUp(seed, target.host, target.port)
   }
 
   /** The latest addresses of a seed's host name. Undefined if it is not looked up. */
   addressesOf(seed: string): readonly string[] | undefined {
-    return this.#listed.get(seed) ?? (this.#unlisted.has(seed) ? [] : undefined)
+    return this.#resolved.get(seed) ?? (this.#unresolved.has(seed) ? [] : undefined)
   }
 
-  #lookAgain(): void {
+  #poll(): void {
     const { name, seeds, clock } = this.#deps
-    this.#cancelTimer = clock.after(missingEveryMs, () => this.#lookAgain())
-    this.#sinceLookMs = (this.#sinceLookMs + missingEveryMs) % lookEveryMs
+    this.#cancelTimer = clock.after(fastPollIntervalMs, () => this.#poll())
+    this.#sinceFullPollMs = (this.#sinceFullPollMs + fastPollIntervalMs) % seedPollIntervalMs
     const isAlive = (address: string): boolean => this.#deps.isJoined(address) || seeds.isOwn(address, name)
-    for (const seed of seeds.of(name)) {
-      if (this.#sinceLookMs === 0 || this.#listed.get(seed)?.some(isAlive) !== true) this.follow(seed)
+    for (const seed of seeds.excluding(name)) {
+      if (this.#sinceFullPollMs === 0 || this.#resolved.get(seed)?.some(isAlive) !== true) this.watch(seed)
     }
   }
 
@@ -78,7 +78,7 @@ export class SeedLookups {
   finish(): void {
     this.#isFinishing = true
     this.#cancelTimer?.()
-    for (const cancel of this.#unlisted.values()) cancel?.()
+    for (const cancel of this.#unresolved.values()) cancel?.()
     this.#reportBusy()
   }
 
@@ -89,15 +89,15 @@ export class SeedLookups {
 
   #reportBusy(): void {
     const isAwaited = (seed: string): boolean => !this.#isFinishing || this.#pending.has(seed)
-    if (!this.#isStopped) this.#deps.busy([...this.#unlisted.keys()].some(isAwaited))
+    if (!this.#isStopped) this.#deps.setBusy([...this.#unresolved.keys()].some(isAwaited))
   }
 
   /** @param pauseMs the pause before a retry, if this look-up fails and the name has never listed an address */
-  async #lookUp(seed: string, host: string, port: number, pauseMs = retryMs): Promise<void> {
+  async #lookUp(seed: string, host: string, port: number, retryDelayMs = initialRetryDelayMs): Promise<void> {
     const { name, seeds, transport, clock } = this.#deps
     let addresses: string[] | undefined
-    const isFirst = !this.#listed.has(seed) && !this.#unlisted.has(seed)
-    if (isFirst) this.#unlisted.set(seed, undefined)
+    const isFirst = !this.#resolved.has(seed) && !this.#unresolved.has(seed)
+    if (isFirst) this.#unresolved.set(seed, undefined)
     this.#pending.add(seed)
     this.#reportBusy()
     try {
@@ -108,17 +108,21 @@ export class SeedLookups {
     }
     this.#pending.delete(seed)
     if (addresses?.length) {
-      this.#listed.set(seed, addresses)
-      this.#unlisted.delete(seed)
-    } else if ((isFirst || pauseMs > retryMs) && pauseMs < lookEveryMs / 2 && !this.#isFinishing) {
-      const again = (): void => void this.#lookUp(seed, host, port, 2 * pauseMs)
-      this.#unlisted.set(seed, clock.after(pauseMs, again))
+      this.#resolved.set(seed, addresses)
+      this.#unresolved.delete(seed)
+    } else if (
+      (isFirst || retryDelayMs > initialRetryDelayMs) &&
+      retryDelayMs < seedPollIntervalMs / 2 &&
+      !this.#isFinishing
+    ) {
+      const retry = (): void => void this.#lookUp(seed, host, port, 2 * retryDelayMs)
+      this.#unresolved.set(seed, clock.after(retryDelayMs, retry))
     }
     this.#reportBusy()
     if (addresses === undefined) return
     const listed = addresses.map((each) => (seeds.isOwn(each, name) ? name : each))
     // A peer with a host name does not know its own address, which may be any of several.
     if (listed.length > 1 && isIP(parseAddress(name).host) === 0) listed.push(name)
-    if (!this.#isStopped) this.#deps.found(seed, listed)
+    if (!this.#isStopped) this.#deps.onAddresses(seed, listed)
   }
 }

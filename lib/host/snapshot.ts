@@ -2,7 +2,7 @@ import { readFile } from 'node:fs/promises'
 import { createDebug } from '../common/debug.js'
 import { channels } from '../diagnostics.js'
 import { parseAddress } from '../net/address/address.js'
-import { checkFormat, formatOf, StoredFile } from '../common/disk/stored.js'
+import { checkFormat, currentFormat, StoredFile } from '../common/disk/stored.js'
 import type { Clock } from '../common/time/clock.js'
 
 const log = createDebug('telepathine:snapshot')
@@ -16,9 +16,9 @@ export interface SnapshotContent {
 }
 
 /** Delay of a write, to collect changes. */
-const collectMs = 1_000
+const writeDelayMs = 1_000
 /** Most peers to store. More would slow down the rejoining. */
-const peersMax = 64
+const maxPeers = 64
 
 /** Keeps a {@link SnapshotContent} in a file. A damaged file counts as missing. */
 export class Snapshot {
@@ -29,13 +29,13 @@ export class Snapshot {
    * @param current returns the content to write
    * @param failed called with the first of several equal write errors in a row
    */
-  constructor(path: string, clock: Clock, current: () => SnapshotContent, failed: (error: Error) => void) {
+  constructor(path: string, clock: Clock, current: () => SnapshotContent, onError: (error: Error) => void) {
     this.#path = path
     const text = (): string => {
       const { incarnation, peers } = current()
-      return JSON.stringify({ ...formatOf('snapshot'), incarnation, peers: peers.slice(0, peersMax) })
+      return JSON.stringify({ ...currentFormat('snapshot'), incarnation, peers: peers.slice(0, maxPeers) })
     }
-    this.#file = new StoredFile({ kind: 'snapshot', path, text, failed, clock })
+    this.#file = new StoredFile({ kind: 'snapshot', path, text, onError, clock })
   }
 
   /**
@@ -63,8 +63,8 @@ export class Snapshot {
   }
 
   /** Schedules a write after a change. */
-  touch(): void {
-    this.#file.touch(collectMs)
+  scheduleWrite(): void {
+    this.#file.scheduleWrite(writeDelayMs)
   }
 
   /** Writes now, and resolves after the attempt. Never rejects: an error is reported, and the write retried. */
@@ -74,14 +74,14 @@ export class Snapshot {
 
   /** Cancels a scheduled write or retry. */
   cancel(): void {
-    this.#file.rest()
+    this.#file.cancelWrite()
   }
 }
 
 function parse(content: unknown): SnapshotContent | undefined {
   const { incarnation, peers } = (content ?? {}) as Partial<Record<keyof SnapshotContent, unknown>>
   if (!Number.isSafeInteger(incarnation) || !Array.isArray(peers)) return undefined
-  return { incarnation: incarnation as number, peers: peers.filter(isAddress).slice(0, peersMax) }
+  return { incarnation: incarnation as number, peers: peers.filter(isAddress).slice(0, maxPeers) }
 }
 
 function isAddress(value: unknown): value is string {

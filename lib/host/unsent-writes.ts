@@ -6,46 +6,46 @@ import type { Transport } from '../net/transport.js'
 export class UnsentWrites {
   readonly #view: GossipView
   readonly #transport: Transport
-  readonly #latest: () => number
+  readonly #latestVersion: () => number
   /** By peer: whether its latest message with such writes still waits in the transport. */
   readonly #waiting = new Map<string, () => boolean>()
   /** The transport has got the own log up to this version. */
   #sentVersion = 0
 
   /** @param latest returns the version of the latest such write, or 0 */
-  constructor(view: GossipView, transport: Transport, latest: () => number) {
-    this.#latest = latest
+  constructor(view: GossipView, transport: Transport, latestVersion: () => number) {
+    this.#latestVersion = latestVersion
     this.#view = view
     this.#transport = transport
   }
 
   /** The transport has got these messages. */
-  sent(sends: readonly Send[]): void {
+  recordSent(sends: readonly Send[]): void {
     const { sentVersion } = this.#view
-    const hasWrites = this.#sentVersion < sentVersion && this.#sentVersion < this.#latest()
+    const hasWrites = this.#sentVersion < sentVersion && this.#sentVersion < this.#latestVersion()
     this.#sentVersion = sentVersion
     if (!hasWrites) return
     // A peer that leaves and closes its connection is never dropped, so its entry would stay for ever.
     this.#prune()
     for (const { to, via } of sends) {
-      const waits = this.#transport.unsent?.(to, via)
-      if (waits !== undefined) this.#waiting.set(to, waits)
+      const isQueued = this.#transport.unsent?.(to, via)
+      if (isQueued !== undefined) this.#waiting.set(to, isQueued)
     }
   }
 
-  forget(peer: string): void {
+  removePeer(peer: string): void {
     this.#waiting.delete(peer)
   }
 
   /** Returns a function that says whether any of the writes so far is unsent. Later writes do not prolong that. */
   mark(): () => boolean {
-    const version = this.#latest()
+    const version = this.#latestVersion()
     let waiting: (() => boolean)[] | undefined
     return () => {
       // A new incarnation numbers the log again.
-      if (this.#sentVersion < Math.min(version, this.#latest())) return true
+      if (this.#sentVersion < Math.min(version, this.#latestVersion())) return true
       waiting ??= this.#stillWaiting()
-      return waiting.some((waits) => waits())
+      return waiting.some((isQueued) => isQueued())
     }
   }
 
@@ -53,9 +53,9 @@ export class UnsentWrites {
   markForExit(): (isLogSent: boolean) => boolean {
     this.#prune()
     const waiting = [...this.#waiting]
-    const isPending = this.#sentVersion < this.#latest()
+    const isPending = this.#sentVersion < this.#latestVersion()
     return (isLogSent) =>
-      (isPending && !isLogSent) || waiting.some(([peer, waits]) => waits() || this.#transport.backlog(peer) > 0)
+      (isPending && !isLogSent) || waiting.some(([peer, isQueued]) => isQueued() || this.#transport.backlog(peer) > 0)
   }
 
   #stillWaiting(): (() => boolean)[] {
@@ -64,9 +64,9 @@ export class UnsentWrites {
   }
 
   #prune(): void {
-    for (const [peer, waits] of this.#waiting) {
-      const state = waits() ? this.#view.peer(peer)?.state : undefined
-      if (state !== 'alive' && state !== 'suspect') this.forget(peer)
+    for (const [peer, isQueued] of this.#waiting) {
+      const state = isQueued() ? this.#view.peer(peer)?.state : undefined
+      if (state !== 'alive' && state !== 'suspect') this.removePeer(peer)
     }
   }
 }

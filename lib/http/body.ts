@@ -1,5 +1,5 @@
 import type { IncomingMessage } from 'node:http'
-import { Refusal } from './errors.js'
+import { HTTPError } from './errors.js'
 
 /**
  * Checks the headers of a body: its media type, its encoding and its length.
@@ -9,17 +9,18 @@ import { Refusal } from './errors.js'
  *
  * @throws Refusal 415 or 413
  */
-export function checkBody(request: IncomingMessage, mediaType: string, bytesMax: number): void {
+export function checkBody(request: IncomingMessage, mediaType: string, maxBytes: number): void {
   const given = /^[^;]*/
     .exec(request.headers['content-type'] ?? '')?.[0]
     .trim()
     .toLowerCase()
   if (given !== mediaType) {
-    throw new Refusal(415, 'ERR_VALUE', `content-type must be ${mediaType}, got ${given || 'none'}`)
+    throw new HTTPError(415, 'ERR_VALUE', `content-type must be ${mediaType}, got ${given || 'none'}`)
   }
   const encoding = request.headers['content-encoding'] ?? 'identity'
-  if (encoding !== 'identity') throw new Refusal(415, 'ERR_VALUE', `content-encoding must be identity, got ${encoding}`)
-  if (Number(request.headers['content-length'] ?? 0) > bytesMax) throw tooLarge(bytesMax)
+  if (encoding !== 'identity')
+    throw new HTTPError(415, 'ERR_VALUE', `content-encoding must be identity, got ${encoding}`)
+  if (Number(request.headers['content-length'] ?? 0) > maxBytes) throw tooLargeError(maxBytes)
 }
 
 /**
@@ -28,11 +29,11 @@ export function checkBody(request: IncomingMessage, mediaType: string, bytesMax:
  *
  * @throws Refusal 413 as soon as more than `bytesMax` have arrived, regardless of the headers
  */
-export async function* chunksOf(request: IncomingMessage, bytesMax: number): AsyncGenerator<Buffer, void, undefined> {
+export async function* readChunks(request: IncomingMessage, maxBytes: number): AsyncGenerator<Buffer, void, undefined> {
   let bytes = 0
   for await (const chunk of request.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>) {
     bytes += chunk.length
-    if (bytes > bytesMax) throw tooLarge(bytesMax)
+    if (bytes > maxBytes) throw tooLargeError(maxBytes)
     yield chunk
   }
 }
@@ -42,16 +43,16 @@ export async function* chunksOf(request: IncomingMessage, bytesMax: number): Asy
  *
  * @throws Refusal 400 if it is not JSON, 413 if it is too large
  */
-export async function readJSON(request: IncomingMessage, bytesMax: number): Promise<unknown> {
+export async function readJSON(request: IncomingMessage, maxBytes: number): Promise<unknown> {
   const chunks: Buffer[] = []
-  for await (const chunk of chunksOf(request, bytesMax)) chunks.push(chunk)
+  for await (const chunk of readChunks(request, maxBytes)) chunks.push(chunk)
   try {
     return JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(Buffer.concat(chunks)))
   } catch (error) {
-    throw new Refusal(400, 'ERR_VALUE', `the body is not JSON: ${(error as Error).message}`)
+    throw new HTTPError(400, 'ERR_VALUE', `the body is not JSON: ${(error as Error).message}`)
   }
 }
 
-function tooLarge(bytesMax: number): Refusal {
-  return new Refusal(413, 'ERR_TOO_LARGE', `the body must be at most ${bytesMax} bytes`)
+function tooLargeError(maxBytes: number): HTTPError {
+  return new HTTPError(413, 'ERR_TOO_LARGE', `the body must be at most ${maxBytes} bytes`)
 }

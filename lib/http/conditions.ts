@@ -1,8 +1,8 @@
-import { Refusal } from './errors.js'
+import { HTTPError } from './errors.js'
 import type { Exchange } from './exchange.js'
 
 /** Whether a list of entity tags (RFC 9110, 13.1) matches the tag of a resource. Undefined: it does not exist. */
-function matches(list: string, tag: string | undefined): boolean {
+function matchesETag(list: string, tag: string | undefined): boolean {
   if (tag === undefined) return false
   return list.trim() === '*' || list.split(',').some((each) => each.trim().replace(/^W\//, '') === tag)
 }
@@ -17,10 +17,10 @@ export function checkConditions(exchange: Exchange, tag: string | undefined): 'u
   const expected = exchange.header('if-match')
   const known = exchange.header('if-none-match')
   const rule = tag === undefined ? 'the key does not exist' : `the key has the ETag ${tag}`
-  if (expected !== undefined && !matches(expected, tag)) {
-    throw new Refusal(412, 'ERR_VALUE', `if-match failed: ${rule}, got ${expected.slice(0, 100)}`)
+  if (expected !== undefined && !matchesETag(expected, tag)) {
+    throw new HTTPError(412, 'ERR_VALUE', `if-match failed: ${rule}, got ${expected.slice(0, 100)}`)
   }
-  if (known === undefined || !matches(known, tag)) return undefined
+  if (known === undefined || !matchesETag(known, tag)) return undefined
   if (exchange.request.method === 'GET' || exchange.request.method === 'HEAD') return 'unchanged'
-  throw new Refusal(412, 'ERR_VALUE', `if-none-match failed: ${rule}, got ${known.slice(0, 100)}`)
+  throw new HTTPError(412, 'ERR_VALUE', `if-none-match failed: ${rule}, got ${known.slice(0, 100)}`)
 }

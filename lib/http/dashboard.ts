@@ -61,23 +61,25 @@ export class Dashboard {
   }
 
   /** Answers with the HTML page. */
-  page(exchange: Exchange): void {
+  sendPage(exchange: Exchange): void {
     this.#send(exchange, 'index.html', { 'content-security-policy': securityPolicy, vary: 'accept, accept-encoding' })
   }
 
   /** Answers with a script, style or image of the page. Returns false if no file has this name. */
   file(exchange: Exchange, name: string): boolean {
     // file names contain a hash of the content, so clients may cache them for ever
-    const lasting = { 'cache-control': 'public, max-age=31536000, immutable', vary: 'accept-encoding' }
-    return name !== 'index.html' && this.#send(exchange, name, lasting)
+    const cacheHeaders = { 'cache-control': 'public, max-age=31536000, immutable', vary: 'accept-encoding' }
+    return name !== 'index.html' && this.#send(exchange, name, cacheHeaders)
   }
 
   #send({ request, response }: Exchange, name: string, headers: Readonly<Record<string, string>>): boolean {
     const file = this.#files.get(name)
     if (!file) return false
-    const takesGzip = /\bgzip\b(?!\s*;\s*q=0(\.0*)?\s*(,|$))/.test(request.headers['accept-encoding']?.toString() ?? '')
-    const body = takesGzip ? file.gzipped : file.bytes
-    const encoding = takesGzip ? { 'content-encoding': 'gzip' } : {}
+    const acceptsGzip = /\bgzip\b(?!\s*;\s*q=0(\.0*)?\s*(,|$))/.test(
+      request.headers['accept-encoding']?.toString() ?? '',
+    )
+    const body = acceptsGzip ? file.gzipped : file.bytes
+    const encoding = acceptsGzip ? { 'content-encoding': 'gzip' } : {}
     const length = String(body.length)
     response.writeHead(200, { ...headers, ...encoding, 'content-type': file.mediaType, 'content-length': length })
     response.end(body)

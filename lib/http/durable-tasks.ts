@@ -1,12 +1,12 @@
-import { describe } from '../common/arguments.js'
+import { describeValue } from '../common/arguments.js'
 import { warnOnce } from '../common/warnings.js'
 import type { Dispatcher, EnqueueOptions } from '../work/index.js'
-import { Refusal, refusalOf } from './errors.js'
-import { integer, type Exchange } from './exchange.js'
-import { unknownTask } from './results.js'
+import { HTTPError, toHTTPError } from './errors.js'
+import { parseInteger, type Exchange } from './exchange.js'
+import { unknownTaskError } from './results.js'
 
-const delayMsMax = 365 * 86_400_000
-const attemptsMax = 1_000
+const maxDelayMs = 365 * 86_400_000
+const maxAttempts = 1_000
 
 const durable = 'x-telepathine-durable'
 /** Headers that need the queue. */
@@ -22,7 +22,7 @@ const selectionHeaders = ['x-telepathine-target', 'x-telepathine-tags', 'x-telep
  */
 export function isDurableTask(work: Dispatcher, exchange: Exchange, name: string): boolean {
   const given = (headers: readonly string[]): string | undefined => headers.find((each) => exchange.header(each))
-  const isDurable = flag(exchange, durable)
+  const isDurable = parseBooleanHeader(exchange, durable)
   const queueHeader = given(queueHeaders) ?? (isDurable === true ? durable : undefined)
   const directHeader = given(selectionHeaders) ?? (isDurable === false ? `${durable}: false` : undefined)
   if (queueHeader === undefined && directHeader !== undefined) return false
@@ -35,22 +35,22 @@ export function isDurableTask(work: Dispatcher, exchange: Exchange, name: string
 }
 
 /** Parses a header that is true or false. Undefined if it is absent; also, with a process warning, for other text. */
-export function flag(exchange: Exchange, header: string): boolean | undefined {
+export function parseBooleanHeader(exchange: Exchange, header: string): boolean | undefined {
   const text = exchange.header(header)
   if (text === undefined) return undefined
   const value = text.toLowerCase()
   if (value === 'true' || value === 'false') return value === 'true'
-  warnOnce(header, `${header} must be true or false, got ${describe(text)}; it is ignored`)
+  warnOnce(header, `${header} must be true or false, got ${describeValue(text)}; it is ignored`)
   return undefined
 }
 
-function flagIn(exchange: Exchange, name: string): boolean {
+function hasQueryFlag(exchange: Exchange, name: string): boolean {
   return exchange.query(name) === 'true'
 }
 
 /** Stores a task in the queue, and answers with its token. The token stays valid if this peer stops. */
 export async function enqueue(work: Dispatcher, exchange: Exchange, name: string, input: unknown): Promise<void> {
-  const token = await work.enqueue(name, input, optionsOf(exchange))
+  const token = await work.enqueue(name, input, parseEnqueueOptions(exchange))
   const headers = { location: `${exchange.root}/jobs/${token}`, 'preference-applied': 'respond-async' }
   exchange.json(202, { token, done: false, durable: true }, headers)
 }
@@ -61,14 +61,14 @@ export function isQueueToken(work: Dispatcher, token: string): boolean {
 }
 
 /** Answers with the outcome of a stored job: 202 while there is none, 404 if the queue does not know the token. */
-export async function answerOutcome(work: Dispatcher, exchange: Exchange, token: string): Promise<void> {
+export async function sendOutcome(work: Dispatcher, exchange: Exchange, token: string): Promise<void> {
   const outcome = await work.peek(token)
   if (outcome === undefined) {
-    if (!(await work.has(token))) throw unknownTask()
-    const progress = flagIn(exchange, 'progress') ? await work.progress(token) : undefined
+    if (!(await work.has(token))) throw unknownTaskError()
+    const progress = hasQueryFlag(exchange, 'progress') ? await work.progress(token) : undefined
     exchange.json(202, { token, done: false, durable: true, progress }, { 'retry-after': '1' })
   } else if (outcome.error !== undefined) {
-    const { status, body } = refusalOf(outcome.error)
+    const { status, body } = toHTTPError(outcome.error)
     exchange.json(status, { error: body })
   } else {
     exchange.json(200, outcome.value)
@@ -79,16 +79,16 @@ export async function answerOutcome(work: Dispatcher, exchange: Exchange, token:
 export async function discard(work: Dispatcher, exchange: Exchange, token: string): Promise<void> {
   if (await work.cancel(token)) return exchange.empty(204)
   const why = 'this job has finished, is unknown, or is waiting in RabbitMQ, which cannot cancel it'
-  throw new Refusal(404, 'ERR_KEY', why)
+  throw new HTTPError(404, 'ERR_KEY', why)
 }
 
-function optionsOf(exchange: Exchange): EnqueueOptions {
+function parseEnqueueOptions(exchange: Exchange): EnqueueOptions {
   const key = exchange.header('idempotency-key')
   const delay = exchange.header('x-telepathine-delay-ms')
   const attempts = exchange.header('x-telepathine-attempts')
   return {
     ...(key !== undefined && { key }),
-    ...(delay !== undefined && { delay: integer('x-telepathine-delay-ms', delay, 0, delayMsMax) }),
-    ...(attempts !== undefined && { attempts: integer('x-telepathine-attempts', attempts, 1, attemptsMax) }),
+    ...(delay !== undefined && { delay: parseInteger('x-telepathine-delay-ms', delay, 0, maxDelayMs) }),
+    ...(attempts !== undefined && { attempts: parseInteger('x-telepathine-attempts', attempts, 1, maxAttempts) }),
   }
 }

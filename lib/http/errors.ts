@@ -1,7 +1,7 @@
 import { TelepathineError, type ErrorCode } from '../common/errors.js'
 
 /** The HTTP status of each error code. */
-const statuses: Readonly<Record<ErrorCode, number>> = {
+const statusByCode: Readonly<Record<ErrorCode, number>> = {
   ERR_PORT: 400,
   ERR_ADDRESS: 400,
   ERR_KEY: 400,
@@ -26,7 +26,7 @@ const statuses: Readonly<Record<ErrorCode, number>> = {
 const retryAfterMs = 1_000
 
 /** An error that becomes the answer to a request. Handlers of routes throw it. */
-export class Refusal extends Error {
+export class HTTPError extends Error {
   readonly status: number
   readonly code: string
   readonly headers: Readonly<Record<string, string>>
@@ -57,38 +57,38 @@ export class Refusal extends Error {
  * Converts any error to a {@link Refusal}. An error without a code is a bug of ours. The client gets no details of it,
  * because they could reveal something about this machine.
  */
-export function refusalOf(error: unknown): Refusal {
-  if (error instanceof Refusal) return error
+export function toHTTPError(error: unknown): HTTPError {
+  if (error instanceof HTTPError) return error
   if (!(error instanceof TelepathineError)) {
-    return new Refusal(500, 'ERR_INTERNAL', "internal error; see this peer's log")
+    return new HTTPError(500, 'ERR_INTERNAL', "internal error; see this peer's log")
   }
   const { code } = error
   const status = statusOf(error)
-  return new Refusal(status, code, messageOf(error), headersOf(status, error as CallDetails), detailsOf(error))
+  return new HTTPError(status, code, clientMessage(error), headersOf(status, error as CallDetails), detailsOf(error))
 }
 
 /** As {@link refusalOf}, for a request that has already changed something. */
-export function refusalAfterChange(error: unknown): Refusal {
-  const refusal = refusalOf(error)
-  if (!invitesRetry(refusal.status)) return refusal
-  return new Refusal(502, refusal.code, refusal.message, {}, { ...refusal.details, maybeExecuted: true })
+export function toNonRetryableError(error: unknown): HTTPError {
+  const httpError = toHTTPError(error)
+  if (!isRetryableStatus(httpError.status)) return httpError
+  return new HTTPError(502, httpError.code, httpError.message, {}, { ...httpError.details, maybeExecuted: true })
 }
 
 function statusOf(error: TelepathineError & CallDetails): number {
-  if (isInvalid(error)) return 422
+  if (isInvalidInput(error)) return 422
   // A queue may have stored a write whose answer is missing, unless the error says otherwise.
   const { code, maybeExecuted = code === 'ERR_QUEUE' } = error
-  const status = statuses[code]
-  return maybeExecuted === true && (invitesRetry(status) || code === 'ERR_NO_WORKER') ? 502 : status
+  const status = statusByCode[code]
+  return maybeExecuted === true && (isRetryableStatus(status) || code === 'ERR_NO_WORKER') ? 502 : status
 }
 
 /** Proxies and clients repeat a request after these statuses, so nothing of it may have begun. */
-function invitesRetry(status: number): boolean {
+function isRetryableStatus(status: number): boolean {
   return status === 429 || status === 503
 }
 
 /** Whether a handler rejected its input. */
-function isInvalid({ code, cause }: TelepathineError): boolean {
+function isInvalidInput({ code, cause }: TelepathineError): boolean {
   return code === 'ERR_HANDLER' && (cause as { code?: unknown } | undefined)?.code === 'ERR_VALUE'
 }
 
@@ -100,12 +100,12 @@ interface CallDetails {
 }
 
 function headersOf(status: number, { retryAfterMs: knownMs }: CallDetails): Readonly<Record<string, string>> {
-  if (!invitesRetry(status)) return {}
+  if (!isRetryableStatus(status)) return {}
   return { 'retry-after': String(Math.ceil((typeof knownMs === 'number' ? knownMs : retryAfterMs) / 1_000)) }
 }
 
 /** The message for the client: that of the handler, if a handler threw. */
-function messageOf(error: TelepathineError): string {
+function clientMessage(error: TelepathineError): string {
   return error.code === 'ERR_HANDLER' && error.cause instanceof Error ? error.cause.message : error.message
 }
 
@@ -113,8 +113,10 @@ function detailsOf(error: TelepathineError & CallDetails): object {
   const { peer, maybeExecuted } = error
   const isThrown = error.code === 'ERR_HANDLER'
   // a schema that refused the input has its findings there, too
-  const hasAnswer = isThrown || (error.code === 'ERR_VALUE' && typeof peer === 'string')
-  const cause = hasAnswer ? (error.cause as Partial<Record<'name' | 'code' | 'data', unknown>> | undefined) : undefined
+  const hasRemoteCause = isThrown || (error.code === 'ERR_VALUE' && typeof peer === 'string')
+  const cause = hasRemoteCause
+    ? (error.cause as Partial<Record<'name' | 'code' | 'data', unknown>> | undefined)
+    : undefined
   const { name, code, data } = cause ?? {}
   return {
     ...(typeof peer === 'string' && { peer }),

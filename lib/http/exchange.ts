@@ -1,16 +1,16 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { setImmediate as turn } from 'node:timers/promises'
-import { checkBody, chunksOf, readJSON } from './body.js'
-import { Refusal } from './errors.js'
+import { checkBody, readChunks, readJSON } from './body.js'
+import { HTTPError } from './errors.js'
 import { toJSON } from './json.js'
-import type { Pieces } from './json-pieces.js'
+import type { JSONChunks } from './json-pieces.js'
 
 /** Bounds on what a large answer writes in one turn of the event loop. */
-const slicePiecesMax = 2_048
-const sliceLengthMax = 64 << 10
+const maxPiecesPerWrite = 2_048
+const maxLengthPerWrite = 64 << 10
 
 /** The parameters in the target of a request. */
-export interface Parameters {
+export interface RequestParameters {
   /** Parameters in the path by name, not decoded yet. */
   readonly path: ReadonlyMap<string, string>
   readonly query: URLSearchParams
@@ -24,14 +24,14 @@ export class Exchange {
   readonly response: ServerResponse
   /** Aborts if the client disconnects before the answer is complete. */
   readonly signal: AbortSignal
-  readonly #parameters: Parameters
-  readonly #bodyBytesMax: number
+  readonly #parameters: RequestParameters
+  readonly #maxBodyBytes: number
 
-  constructor(request: IncomingMessage, response: ServerResponse, parameters: Parameters, bodyBytesMax: number) {
+  constructor(request: IncomingMessage, response: ServerResponse, parameters: RequestParameters, maxBodyBytes: number) {
     this.request = request
     this.response = response
     this.#parameters = parameters
-    this.#bodyBytesMax = bodyBytesMax
+    this.#maxBodyBytes = maxBodyBytes
     const disconnected = new AbortController()
     this.signal = disconnected.signal
     // the request emits 'close' as soon as its body has been read, so only the response shows a lost connection
@@ -54,7 +54,7 @@ export class Exchange {
     try {
       return decodeURIComponent(this.#parameters.path.get(name) ?? '')
     } catch {
-      throw new Refusal(400, 'ERR_KEY', 'the path must be valid percent-encoded UTF-8')
+      throw new HTTPError(400, 'ERR_KEY', 'the path must be valid percent-encoded UTF-8')
     }
   }
 
@@ -64,7 +64,7 @@ export class Exchange {
   }
 
   /** All values of a query parameter. */
-  queries(name: string): string[] {
+  queryAll(name: string): string[] {
     return this.#parameters.query.getAll(name)
   }
 
@@ -87,20 +87,20 @@ export class Exchange {
 
   /** Reads and parses a JSON body. */
   body(): Promise<unknown> {
-    checkBody(this.request, 'application/json', this.#bodyBytesMax)
-    this.proceed()
-    return readJSON(this.request, this.#bodyBytesMax)
+    checkBody(this.request, 'application/json', this.#maxBodyBytes)
+    this.sendContinue()
+    return readJSON(this.request, this.#maxBodyBytes)
   }
 
   /** Yields the chunks of a body with another media type. */
-  upload(mediaType: string, bytesMax: number): AsyncGenerator<Buffer, void, undefined> {
-    checkBody(this.request, mediaType, bytesMax)
-    this.proceed()
-    return chunksOf(this.request, bytesMax)
+  streamBody(mediaType: string, maxBytes: number): AsyncGenerator<Buffer, void, undefined> {
+    checkBody(this.request, mediaType, maxBytes)
+    this.sendContinue()
+    return readChunks(this.request, maxBytes)
   }
 
   /** Lets a client with `Expect: 100-continue` send its body. */
-  proceed(): void {
+  sendContinue(): void {
     if (this.header('expect')?.toLowerCase() === '100-continue') this.response.writeContinue()
   }
 
@@ -113,13 +113,13 @@ export class Exchange {
    * Answers 200 with a JSON text of any size. Each turn of the event loop writes one slice, as fast as the client
    * reads. An answer of one slice has a `Content-Length`.
    */
-  async jsonInPieces(pieces: Pieces): Promise<void> {
+  async streamJSON(pieces: JSONChunks): Promise<void> {
     const { request, response, signal } = this
     let text = ''
     let count = 0
     for (const piece of pieces) {
       text += piece
-      if (++count < slicePiecesMax && text.length < sliceLengthMax) continue
+      if (++count < maxPiecesPerWrite && text.length < maxLengthPerWrite) continue
       if (!response.headersSent) response.writeHead(200, { 'content-type': 'application/json' })
       if (request.method === 'HEAD') return void response.end()
       if (text !== '' && !response.write(text)) await this.drained()
@@ -166,8 +166,12 @@ export class Exchange {
  *
  * @throws Refusal 400 for any other text, and for a number out of bounds
  */
-export function integer(name: string, text: string, min: number, max: number): number {
+export function parseInteger(name: string, text: string, min: number, max: number): number {
   const value = /^\d{1,11}$/.test(text) ? Number(text) : NaN
   if (value >= min && value <= max) return value
-  throw new Refusal(400, 'ERR_OPTION', `${name} must be an integer from ${min} to ${max}, got ${JSON.stringify(text)}`)
+  throw new HTTPError(
+    400,
+    'ERR_OPTION',
+    `${name} must be an integer from ${min} to ${max}, got ${JSON.stringify(text)}`,
+  )
 }

@@ -1,19 +1,19 @@
 import { createServer, IncomingMessage, ServerResponse, type Server } from 'node:http'
 import type { Socket } from 'node:net'
-import { aliveTimers } from '../common/async/timers.js'
-import { deferred, within } from '../common/async/wait.js'
+import { refSystemTimers } from '../common/async/timers.js'
+import { deferred, raceTimeout } from '../common/async/wait.js'
 import { createDebug } from '../common/debug.js'
-import { refusalOf, Refusal } from './errors.js'
+import { toHTTPError, HTTPError } from './errors.js'
 import { Exchange } from './exchange.js'
 import { Guard, type GuardOptions } from './guard.js'
 import { toJSON } from './json.js'
-import type { Route, Routes } from './routes.js'
+import type { Route, RouteTable } from './routes.js'
 
 const log = createDebug('telepathine:http')
 
 /** Settings of a {@link Gateway}. */
 export interface GatewayOptions extends GuardOptions {
-  readonly routes: Routes
+  readonly routes: RouteTable
   /** Where the routes begin, without a slash at the end. Default: at the root. */
   readonly path?: string
   /** Largest JSON body. */
@@ -25,7 +25,7 @@ export interface GatewayOptions extends GuardOptions {
   /** Time without progress after which a connection is closed. Default 60 s. */
   readonly idleMs?: number
   /** Called when a route is about to answer a request. */
-  readonly begun?: (route: Route, response: ServerResponse) => void
+  readonly onRouteStart?: (route: Route, response: ServerResponse) => void
 }
 
 /**
@@ -36,19 +36,19 @@ export interface GatewayOptions extends GuardOptions {
 export type UpgradeHandler = (request: IncomingMessage, socket: Socket, head: Buffer, guard: Guard) => void
 
 /** Time to receive a whole request. */
-const requestMs = 300_000
+const requestTimeoutMs = 300_000
 /** Interval of the search for slow requests, unless `headersMs` is shorter. */
-const sweepMs = 1_000
+const timeoutCheckIntervalMs = 1_000
 /**
  * Time that an idle connection stays open. It must be longer than in load balancers, which default to 60 s. If the peer
  * closed first, it could lose a request that is on its way, and a balancer cannot safely repeat every request.
  */
 const keepAliveMs = 75_000
 /** Open connections. Each can take `headBytesMax` and a body. */
-const connectionsMax = 512
-const headBytesMax = 16_384
+const maxConnections = 512
+const maxHeaderBytes = 16_384
 /** Time to discard the rest of a refused request. The client can read the answer only if the connection stays open. */
-const discardMs = 2_000
+const discardBodyTimeoutMs = 2_000
 
 /** Default headers: clients must not cache, frame or reinterpret an answer. */
 const headers: readonly (readonly [name: string, value: string])[] = [
@@ -86,9 +86,9 @@ export class Gateway {
   readonly #server: Server
   readonly #sockets = new Set<Socket>()
   /** Connections with a pending request, and the response to the last one. */
-  readonly #busy = new Map<Socket, ServerResponse>()
+  readonly #pendingResponses = new Map<Socket, ServerResponse>()
   /** Pending responses on connections of another server. */
-  readonly #guests = new Set<ServerResponse>()
+  readonly #externalResponses = new Set<ServerResponse>()
   #isDraining = false
   #isClosing = false
 
@@ -96,23 +96,23 @@ export class Gateway {
     this.#options = options
     this.#guard = new Guard(options)
     const { headersMs = 10_000, idleMs = 60_000 } = options
-    const connectionsCheckingInterval = Math.min(sweepMs, headersMs)
+    const connectionsCheckingInterval = Math.min(timeoutCheckIntervalMs, headersMs)
     const limits = {
       headersTimeout: headersMs,
-      requestTimeout: requestMs,
+      requestTimeout: requestTimeoutMs,
       connectionsCheckingInterval,
       keepAliveTimeout: keepAliveMs,
     }
-    const answer = (request: IncomingMessage, response: ServerResponse): void => void this.#serve(request, response)
-    const parts = { IncomingMessage: GatewayRequest, maxHeaderSize: headBytesMax, noDelay: true }
-    this.#server = createServer({ ...limits, ...parts }, answer)
+    const respond = (request: IncomingMessage, response: ServerResponse): void => void this.#serve(request, response)
+    const parts = { IncomingMessage: GatewayRequest, maxHeaderSize: maxHeaderBytes, noDelay: true }
+    this.#server = createServer({ ...limits, ...parts }, respond)
     // the exchange sends 100 Continue when a route reads the body, after the guard has accepted the request
-    this.#server.on('checkContinue', answer)
+    this.#server.on('checkContinue', respond)
     this.#server.on('upgrade', (request, stream, head) => this.upgrade(request, stream as Socket, head))
     // a task may take any time, but a client that does not read its answer holds memory
     this.#server.timeout = idleMs
     this.#server.on('timeout', (socket: Socket) => {
-      if (!this.#busy.has(socket) || socket.writableLength > 0) socket.destroy()
+      if (!this.#pendingResponses.has(socket) || socket.writableLength > 0) socket.destroy()
     })
     // This server never listens itself. Without the event, Node.js would not search for slow requests.
     this.#server.emit('listening')
@@ -120,12 +120,12 @@ export class Gateway {
 
   /** Serves a connection. `head` contains the bytes that were already read from it. */
   accept(socket: Socket, head: Uint8Array = new Uint8Array(0)): void {
-    if (this.#sockets.size >= connectionsMax) {
+    if (this.#sockets.size >= maxConnections) {
       this.#server.closeIdleConnections()
       // their 'close' events follow later
       for (const each of this.#sockets) if (each.destroyed) this.#sockets.delete(each)
     }
-    if (this.#sockets.size >= connectionsMax) return void socket.destroy()
+    if (this.#sockets.size >= maxConnections) return void socket.destroy()
     this.#sockets.add(socket)
     socket.on('close', () => this.#sockets.delete(socket))
     socket.on('error', (error) => log('connection: %s', error.message))
@@ -136,15 +136,15 @@ export class Gateway {
 
   /** The last unfinished response of each open connection. */
   responses(): ServerResponse[] {
-    return [...this.#busy].flatMap(([socket, response]) => (socket.destroyed ? [] : response))
+    return [...this.#pendingResponses].flatMap(([socket, response]) => (socket.destroyed ? [] : response))
   }
 
   /** Answers a request that another server has received. The connection stays with that server. */
   handle(request: IncomingMessage, response: ServerResponse): void {
     // HTTP/2 has another name for it
     request.headers.host ??= request.headers[':authority'] as string | undefined
-    this.#guests.add(response)
-    response.on('close', () => this.#guests.delete(response))
+    this.#externalResponses.add(response)
+    response.on('close', () => this.#externalResponses.delete(response))
     void this.#serve(request, response)
   }
 
@@ -165,20 +165,21 @@ export class Gateway {
     this.#isClosing = true
     // closes idle connections and ends the search for slow requests; the error is that it never listened
     this.#server.close(() => undefined)
-    const isOver = (): boolean => this.#sockets.size + this.#guests.size === 0
-    if (!isOver()) {
+    const allClosed = (): boolean => this.#sockets.size + this.#externalResponses.size === 0
+    if (!allClosed()) {
       const { promise, resolve } = deferred()
-      for (const each of [...this.#sockets, ...this.#guests]) each.on('close', () => isOver() && resolve())
-      await within(aliveTimers, lingerMs, promise)
+      for (const each of [...this.#sockets, ...this.#externalResponses])
+        each.on('close', () => allClosed() && resolve())
+      await raceTimeout(refSystemTimers, lingerMs, promise)
     }
-    for (const each of [...this.#sockets, ...this.#guests]) each.destroy()
+    for (const each of [...this.#sockets, ...this.#externalResponses]) each.destroy()
   }
 
   /** Answers a request for a WebSocket, which this server or another one has received. */
   upgrade(request: IncomingMessage, stream: Socket, head: Buffer): void {
     // while a body is incomplete, Node.js 26 passes a stream that wraps the socket and lacks its methods
     const { socket } = request
-    const handler = this.#options.webSockets?.get(this.#below(targetOf(request)?.path) ?? '')
+    const handler = this.#options.webSockets?.get(this.#stripPrefix(parseTarget(request)?.path) ?? '')
     // Node.js has detached its parser, so the connection can carry neither a body nor another request
     const response = new ServerResponse(request)
     response.shouldKeepAlive = false
@@ -188,7 +189,7 @@ export class Gateway {
       response.assignSocket(socket)
     } catch {
       // a pipelined upgrade: finish the answer to the earlier request, and let the client try again
-      const previous = this.#busy.get(socket)
+      const previous = this.#pendingResponses.get(socket)
       if (previous === undefined) socket.destroySoon()
       else previous.on('close', () => socket.destroySoon())
       return
@@ -196,12 +197,12 @@ export class Gateway {
     response.on('finish', () => socket.destroySoon())
     void this.#serve(request, response, () => {
       if (request.headers['transfer-encoding'] !== undefined || Number(request.headers['content-length'] ?? 0) > 0) {
-        throw new Refusal(400, 'ERR_OPTION', 'a WebSocket request must not have a body')
+        throw new HTTPError(400, 'ERR_OPTION', 'a WebSocket request must not have a body')
       }
       if (!handler) return this.#route(request, response)
       this.#guard.checkSource(request)
       response.detachSocket(socket)
-      this.#busy.delete(socket)
+      this.#pendingResponses.delete(socket)
       try {
         return handler(request, socket, head, this.#guard)
       } catch (error) {
@@ -214,45 +215,45 @@ export class Gateway {
   async #serve(
     request: IncomingMessage,
     response: ServerResponse,
-    answer: () => void | Promise<void> = () => this.#route(request, response),
+    respond: () => void | Promise<void> = () => this.#route(request, response),
   ): Promise<void> {
     const { socket } = request
-    this.#busy.set(socket, response)
-    response.on('close', () => this.#busy.get(socket) === response && this.#busy.delete(socket))
+    this.#pendingResponses.set(socket, response)
+    response.on('close', () => this.#pendingResponses.get(socket) === response && this.#pendingResponses.delete(socket))
     for (const [name, value] of headers) response.setHeader(name, value)
     if (this.#isDraining || this.#isClosing) response.setHeader('connection', 'close')
     try {
-      if (this.#isClosing) throw new Refusal(503, 'ERR_DRAINING', 'this peer is leaving', { 'retry-after': '1' })
-      await answer()
+      if (this.#isClosing) throw new HTTPError(503, 'ERR_DRAINING', 'this peer is leaving', { 'retry-after': '1' })
+      await respond()
     } catch (error) {
-      this.#refuse(request, response, error)
+      this.#sendError(request, response, error)
     }
   }
 
   async #route(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const { routes, maxBodyBytes } = this.#options
-    const target = targetOf(request)
-    const below = this.#below(target?.path)
-    if (below === '') return this.#redirect(response)
-    const match = routes.find(request.method ?? '', below ?? '')
+    const target = parseTarget(request)
+    const routePath = this.#stripPrefix(target?.path)
+    if (routePath === '') return this.#redirect(response)
+    const match = routes.find(request.method ?? '', routePath ?? '')
     if (!('route' in match && match.route.anyHost)) this.#guard.checkSource(request)
     if (target === undefined) {
-      throw new Refusal(400, 'ERR_OPTION', `the request target must be a path, got ${JSON.stringify(request.url)}`)
+      throw new HTTPError(400, 'ERR_OPTION', `the request target must be a path, got ${JSON.stringify(request.url)}`)
     }
     const { path, query } = target
     if ('route' in match) {
       this.#guard.checkAccess(request, match.route)
-      this.#options.begun?.(match.route, response)
+      this.#options.onRouteStart?.(match.route, response)
       const parameters = { path: match.parameters, query: new URLSearchParams(query), root: this.#options.path }
-      return match.route.answer(new Exchange(request, response, parameters, maxBodyBytes))
+      return match.route.handler(new Exchange(request, response, parameters, maxBodyBytes))
     }
-    if (match.allowed.length === 0) throw new Refusal(404, 'ERR_KEY', `there is no route ${path}`)
+    if (match.allowed.length === 0) throw new HTTPError(404, 'ERR_KEY', `there is no route ${path}`)
     const allow = match.allowed.join(', ')
-    throw new Refusal(405, 'ERR_OPTION', `the method must be one of ${allow}, got ${request.method}`, { allow })
+    throw new HTTPError(405, 'ERR_OPTION', `the method must be one of ${allow}, got ${request.method}`, { allow })
   }
 
   /** The part of a path behind the one where the routes begin. Undefined if it is elsewhere. */
-  #below(path: string | undefined): string | undefined {
+  #stripPrefix(path: string | undefined): string | undefined {
     const { path: root = '' } = this.#options
     return path === root || path?.startsWith(`${root}/`) ? path.slice(root.length) : undefined
   }
@@ -263,8 +264,8 @@ export class Gateway {
     response.writeHead(308, { location: `./${name}/` }).end()
   }
 
-  #refuse(request: IncomingMessage, response: ServerResponse, error: unknown): void {
-    const { status, body, headers: more } = refusalOf(error)
+  #sendError(request: IncomingMessage, response: ServerResponse, error: unknown): void {
+    const { status, body, headers: more } = toHTTPError(error)
     log('%s %s: %d %s', request.method, request.url, status, error)
     if (response.headersSent || response.destroyed) return void response.destroy()
     // a connection with an unread body cannot be used again
@@ -276,7 +277,7 @@ export class Gateway {
     // a client that is still sending would lose the answer if the connection closed now
     response.write(text)
     const end = (): void => void response.end()
-    const timer = setTimeout(end, discardMs).unref()
+    const timer = setTimeout(end, discardBodyTimeoutMs).unref()
     response.on('close', () => clearTimeout(timer))
     request.on('end', end).resume()
   }
@@ -287,7 +288,7 @@ export class Gateway {
  *
  * `URL` is no help here: it resolves `..`, which is a valid key.
  */
-function targetOf(request: IncomingMessage): { readonly path: string; readonly query: string } | undefined {
+function parseTarget(request: IncomingMessage): { readonly path: string; readonly query: string } | undefined {
   const parts = /^(?:https?:\/\/([^/?#]+))?(\/[^?]*)?(?:\?(.*))?$/is.exec(request.url ?? '')
   const [, host, path, query = ''] = parts ?? []
   if (host !== undefined) request.headers.host = host

@@ -1,9 +1,9 @@
 import { createHash, timingSafeEqual } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
-import { bareSecret } from '../common/disk/text-files.js'
-import { warnOfIgnored } from '../common/ignored-option.js'
+import { trimSecret } from '../common/disk/text-files.js'
+import { warnIgnoredOption } from '../common/ignored-option.js'
 import { isLoopback, parseHost } from '../net/address/address.js'
-import { Refusal } from './errors.js'
+import { HTTPError } from './errors.js'
 import type { Route } from './routes.js'
 
 /** Settings of a {@link Guard}. */
@@ -33,9 +33,9 @@ export class Guard {
   constructor(options: GuardOptions) {
     this.#options = options
     this.#tokenHash = options.token === undefined ? undefined : hash(options.token)
-    if (options.private && this.writers === 'open') {
+    if (options.private && this.writeAccess === 'open') {
       const when = 'without a token on loopback, so any local user can read and write'
-      warnOfIgnored('http.private', when, 'set http.token, or --token for telepathine peer')
+      warnIgnoredOption('http.private', when, 'set http.token, or --token for telepathine peer')
     }
   }
 
@@ -46,18 +46,23 @@ export class Guard {
    */
   checkSource(request: IncomingMessage): void {
     const { host, origin } = request.headers
-    if (!this.#isOwn(host, request)) {
+    if (!this.#isAllowedHost(host, request)) {
       const rule = 'host must be an address of this peer or be listed in the http.hosts option'
-      throw new Refusal(403, 'ERR_DENIED', `${rule}, got ${quote(host)}`)
+      throw new HTTPError(403, 'ERR_DENIED', `${rule}, got ${quote(host)}`)
     }
-    if (origin !== undefined && origin !== `http://${host}` && origin !== `https://${host}` && !this.#isPage(origin)) {
+    if (
+      origin !== undefined &&
+      origin !== `http://${host}` &&
+      origin !== `https://${host}` &&
+      !this.#isProxyOrigin(origin)
+    ) {
       const rule = 'origin must be this peer, or a proxy whose host is listed in the http.hosts option'
-      throw new Refusal(403, 'ERR_DENIED', `${rule}, got ${quote(origin)}`)
+      throw new HTTPError(403, 'ERR_DENIED', `${rule}, got ${quote(origin)}`)
     }
   }
 
   /** Who may write: every client, clients with the token, or none. */
-  get writers(): 'open' | 'token' | 'never' {
+  get writeAccess(): 'open' | 'token' | 'never' {
     if (this.#tokenHash !== undefined) return 'token'
     return this.#options.isLocal ? 'open' : 'never'
   }
@@ -74,15 +79,15 @@ export class Guard {
 
   /** Whether the request may read the state of the cluster. */
   mayRead(request: IncomingMessage): boolean {
-    return this.#may(request, { writes: false })
+    return this.#hasAccess(request, { writes: false })
   }
 
   /** Whether the request may change something, and read what jobs contain. */
   mayWrite(request: IncomingMessage): boolean {
-    return this.#may(request, { writes: true })
+    return this.#hasAccess(request, { writes: true })
   }
 
-  #may(request: IncomingMessage, route: Pick<Route, 'writes'>): boolean {
+  #hasAccess(request: IncomingMessage, route: Pick<Route, 'writes'>): boolean {
     try {
       this.checkAccess(request, route)
       return true
@@ -93,20 +98,20 @@ export class Guard {
 
   /** Like {@link checkAccess}, for a token that was not sent as a header. */
   checkToken(given: string | undefined, route: Pick<Route, 'writes' | 'open'>): void {
-    if (route.open || this.#isToken(given)) return
+    if (route.open || this.#isValidToken(given)) return
     const { isLocal, private: isPrivate } = this.#options
     if (this.#tokenHash === undefined) {
       if (isLocal || !(route.writes || isPrivate)) return
       const reason = 'this peer is read-only: it accepts remote connections and has no token'
-      throw new Refusal(401, 'ERR_DENIED', reason, { 'www-authenticate': 'Bearer' })
+      throw new HTTPError(401, 'ERR_DENIED', reason, { 'www-authenticate': 'Bearer' })
     }
     if (!route.writes && !isPrivate) return
     const rule = "authorization must be Bearer followed by this peer's token"
-    throw new Refusal(401, 'ERR_DENIED', rule, { 'www-authenticate': 'Bearer' })
+    throw new HTTPError(401, 'ERR_DENIED', rule, { 'www-authenticate': 'Bearer' })
   }
 
-  #isOwn(host: string | undefined, request: IncomingMessage): boolean {
-    const name = hostOf(host)
+  #isAllowedHost(host: string | undefined, request: IncomingMessage): boolean {
+    const name = parseHostHeader(host)
     if (name === undefined) return false
     if (isLoopback(name) || this.#options.hosts.includes(name)) return true
     const { localAddress } = request.socket
@@ -114,12 +119,12 @@ export class Guard {
   }
 
   /** Whether the origin is a proxy that forwards requests with another `Host` than its own. */
-  #isPage(origin: string): boolean {
-    const name = hostOf(/^https?:\/\/([^/]+)$/.exec(origin)?.[1])
+  #isProxyOrigin(origin: string): boolean {
+    const name = parseHostHeader(/^https?:\/\/([^/]+)$/.exec(origin)?.[1])
     return name !== undefined && !isLoopback(name) && this.#options.pages?.includes(name) === true
   }
 
-  #isToken(given: string | undefined): boolean {
+  #isValidToken(given: string | undefined): boolean {
     // timingSafeEqual needs equal lengths, which hashes have
     return given !== undefined && this.#tokenHash !== undefined && timingSafeEqual(hash(given), this.#tokenHash)
   }
@@ -127,11 +132,11 @@ export class Guard {
 
 /** Hashes a token, without the quotes that some environment files keep around it. */
 function hash(token: string): Buffer {
-  return createHash('sha256').update(bareSecret(token, 'token')).digest()
+  return createHash('sha256').update(trimSecret(token, 'token')).digest()
 }
 
 /** The canonical host in a `Host` header. Undefined if it is invalid. */
-function hostOf(header: string | undefined): string | undefined {
+function parseHostHeader(header: string | undefined): string | undefined {
   try {
     return parseHost((header ?? '').replace(/:\d{1,5}$/, ''))
   } catch {

@@ -5,11 +5,11 @@ import type { PeerPort } from '../peer/port.js'
 export interface RunningApp {
   readonly name: string
   readonly want: { readonly run: boolean }
-  readonly peers: Readonly<Record<string, AppStanding>>
+  readonly peers: Readonly<Record<string, AppPeerStatus>>
 }
 
 /** The state of an app on a peer. */
-export interface AppStanding {
+export interface AppPeerStatus {
   readonly state: string
   readonly version: number | undefined
   readonly error: string | undefined
@@ -25,11 +25,11 @@ export interface HostedApps {
   expects(service: string): boolean
 }
 
-const none: HostedApps = { apps: () => [], processes: () => [], expects: () => false }
+const noApps: HostedApps = { apps: () => [], processes: () => [], expects: () => false }
 
 /** The hosts of each peer that have started, in that order. */
 function hostsOf(port: PeerPort): HostedApps[] {
-  return port.own(hostsOf, () => [])
+  return port.getOrCreate(hostsOf, () => [])
 }
 
 /** Registers a host. Returns a function that removes it. */
@@ -40,6 +40,6 @@ export function addHost(port: PeerPort, host: HostedApps): () => void {
 }
 
 /** The answers of the latest host; empty ones if the peer has none. */
-export function hostedOn(port: PeerPort): HostedApps {
-  return hostsOf(port).at(-1) ?? none
+export function getHostedApps(port: PeerPort): HostedApps {
+  return hostsOf(port).at(-1) ?? noApps
 }

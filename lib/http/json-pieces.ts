@@ -2,10 +2,10 @@
 import { toJSON } from './json.js'
 
 /** Each piece stands for a small amount of work. An empty one stands for work that has added no text. */
-export type Pieces = Iterable<string>
+export type JSONChunks = Iterable<string>
 
 /** An array. Undefined items are left out. */
-export function* listPieces(items: Iterable<unknown>): Pieces {
+export function* arrayChunks(items: Iterable<unknown>): JSONChunks {
   let comma = ''
   yield '['
   for (const item of items) {
@@ -17,14 +17,14 @@ export function* listPieces(items: Iterable<unknown>): Pieces {
 }
 
 /** An object with these fields, and behind them a large one. */
-export function* objectPieces(fields: Readonly<Record<string, string>>, name: string, large: Pieces): Pieces {
+export function* objectChunks(fields: Readonly<Record<string, string>>, name: string, large: JSONChunks): JSONChunks {
   yield toJSON({ ...fields, [name]: 0 }).slice(0, -'0}'.length)
   yield* large
   yield '}'
 }
 
 /** An object with a list for each name. Names with empty lists are left out. */
-export function* listsPieces(names: readonly string[], listOf: (name: string) => readonly unknown[]): Pieces {
+export function* arrayRecordChunks(names: readonly string[], listOf: (name: string) => readonly unknown[]): JSONChunks {
   let comma = ''
   yield '{'
   for (const name of inObjectOrder(names)) {
@@ -32,7 +32,7 @@ export function* listsPieces(names: readonly string[], listOf: (name: string) =>
     yield list.length === 0 ? '' : `${comma}${JSON.stringify(name)}:`
     if (list.length === 0) continue
     comma = ','
-    yield* listPieces(list)
+    yield* arrayChunks(list)
   }
   yield '}'
 }

@@ -7,11 +7,11 @@
  * - undefined, NaN and infinite numbers become null.
  */
 export function toJSON(value: unknown): string {
-  return JSON.stringify(value, replace) ?? 'null'
+  return JSON.stringify(value, replacer) ?? 'null'
 }
 
 /** Reads the value from `this`, because `value` is already the result of `toJSON()`, which a Buffer has. */
-function replace(this: unknown, key: string, value: unknown): unknown {
+function replacer(this: unknown, key: string, value: unknown): unknown {
   const original = (this as Record<string, unknown>)[key]
   if (typeof original !== 'object' || original === null) return typeof value === 'bigint' ? String(value) : value
   if (original instanceof Map || original instanceof Set) return [...original]

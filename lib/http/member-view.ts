@@ -24,7 +24,7 @@ export interface Member {
 }
 
 /** What the gossip state does not keep about a peer. Times are unix ms. */
-interface Sighting {
+interface MemberRecord {
   readonly firstSeen: number
   /** When it came up or went down. */
   since: number
@@ -36,7 +36,7 @@ interface Sighting {
 export class MemberView {
   readonly #port: PeerPort
   /** Bounded by the known peers. */
-  readonly #sightings = new Map<string, Sighting>()
+  readonly #records = new Map<string, MemberRecord>()
   readonly #startedAt: number
 
   constructor(port: PeerPort) {
@@ -48,16 +48,16 @@ export class MemberView {
     for (const notice of batch) {
       switch (notice.kind) {
         case 'peer:new':
-          this.#changed(notice.peer, 'up').metadata = decoded(notice.metadata)
+          this.#recordTransition(notice.peer, 'up').metadata = decodeMetadata(notice.metadata)
           break
         case 'peer:start':
-          if (this.#sightings.get(notice.peer)?.isUp !== true) this.#changed(notice.peer, 'up')
+          if (this.#records.get(notice.peer)?.isUp !== true) this.#recordTransition(notice.peer, 'up')
           break
         case 'peer:stop':
-          this.#changed(notice.peer, 'down')
+          this.#recordTransition(notice.peer, 'down')
           break
         case 'peer:forgotten':
-          this.#sightings.delete(notice.peer)
+          this.#records.delete(notice.peer)
           break
         default:
       }
@@ -75,18 +75,18 @@ export class MemberView {
   }
 
   /** Why this peer is running but not ready: its seeds reject it. */
-  get obstacle(): string | undefined {
-    return this.#port.state.refusals.obstacle
+  get notReadyReason(): string | undefined {
+    return this.#port.state.seedRejections.notReadyReason
   }
 
   /** This peer and all known peers, sorted by address and port. */
   all(): Member[] {
     const { name, state } = this.#port
     const others = this.#port.state.view.peers('all').flatMap((peer) => {
-      const { since = this.#startedAt, metadata } = this.#sightings.get(peer) ?? {}
-      return this.#member(peer, since, metadata)
+      const { since = this.#startedAt, metadata } = this.#records.get(peer) ?? {}
+      return this.#toMember(peer, since, metadata)
     })
-    const all = [...this.#member(name, this.#startedAt, state.metadata, { self: true }), ...others]
+    const all = [...this.#toMember(name, this.#startedAt, state.metadata, { self: true }), ...others]
     return all.sort((a, b) => (a.address === b.address ? a.port - b.port : a.address < b.address ? -1 : 1))
   }
 
@@ -97,30 +97,30 @@ export class MemberView {
 
   /** When this peer discovered another one. Unix ms. */
   firstSeen(peer: string): number {
-    return this.#sightings.get(peer)?.firstSeen ?? this.#startedAt
+    return this.#records.get(peer)?.firstSeen ?? this.#startedAt
   }
 
   /** Notes that a peer came up or went down. */
-  #changed(peer: string, change: 'up' | 'down'): Sighting {
+  #recordTransition(peer: string, change: 'up' | 'down'): MemberRecord {
     const [now, isUp] = [this.#port.clock.wall(), change === 'up']
-    const sighting = this.#sightings.get(peer) ?? { firstSeen: now, since: now, isUp, metadata: undefined }
-    this.#sightings.set(peer, sighting)
-    return Object.assign(sighting, { since: now, isUp })
+    const record = this.#records.get(peer) ?? { firstSeen: now, since: now, isUp, metadata: undefined }
+    this.#records.set(peer, record)
+    return Object.assign(record, { since: now, isUp })
   }
 
-  #member(name: string, since: number, metadata: unknown, { self = false } = {}): Member[] {
-    const standing = this.#port.state.view.peer(name)
-    if (!standing) return []
+  #toMember(name: string, since: number, metadata: unknown, { self = false } = {}): Member[] {
+    const peerView = this.#port.state.view.peer(name)
+    if (!peerView) return []
     const { host: address, port } = parseAddress(name)
-    const { state, incarnation } = standing
-    const problems = this.#port.owned(Diagnosis)?.of(name) ?? []
+    const { state, incarnation } = peerView
+    const problems = this.#port.getInstance(Diagnosis)?.problemsOf(name) ?? []
     const member = { name, address, port, state, self, incarnation, since, metadata }
     return [problems.length === 0 ? member : { ...member, problems }]
   }
 }
 
 /** Decodes metadata. Undefined if that fails, which an event of the peer reports. */
-function decoded(metadata: Uint8Array): unknown {
+function decodeMetadata(metadata: Uint8Array): unknown {
   try {
     return metadata.length === 0 ? undefined : decodeValue(metadata)
   } catch {

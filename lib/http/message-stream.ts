@@ -2,9 +2,9 @@ import type { Exchange } from './exchange.js'
 import { toJSON } from './json.js'
 
 /** Interval of keep-alive data on an idle stream. Proxies close a silent connection. */
-const pingMs = 15_000
+const pingIntervalMs = 15_000
 /** Largest backlog of a slow client. Beyond it, messages are dropped. */
-const unsentBytesMax = 4 << 20
+const maxBacklogBytes = 4 << 20
 
 /**
  * An answer that is a stream of JSON messages with a type. The format is NDJSON if the client accepts it, else
@@ -13,7 +13,7 @@ const unsentBytesMax = 4 << 20
 export class MessageStream {
   readonly #exchange: Exchange
   readonly #isNDJSON: boolean
-  readonly #ping: NodeJS.Timeout
+  readonly #pingTimer: NodeJS.Timeout
   #missed = 0
 
   constructor(exchange: Exchange) {
@@ -24,8 +24,8 @@ export class MessageStream {
     response.writeHead(200, { 'content-type': type, 'x-accel-buffering': 'no' })
     response.flushHeaders()
     const ping = this.#isNDJSON ? '\n' : ': ping\n\n'
-    this.#ping = setInterval(() => response.writableLength === 0 && response.write(ping), pingMs).unref()
-    signal.addEventListener('abort', () => clearInterval(this.#ping))
+    this.#pingTimer = setInterval(() => response.writableLength === 0 && response.write(ping), pingIntervalMs).unref()
+    signal.addEventListener('abort', () => clearInterval(this.#pingTimer))
     // No further message may come to report the loss.
     response.on('drain', () => this.#reportMissed())
   }
@@ -41,7 +41,7 @@ export class MessageStream {
    */
   write(type: string, fields: Readonly<Record<string, unknown>>): boolean {
     const { response } = this.#exchange
-    if (response.writableLength > unsentBytesMax) {
+    if (response.writableLength > maxBacklogBytes) {
       this.#missed++
       return false
     }
@@ -51,7 +51,7 @@ export class MessageStream {
 
   /** Ends the answer, after a message of type `end` if there are fields for it. */
   end(fields?: Readonly<Record<string, unknown>>): void {
-    clearInterval(this.#ping)
+    clearInterval(this.#pingTimer)
     this.#reportMissed()
     if (fields) this.#send('end', fields)
     this.#exchange.response.end()

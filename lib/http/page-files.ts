@@ -9,9 +9,9 @@ import { fileURLToPath } from 'node:url'
  * `build/bundle.ts`.
  */
 export async function readPage(
-  folder = fileURLToPath(new URL('../../dist/dashboard/', import.meta.url)),
+  dir = fileURLToPath(new URL('../../dist/dashboard/', import.meta.url)),
 ): Promise<ReadonlyMap<string, Buffer>> {
-  const names = await readdir(folder).catch((): string[] => [])
-  const read = names.map(async (name): Promise<[string, Buffer]> => [name, await readFile(join(folder, name))])
+  const names = await readdir(dir).catch((): string[] => [])
+  const read = names.map(async (name): Promise<[string, Buffer]> => [name, await readFile(join(dir, name))])
   return new Map(await Promise.all(read))
 }

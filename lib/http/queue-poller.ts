@@ -1,4 +1,4 @@
-import { within } from '../common/async/wait.js'
+import { raceTimeout } from '../common/async/wait.js'
 import { createDebug } from '../common/debug.js'
 import type { Clock } from '../common/time/clock.js'
 import type { Dispatcher, QueueInfo, QueueOverview } from '../work/index.js'
@@ -11,8 +11,8 @@ const intervalMs = 1_000
  * Minimum pause after an answer, as a multiple of the time it took. To count 20,000 dead letters, JetStream is busy for
  * 150 ms.
  */
-const pauseFactor = 9
-const pauseMsMax = 10_000
+const cooldownFactor = 9
+const maxCooldownMs = 10_000
 /** Readers wait for an answer this long. */
 const timeoutMs = 1_000
 
@@ -30,7 +30,7 @@ export class QueuePoller<Info = QueueInfo> {
   readonly #clock: Clock
   readonly #work: QueueSource<Info>
   /** The last answer, or the pending one. */
-  #answer: Promise<readonly Info[] | undefined> | undefined
+  #latestResult: Promise<readonly Info[] | undefined> | undefined
   #nextQueryAt = -Infinity
   #isPending = false
 
@@ -44,33 +44,33 @@ export class QueuePoller<Info = QueueInfo> {
    * answer within a second. Never rejects.
    */
   query(): Promise<readonly Info[] | undefined> | undefined {
-    if (!this.#work.hasQueue) return (this.#answer = undefined)
-    if (this.#isPending || this.#clock.now() < this.#nextQueryAt) return this.#answer
-    return (this.#answer = this.#queryEngine())
+    if (!this.#work.hasQueue) return (this.#latestResult = undefined)
+    if (this.#isPending || this.#clock.now() < this.#nextQueryAt) return this.#latestResult
+    return (this.#latestResult = this.#queryEngine())
   }
 
   #queryEngine(): Promise<readonly Info[] | undefined> {
     const startedAt = this.#clock.now()
     this.#nextQueryAt = startedAt + intervalMs
     this.#isPending = true
-    const answered = (counts: readonly Info[]): readonly Info[] => {
+    const onResult = (counts: readonly Info[]): readonly Info[] => {
       const now = this.#clock.now()
       this.#isPending = false
-      this.#nextQueryAt = Math.max(this.#nextQueryAt, now + Math.min(pauseFactor * (now - startedAt), pauseMsMax))
+      this.#nextQueryAt = Math.max(this.#nextQueryAt, now + Math.min(cooldownFactor * (now - startedAt), maxCooldownMs))
       // later readers get an answer that came after the timeout
-      this.#answer = Promise.resolve(counts)
+      this.#latestResult = Promise.resolve(counts)
       return counts
     }
-    const failed = (error: unknown): undefined => {
+    const onError = (error: unknown): undefined => {
       this.#isPending = false
       log('queue engine failed: %O', error)
     }
-    return within(this.#clock, timeoutMs, this.#work.queues().then(answered, failed))
+    return raceTimeout(this.#clock, timeoutMs, this.#work.queues().then(onResult, onError))
   }
 }
 
 /** Polls the overview. The dashboard asks too often for the full counts that the metrics have. */
-export function overviewPoller(clock: Clock, work: Dispatcher): QueuePoller<QueueOverview> {
+export function createOverviewPoller(clock: Clock, work: Dispatcher): QueuePoller<QueueOverview> {
   return new QueuePoller(clock, {
     get hasQueue() {
       return work.hasQueue

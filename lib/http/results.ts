@@ -1,15 +1,15 @@
 import { randomBytes } from 'node:crypto'
-import { Refusal } from './errors.js'
+import { HTTPError } from './errors.js'
 
 /** Time that a result is kept after its task has finished. */
-const keptMs = 10 * 60_000
+const retentionMs = 10 * 60_000
 /** Pending tasks and kept results together. */
-const resultsMax = 1_000
+const maxResults = 1_000
 /** Total size of kept results. Beyond it, the oldest are dropped. */
-const bytesMax = 64 << 20
+const maxBytes = 64 << 20
 
 /** A task whose client polls for the result, or the result. */
-export interface Result {
+export interface AsyncResult {
   readonly token: string
   readonly cancel: () => void
   /** The answer for the client, as JSON. Undefined while the task is in progress. */
@@ -17,8 +17,8 @@ export interface Result {
 }
 
 /** Results that clients fetch later with a token. Tokens are random, so they also control access. */
-export class Results {
-  readonly #results = new Map<string, Result & { expires?: NodeJS.Timeout }>()
+export class AsyncResults {
+  readonly #results = new Map<string, AsyncResult & { expires?: NodeJS.Timeout }>()
   #bytes = 0
 
   /**
@@ -26,46 +26,46 @@ export class Results {
    *
    * @throws Refusal 503 if too many are in progress
    */
-  add(cancel: () => void): Result {
-    if (this.#results.size >= resultsMax && !this.#dropOldest()) {
-      const message = `at most ${resultsMax} asynchronous tasks can be in progress`
-      throw new Refusal(503, 'ERR_OVERLOAD', message, { 'retry-after': '1' })
+  add(cancel: () => void): AsyncResult {
+    if (this.#results.size >= maxResults && !this.#dropOldest()) {
+      const message = `at most ${maxResults} asynchronous tasks can be in progress`
+      throw new HTTPError(503, 'ERR_OVERLOAD', message, { 'retry-after': '1' })
     }
     const token = randomBytes(18).toString('base64url')
-    const result: Result = { token, cancel, outcome: undefined }
+    const result: AsyncResult = { token, cancel, outcome: undefined }
     this.#results.set(token, result)
     return result
   }
 
   /** Keeps the answer of a finished task. */
-  settle(result: Result, status: number, text: string): void {
-    const kept = this.#results.get(result.token)
-    if (!kept) return
-    kept.outcome = { status, text }
+  settle(result: AsyncResult, status: number, text: string): void {
+    const stored = this.#results.get(result.token)
+    if (!stored) return
+    stored.outcome = { status, text }
     this.#bytes += text.length
-    kept.expires = setTimeout(() => this.remove(result), keptMs).unref()
+    stored.expires = setTimeout(() => this.remove(result), retentionMs).unref()
     // keeps finished tasks in the order in which they finished
     this.#results.delete(result.token)
-    this.#results.set(result.token, kept)
-    while (this.#bytes > bytesMax && this.#dropOldest()) continue
+    this.#results.set(result.token, stored)
+    while (this.#bytes > maxBytes && this.#dropOldest()) continue
   }
 
   has(token: string): boolean {
     return this.#results.has(token)
   }
 
-  find(token: string): Result {
+  find(token: string): AsyncResult {
     const result = this.#results.get(token)
     if (result) return result
-    throw unknownTask()
+    throw unknownTaskError()
   }
 
-  remove(result: Result): void {
-    const kept = this.#results.get(result.token)
-    if (!kept) return
+  remove(result: AsyncResult): void {
+    const stored = this.#results.get(result.token)
+    if (!stored) return
     this.#results.delete(result.token)
-    this.#bytes -= kept.outcome?.text.length ?? 0
-    clearTimeout(kept.expires)
+    this.#bytes -= stored.outcome?.text.length ?? 0
+    clearTimeout(stored.expires)
   }
 
   /** Cancels all tasks and drops all results. */
@@ -87,6 +87,6 @@ export class Results {
 }
 
 /** The answer for an unknown token. */
-export function unknownTask(): Refusal {
-  return new Refusal(404, 'ERR_KEY', 'no task has this token, or its result was dropped')
+export function unknownTaskError(): HTTPError {
+  return new HTTPError(404, 'ERR_KEY', 'no task has this token, or its result was dropped')
 }

@@ -2,7 +2,7 @@ import type { PeerPort } from '../peer/port.js'
 import type { Exchange } from './exchange.js'
 
 /** The content of a body, for the OpenAPI description. */
-export interface Content {
+export interface BodySpec {
   /** Default `application/json`. */
   readonly type?: string
   /** A JSON Schema. Default: any value. */
@@ -31,20 +31,20 @@ export interface Route {
   readonly query?: readonly string[]
   readonly headers?: readonly string[]
   /** The body of the request, if it has one. */
-  readonly takes?: Content
+  readonly requestBody?: BodySpec
   /** The successful answers by status. Null: without a body. Default: 200 with JSON. */
-  readonly gives?: Readonly<Record<number, Content | null>>
+  readonly responses?: Readonly<Record<number, BodySpec | null>>
   /** Handles a request. An error that it throws becomes the answer; see `errors.ts`. */
-  readonly answer: (exchange: Exchange) => void | Promise<void>
+  readonly handler: (exchange: Exchange) => void | Promise<void>
 }
 
 /** The result of a lookup: a route with its path parameters, or the methods that the path supports. */
-export type Match =
+export type RouteMatch =
   | { readonly route: Route; readonly parameters: ReadonlyMap<string, string> }
   | { readonly allowed: readonly string[] }
 
 /** The routes of one peer. Each part of the peer adds its own. The first match wins. */
-export class Routes {
+export class RouteTable {
   readonly #routes: { readonly route: Route; readonly pattern: RegExp; readonly names: readonly string[] }[] = []
 
   /** All routes, in the order in which they were added. */
@@ -54,7 +54,7 @@ export class Routes {
 
   /** Adds routes. Returns a function that removes them. */
   add(routes: readonly Route[]): () => void {
-    const added = routes.map((route) => ({ route, ...compile(route.path) }))
+    const added = routes.map((route) => ({ route, ...compilePath(route.path) }))
     this.#routes.push(...added)
     return () => {
       for (const each of added) {
@@ -65,7 +65,7 @@ export class Routes {
   }
 
   /** Finds the route for a path that is not decoded yet. HEAD uses the route of GET. */
-  find(method: string, path: string): Match {
+  find(method: string, path: string): RouteMatch {
     const wanted = method === 'HEAD' ? 'GET' : method
     const allowed = new Set<string>()
     for (const { route, pattern, names } of this.#routes) {
@@ -83,12 +83,12 @@ export class Routes {
 }
 
 /** The routes of a peer. They exist without HTTP too, so its parts can add theirs at any time. */
-export function routesOf(port: PeerPort): Routes {
-  return port.own(Routes, () => new Routes())
+export function routesOf(port: PeerPort): RouteTable {
+  return port.getOrCreate(RouteTable, () => new RouteTable())
 }
 
 /** Converts the path of a route to a regular expression. Paths are constants of this library. */
-function compile(path: string): { pattern: RegExp; names: string[] } {
+function compilePath(path: string): { pattern: RegExp; names: string[] } {
   const names: string[] = []
   const source = path.replaceAll('.', String.raw`\.`).replaceAll(/:(\w+)(\*?)/g, (_, name: string, rest: string) => {
     names.push(name)

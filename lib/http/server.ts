@@ -1,23 +1,23 @@
 import { setMaxListeners } from 'node:events'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
-import { familiesOf } from '../metrics/families.js'
+import { getMetricFamilies } from '../metrics/families.js'
 import { EventLoopMonitor } from '../metrics/event-loop.js'
 import { peerFamilies } from '../metrics/peer.js'
 import { problemFamilies } from '../metrics/problems.js'
 import { sharedFamilies } from '../metrics/shared.js'
-import { Shared } from '../maps/shared.js'
+import { SharedRegistry } from '../maps/shared.js'
 import { entityFamilies } from '../metrics/entities.js'
 import { queueFamilies } from '../metrics/queue.js'
 import { workFamilies } from '../metrics/work.js'
 import type { HTTPService } from '../peer/serving/http.js'
 import { PortCloser } from '../peer/serving/port-closer.js'
 import type { PeerPort } from '../peer/port.js'
-import { type Dispatcher, dispatcherOf } from '../work/dispatcher.js'
+import { type Dispatcher, createDispatcherForPort } from '../work/dispatcher.js'
 import { MessageRouter } from '../work/wire/message-router.js'
-import { hostedOn } from './hosted.js'
+import { getHostedApps } from './hosted.js'
 import { MemberView } from './member-view.js'
-import { overviewPoller, QueuePoller } from './queue-poller.js'
+import { createOverviewPoller, QueuePoller } from './queue-poller.js'
 import { Gateway, type UpgradeHandler } from './gateway.js'
 import { Guard, type GuardOptions } from './guard.js'
 import { LiveFeed } from './live/feed.js'
@@ -54,11 +54,11 @@ export class HTTPServer implements HTTPService {
   readonly #members: MemberView
   readonly #gateway: Gateway
   readonly #feed: LiveFeed
-  readonly #offs: (() => void)[] = []
+  readonly #cleanups: (() => void)[] = []
   readonly #work: Dispatcher
   readonly #closing = new AbortController()
   /** The requests that a stop with `grace` waits for. */
-  readonly #awaited = new WeakSet<ServerResponse>()
+  readonly #awaitedOnShutdown = new WeakSet<ServerResponse>()
   #isDraining = false
 
   constructor(port: PeerPort, options: HTTPServerOptions) {
@@ -66,18 +66,20 @@ export class HTTPServer implements HTTPService {
     setMaxListeners(0, this.#closing.signal)
     const routes = routesOf(port)
     const ownGuard = new Guard(options)
-    this.#work = dispatcherOf(port)
+    this.#work = createDispatcherForPort(port)
     this.#members = new MemberView(port)
-    this.#offs.push(port.observe(this.#members))
+    this.#cleanups.push(port.observe(this.#members))
     const queue = new QueuePoller(port.clock, this.#work)
-    this.#feed = new LiveFeed({ port, members: this.#members, queue: overviewPoller(port.clock, this.#work) })
-    this.#offs.push(
-      measure(port, queue),
-      port.stops.add({ needsCalls: () => this.#gateway.responses().some((each) => this.#awaited.has(each)) }),
+    this.#feed = new LiveFeed({ port, members: this.#members, queue: createOverviewPoller(port.clock, this.#work) })
+    this.#cleanups.push(
+      startMetrics(port, queue),
+      port.shutdown.add({
+        hasWorkOutsideHandlers: () => this.#gateway.responses().some((each) => this.#awaitedOnShutdown.has(each)),
+      }),
       routes.add([
         ...pageRoutes({
           members: this.#members,
-          processes: () => hostedOn(port).processes(),
+          processes: () => getHostedApps(port).processes(),
           now: () => port.clock.wall(),
           checkRead: (request) => ownGuard.checkAccess(request, { writes: false }),
         }),
@@ -91,7 +93,7 @@ export class HTTPServer implements HTTPService {
         ...eventRoutes(port, this.#closing.signal),
         ...jobRoutes(
           this.#work,
-          (service, target) => this.#isAway(port, service, target),
+          (service, target) => this.#isTemporarilyUnavailable(port, service, target),
           this.#closing.signal,
           () => (port.hasJoined ? undefined : port.peer.joined()),
         ),
@@ -99,21 +101,21 @@ export class HTTPServer implements HTTPService {
         ...scheduleRoutes(this.#work, (request) => ownGuard.mayWrite(request)),
         ...entityRoutes(this.#work),
         ...this.#feed.routes,
-        ...metricRoutes(familiesOf(port), options.processMetrics),
+        ...metricRoutes(getMetricFamilies(port), options.processMetrics),
         ...openapiRoutes(routes),
         ...(options.legacy ? legacyRoutes(port.peer, this.#members) : []),
       ]),
     )
     const live: UpgradeHandler = (request, socket, head, guard) => this.#feed.accept(request, socket, head, guard)
-    const begun = (route: Route, response: ServerResponse): void => this.#begun(port, route, response)
-    this.#gateway = new Gateway({ ...options, routes, begun, webSockets: new Map([['/live', live]]) })
+    const onRouteStart = (route: Route, response: ServerResponse): void => this.#onRouteStart(port, route, response)
+    this.#gateway = new Gateway({ ...options, routes, onRouteStart, webSockets: new Map([['/live', live]]) })
   }
 
   /** New reads during the grace neither prolong it nor close the port: monitors poll, and proxies repeat them. */
-  #begun(port: PeerPort, { method, gives }: Route, response: ServerResponse): void {
-    if (method !== 'GET') PortCloser.of(port).requested()
-    else if (port.stops.isFinishing || gives?.[200]?.type === 'text/event-stream') return
-    this.#awaited.add(response)
+  #onRouteStart(port: PeerPort, { method, responses }: Route, response: ServerResponse): void {
+    if (method !== 'GET') PortCloser.of(port).onRequest()
+    else if (port.shutdown.isFinishing || responses?.[200]?.type === 'text/event-stream') return
+    this.#awaitedOnShutdown.add(response)
   }
 
   accept(socket: Socket, head: Uint8Array): void {
@@ -129,14 +131,16 @@ export class HTTPServer implements HTTPService {
   }
 
   /** Whether a missing worker is likely to return: it served before, or its app is to run. */
-  #isAway(port: PeerPort, service: string, target: string | undefined): boolean {
+  #isTemporarilyUnavailable(port: PeerPort, service: string, target: string | undefined): boolean {
     if (target !== undefined) {
       return (
         this.#work.knows(service, target) ||
-        (hostedOn(port).expects(service) && port.state.view.peer(target) !== undefined)
+        (getHostedApps(port).expects(service) && port.state.view.peer(target) !== undefined)
       )
     }
-    return this.#work.workers(service).length === 0 && (hostedOn(port).expects(service) || this.#work.knows(service))
+    return (
+      this.#work.workers(service).length === 0 && (getHostedApps(port).expects(service) || this.#work.knows(service))
+    )
   }
 
   drain(): void {
@@ -149,14 +153,14 @@ export class HTTPServer implements HTTPService {
     this.#feed.close()
     await this.#gateway.close(lingerMs)
     await this.#work.stop()
-    for (const off of this.#offs) off()
+    for (const off of this.#cleanups) off()
   }
 }
 
 /** Starts the metrics that cost time on every call. Returns a function that stops them. */
-function measure(port: PeerPort, queue: QueuePoller): () => void {
-  const router = (): MessageRouter | undefined => port.owned(MessageRouter)
-  router()?.measure()
+function startMetrics(port: PeerPort, queue: QueuePoller): () => void {
+  const router = (): MessageRouter | undefined => port.getInstance(MessageRouter)
+  router()?.enableMetrics()
   const loop = new EventLoopMonitor()
   loop.start()
   const work = [
@@ -164,9 +168,9 @@ function measure(port: PeerPort, queue: QueuePoller): () => void {
     ...entityFamilies(() => router()?.entities),
     ...queueFamilies(() => queue.query()),
   ]
-  const shared = sharedFamilies(port.owned(Shared) as Shared)
+  const shared = sharedFamilies(port.getInstance(SharedRegistry) as SharedRegistry)
   const own = [...peerFamilies(port.counters), ...problemFamilies(port.problems)]
-  const off = familiesOf(port).add([...own, ...shared, ...work, ...loop.families])
+  const off = getMetricFamilies(port).add([...own, ...shared, ...work, ...loop.families])
   return () => {
     loop.stop()
     off()

@@ -1,34 +1,34 @@
-import { describe } from '../common/arguments.js'
+import { describeValue } from '../common/arguments.js'
 import type { Clock } from '../common/time/clock.js'
 import type { Report, Reporter } from '../common/warnings.js'
 import { entryOverheadBytes } from '../gossip/config.js'
 import type { Gossip } from '../gossip/gossip.js'
 import type { Table } from '../gossip/tables/table.js'
-import { sharesMax } from './share-sums.js'
+import { maxShares } from './share-sums.js'
 
 /** About what a share counts toward `maxSharedBytes`. */
-const shareBytes = entryOverheadBytes + 24
+const estimatedShareBytes = entryOverheadBytes + 24
 /** Existing shares can't be merged without downtime, so the warning comes early. */
 const warningFraction = 1 / 5
 /** A share can arrive before its peer is known, so a check waits this long for the member list to catch up. */
 const checkDelayMs = 5_000
 /** While its cause persists, the warning is counted and listed as a problem again at this interval. */
-const repeatMs = 120_000
+const warningIntervalMs = 120_000
 
-const cleanup = 'to free the existing shares, delete or collapse the counters (see docs/shared.md)'
+const cleanupAdvice = 'to free the existing shares, delete or collapse the counters (see docs/shared.md)'
 
 /** The dependencies of {@link CounterGrowth}. */
-export interface CounterGrowthDeps {
+export interface CounterGrowthMonitorDeps {
   readonly gossip: Gossip
   readonly clock: Clock
   readonly reporter: Reporter
 }
 
 /** Warns well before the shares that restarts leave in counters reach a limit. It never scans the counters. */
-export class CounterGrowth {
+export class CounterGrowthMonitor {
   /** Whether there are so many shares that a warning may be needed. */
   isCheckDue = false
-  readonly #deps: CounterGrowthDeps
+  readonly #deps: CounterGrowthMonitorDeps
   #shares = 0
   /** At index `n`, the number of counters that have more than `n` shares. */
   readonly #countersAbove: number[] = []
@@ -40,7 +40,7 @@ export class CounterGrowth {
   #cancelTimer: (() => void) | undefined
   #warnedAt = -Infinity
 
-  constructor(deps: CounterGrowthDeps) {
+  constructor(deps: CounterGrowthMonitorDeps) {
     this.#deps = deps
   }
 
@@ -49,7 +49,7 @@ export class CounterGrowth {
     const { size } = counter
     this.#shares++
     this.#countersAbove[size - 1] = (this.#countersAbove[size - 1] ?? 0) + 1
-    if (size >= sharesMax / 2) this.#largest = counter
+    if (size >= maxShares / 2) this.#largest = counter
     if (size === 1 || this.isCheckDue) return
     this.isCheckDue = counter === this.#largest || this.#isExcessive(1)
     this.#scheduleCheck()
@@ -59,7 +59,7 @@ export class CounterGrowth {
   removed(counter: Table): void {
     this.#shares--
     ;(this.#countersAbove[counter.size] as number)--
-    if (counter === this.#largest && counter.size < sharesMax / 2) this.#largest = undefined
+    if (counter === this.#largest && counter.size < maxShares / 2) this.#largest = undefined
   }
 
   /** Warnings wait until the peer is running, because only then are they listed as problems. */
@@ -76,7 +76,7 @@ export class CounterGrowth {
 
   #countWriters(): void {
     const { tables, view } = this.#deps.gossip
-    this.#expectedShares = Math.max(this.#expectedShares, tables.peersMost, view.liveWriterIds)
+    this.#expectedShares = Math.max(this.#expectedShares, tables.peakPeerCount, view.liveWriterIds)
   }
 
   /** Warns if needed. Repeats while there are many shares, because maps can use up the rest of the limit. */
@@ -86,7 +86,7 @@ export class CounterGrowth {
     this.isCheckDue = this.#largest !== undefined || this.#isExcessive(1)
     if (!this.isCheckDue) return
     this.#countWriters()
-    const usage = clock.now() < this.#warnedAt + repeatMs ? undefined : this.#describeUsage(gossip)
+    const usage = clock.now() < this.#warnedAt + warningIntervalMs ? undefined : this.#describeUsage(gossip)
     this.#scheduleCheck()
     if (usage === undefined) return
     this.#warnedAt = clock.now()
@@ -95,11 +95,11 @@ export class CounterGrowth {
 
   #describeUsage({ view, tables, lastWrites, writerIds }: Gossip): string | undefined {
     if (this.#largest !== undefined) {
-      return `the counter ${describe(this.#largest.name)} has ${this.#largest.size} of at most ${sharesMax} shares`
+      return `the counter ${describeValue(this.#largest.name)} has ${this.#largest.size} of at most ${maxShares} shares`
     }
     const { valueBytes, limitBytes } = tables.stats
     // A process that adds to the shares on its disk with every start may never live long enough to count its peers.
-    const growsDisk = lastWrites.areTablesSaved && (!view.config.counterHandoff || writerIds.hasCreatedEarly)
+    const growsDisk = lastWrites.areTablesSaved && (!view.config.counterHandoff || writerIds.hasCreatedBeforeJoin)
     // Peers that never add make the expected number too high, so it is ignored once half of the limit is used.
     const isGrowing = view.hasJoined && (2 * valueBytes >= limitBytes || this.#isExcessive(this.#expectedShares))
     if (!growsDisk && !isGrowing) return undefined
@@ -111,13 +111,13 @@ export class CounterGrowth {
     if (!view.config.counterHandoff) {
       return {
         cause: `${usage}, and each restarted process adds more`,
-        remedy: `enable the counterHandoff option, or raise maxSharedBytes; ${cleanup}`,
+        remedy: `enable the counterHandoff option, or raise maxSharedBytes; ${cleanupAdvice}`,
       }
     }
-    if (writerIds.hasCreatedEarly) {
+    if (writerIds.hasCreatedBeforeJoin) {
       return {
         cause: `${usage}, probably because processes call add() before they have joined, as this one did`,
-        remedy: `counterHandoff only works if you await joined() before the first add(); ${cleanup}`,
+        remedy: `counterHandoff only works if you await joined() before the first add(); ${cleanupAdvice}`,
       }
     }
     const count = this.#expectedShares
@@ -131,7 +131,7 @@ export class CounterGrowth {
       cause:
         `${usage}, although counterHandoff is on: probably some processes call add() before joined(), exit without ` +
         'stop(), all restart together, or have run without the option',
-      remedy: `await joined() and stop() in every process, and keep one with counterHandoff running; ${cleanup}`,
+      remedy: `await joined() and stop() in every process, and keep one with counterHandoff running; ${cleanupAdvice}`,
     }
   }
 
@@ -139,7 +139,7 @@ export class CounterGrowth {
   #bytesBeyond(count: number): number {
     let shares = this.#shares
     for (let n = 0; n < count; n++) shares -= this.#countersAbove[n] ?? 0
-    return shares * shareBytes
+    return shares * estimatedShareBytes
   }
 
   #isExcessive(expectedShares: number): boolean {

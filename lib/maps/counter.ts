@@ -1,11 +1,11 @@
 import { EventEmitter } from 'node:events'
-import { refuse } from '../common/arguments.js'
-import { headBytes } from '../gossip/tables/record.js'
+import { invalidArgument } from '../common/arguments.js'
+import { recordHeaderBytes } from '../gossip/tables/record.js'
 import type { Table } from '../gossip/tables/table.js'
 import { encodeValue } from '../common/codec/values.js'
-import { afterListenerChange, type Handle, type Handles } from './handles.js'
-import { printAs } from './printing.js'
-import { shareAt, shareBytesMax, sharesMax } from './share-sums.js'
+import { afterListenerChange, type Handle, type HandleCache } from './handles.js'
+import { defineInspect } from './printing.js'
+import { shareAt, maxShareBytes, maxShares } from './share-sums.js'
 import type { SharedTables } from './shared-tables.js'
 
 /** The events emitted by a {@link Counter}. */
@@ -22,25 +22,25 @@ export class Counter extends EventEmitter<CounterEvents> {
   /** The counter's name. */
   readonly name: string
   readonly #shared: SharedTables
-  readonly #handles: Pick<Handles<Handle>, 'review'>
+  readonly #handles: Pick<HandleCache<Handle>, 'updateRetention'>
   /** Undefined while the name has no entries. */
   #table: Table | undefined
   /** The value that was read last, and the table's `changes` at that time. */
   #sum = 0
-  #summedAt = -1
+  #summedAtChange = -1
   /** The sum that listeners know. */
   #reported: number | undefined
   #isReporting = false
 
   static {
-    afterListenerChange(this.prototype, (handle) => handle.#handles.review(handle))
-    printAs(this.prototype, (counter) =>
+    afterListenerChange(this.prototype, (handle) => handle.#handles.updateRetention(handle))
+    defineInspect(this.prototype, (counter) =>
       #table in counter ? { kind: 'Counter', name: counter.name, value: counter.value } : undefined,
     )
   }
 
   /** @internal */
-  constructor(shared: SharedTables, handles: Pick<Handles<Handle>, 'review'>, name: string) {
+  constructor(shared: SharedTables, handles: Pick<HandleCache<Handle>, 'updateRetention'>, name: string) {
     super()
     this.name = name
     this.#shared = shared
@@ -51,13 +51,13 @@ export class Counter extends EventEmitter<CounterEvents> {
   /** @internal */
   attach(table: Table | undefined): void {
     this.#table = table
-    this.#summedAt = -1
+    this.#summedAtChange = -1
   }
 
   /** @internal */
   changed(): void {
     if (this.listenerCount('change') === 0) this.#reported = undefined
-    else if (!this.#isReporting) this.#shared.later(() => this.#report())
+    else if (!this.#isReporting) this.#shared.defer(() => this.#report())
     this.#isReporting = this.listenerCount('change') > 0
   }
 
@@ -65,8 +65,8 @@ export class Counter extends EventEmitter<CounterEvents> {
   get value(): number {
     const table = this.#table
     if (table === undefined) return 0
-    if (this.#summedAt !== table.changes) this.#sum = this.#shared.sums.of(table)
-    this.#summedAt = table.changes
+    if (this.#summedAtChange !== table.changes) this.#sum = this.#shared.totals.get(table)
+    this.#summedAtChange = table.changes
     return this.#sum
   }
 
@@ -81,20 +81,30 @@ export class Counter extends EventEmitter<CounterEvents> {
    */
   add(amount = 1): boolean {
     this.#shared.peer.checkName(this.name, 'name')
-    if (!Number.isFinite(amount)) throw refuse('amount', amount, 'a finite number', 'ERR_VALUE')
+    if (!Number.isFinite(amount)) throw invalidArgument('amount', amount, 'a finite number', 'ERR_VALUE')
     const table = this.#table
     const writerId = this.#shared.peer.gossip.writerIds.use()
-    if (table !== undefined && table.size >= sharesMax && this.#shared.read(table, writerId) === undefined) {
-      throw refuse(`number of processes that added to ${this.name}`, table.size, `below ${sharesMax}`, 'ERR_TOO_LARGE')
+    if (table !== undefined && table.size >= maxShares && this.#shared.read(table, writerId) === undefined) {
+      throw invalidArgument(
+        `number of processes that added to ${this.name}`,
+        table.size,
+        `below ${maxShares}`,
+        'ERR_TOO_LARGE',
+      )
     }
     const former = table === undefined ? 0 : shareAt(table, table.find(writerId))
     const share = former + amount
     // Only a huge amount needs a check of the sum: near the largest number, rounding absorbs any smaller amount.
     const isRisky = table !== undefined && Math.abs(amount) > 1e290
-    if (!Number.isFinite(share) || (isRisky && !this.#shared.sums.staysFinite(table, former, share))) {
-      throw refuse('amount', amount, `a number that keeps ${this.name} finite`, 'ERR_VALUE')
+    if (!Number.isFinite(share) || (isRisky && !this.#shared.totals.staysFinite(table, former, share))) {
+      throw invalidArgument('amount', amount, `a number that keeps ${this.name} finite`, 'ERR_VALUE')
     }
-    return this.#shared.write(this.#writable(), writerId, encodeValue(share, shareBytesMax, headBytes), undefined)
+    return this.#shared.write(
+      this.#getOrCreateTable(),
+      writerId,
+      encodeValue(share, maxShareBytes, recordHeaderBytes),
+      undefined,
+    )
   }
 
   /**
@@ -108,11 +118,11 @@ export class Counter extends EventEmitter<CounterEvents> {
   delete(): boolean {
     this.#shared.peer.checkName(this.name, 'name')
     const writerIds = [...this.#shared.keys(this.#table)]
-    for (const writerId of writerIds) this.#shared.delete(this.#writable(), writerId)
+    for (const writerId of writerIds) this.#shared.delete(this.#getOrCreateTable(), writerId)
     return writerIds.length > 0
   }
 
-  #writable(): Table {
+  #getOrCreateTable(): Table {
     return this.#table ?? this.#shared.create('C', this.name)
   }
 

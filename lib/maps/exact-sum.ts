@@ -9,7 +9,7 @@ export class ExactSum {
   #large: ExactSum | undefined
 
   add(term: number): this {
-    if (Math.abs(term) < largeMin) return this.#add(term)
+    if (Math.abs(term) < largeThreshold) return this.#add(term)
     ;(this.#large ??= new ExactSum()).#add(term / largeScale)
     return this
   }
@@ -58,4 +58,4 @@ export class ExactSum {
 }
 
 const largeScale = 2 ** 64
-const largeMin = Number.MAX_VALUE / largeScale
+const largeThreshold = Number.MAX_VALUE / largeScale

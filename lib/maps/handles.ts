@@ -12,11 +12,11 @@ export interface Handle {
  * The handles of one kind, by name. A name has one handle for as long as the program can tell. A handle that can be
  * made again is held weakly, because it takes more memory than a small table, and a program may read ever new names.
  */
-export class Handles<T extends Handle> {
+export class HandleCache<T extends Handle> {
   readonly #create: (name: string) => T
-  readonly #kept = new Map<string, T>()
+  readonly #retained = new Map<string, T>()
   readonly #all = new Map<string, WeakRef<T>>()
-  readonly #collected = new FinalizationRegistry<string>((name) => {
+  readonly #finalizer = new FinalizationRegistry<string>((name) => {
     // The name may have a new handle by now.
     if (this.find(name) === undefined) this.#all.delete(name)
   })
@@ -31,30 +31,30 @@ export class Handles<T extends Handle> {
     if (handle !== undefined) return handle
     handle = this.#create(name)
     this.#all.set(name, new WeakRef(handle))
-    this.#collected.register(handle, name)
-    this.review(handle)
+    this.#finalizer.register(handle, name)
+    this.updateRetention(handle)
     return handle
   }
 
   find(name: string): T | undefined {
-    return this.#kept.get(name) ?? this.#all.get(name)?.deref()
+    return this.#retained.get(name) ?? this.#all.get(name)?.deref()
   }
 
   /** The handles that are held strongly. */
-  get kept(): ReadonlyMap<string, T> {
-    return this.#kept
+  get retained(): ReadonlyMap<string, T> {
+    return this.#retained
   }
 
   /** Holds a handle strongly while it has listeners, settings or other state, which garbage collection would lose. */
-  review(handle: T): void {
-    const isNeeded = handle.isInUse === true || handle.eventNames().length > 0 || limited.has(handle)
-    if (isNeeded) this.#kept.set(handle.name, handle)
-    else this.#kept.delete(handle.name)
+  updateRetention(handle: T): void {
+    const isNeeded = handle.isInUse === true || handle.eventNames().length > 0 || handlesWithListenerLimit.has(handle)
+    if (isNeeded) this.#retained.set(handle.name, handle)
+    else this.#retained.delete(handle.name)
   }
 }
 
 /** The handles that got `setMaxListeners`. Their limit may equal a default that changes later. */
-const limited = new WeakSet<Handle>()
+const handlesWithListenerLimit = new WeakSet<Handle>()
 
 /** The methods that change an emitter's listeners. `once` and `prependOnceListener` go through these methods. */
 const listenerMethods = [
@@ -75,7 +75,7 @@ export function afterListenerChange<T extends Handle>(prototype: T, changed: (ha
   for (const method of listenerMethods) {
     function value(this: T, ...values: unknown[]): T {
       Reflect.apply(EventEmitter.prototype[method], this, values)
-      if (method === 'setMaxListeners') limited.add(this)
+      if (method === 'setMaxListeners') handlesWithListenerLimit.add(this)
       changed(this)
       return this
     }

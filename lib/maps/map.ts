@@ -3,19 +3,19 @@
  * `lib/gossip/tables/winner.ts` decides which of two writes to a key wins.
  */
 import { EventEmitter } from 'node:events'
-import { refuse } from '../common/arguments.js'
+import { invalidArgument } from '../common/arguments.js'
 import { OptionReader } from '../common/options.js'
 import type { BorrowedBytes } from '../common/pure/borrowed.js'
-import { checkDuration, checkMoment } from '../common/time/times.js'
-import { nameBytesMax } from '../gossip/identity.js'
-import { headBytes } from '../gossip/tables/record.js'
-import { State, type Reading, type Table } from '../gossip/tables/table.js'
+import { checkDuration, checkTimestamp } from '../common/time/times.js'
+import { maxNameBytes } from '../gossip/identity.js'
+import { recordHeaderBytes } from '../gossip/tables/record.js'
+import { State, type TableEntry, type Table } from '../gossip/tables/table.js'
 import { type Stream, streamOptions, type StreamOptions } from '../peer/events/stream.js'
 import { stampBytes } from '../peer/stamps.js'
-import { compile } from '../peer/events/topics.js'
+import { compilePattern } from '../peer/events/topics.js'
 import { encodeValue } from '../common/codec/values.js'
-import { afterListenerChange, type Handle, type Handles } from './handles.js'
-import { printAs } from './printing.js'
+import { afterListenerChange, type Handle, type HandleCache } from './handles.js'
+import { defineInspect } from './printing.js'
 import type { SharedTables } from './shared-tables.js'
 
 const mapOptions = new OptionReader<SharedMapOptions>(['deletionMS'])
@@ -52,7 +52,7 @@ export interface SharedMapEvents<V = unknown> {
 }
 
 /** Room that a value needs when it is copied for release 1.1.0: flags and the name of its writer. */
-const takenOverBytes = headBytes - stampBytes + 2 + nameBytesMax
+const copyOverheadBytes = recordHeaderBytes - stampBytes + 2 + maxNameBytes
 
 /**
  * A map shared by all peers in a cluster. Any peer can write to it, and reads come from a local copy without a network
@@ -67,21 +67,21 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
   /** The map's name. */
   readonly name: string
   readonly #shared: SharedTables
-  readonly #handles: Pick<Handles<Handle>, 'review'>
+  readonly #handles: Pick<HandleCache<Handle>, 'updateRetention'>
   /** Undefined while the name has no entries. */
   #table: Table | undefined
   /** Created at first use: a program may open many maps in one turn, and their handles last until its end. */
   #watchers: Set<(change: SharedChange<V>) => void> | undefined
 
   static {
-    afterListenerChange(this.prototype, (handle) => handle.#handles.review(handle))
-    printAs(this.prototype, (map) =>
+    afterListenerChange(this.prototype, (handle) => handle.#handles.updateRetention(handle))
+    defineInspect(this.prototype, (map) =>
       #table in map ? { kind: 'SharedMap', name: map.name, size: map.size, entries: map.entries() } : undefined,
     )
   }
 
   /** @internal */
-  constructor(shared: SharedTables, handles: Pick<Handles<Handle>, 'review'>, name: string) {
+  constructor(shared: SharedTables, handles: Pick<HandleCache<Handle>, 'updateRetention'>, name: string) {
     super()
     this.name = name
     this.#shared = shared
@@ -101,14 +101,14 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
   /** @internal */
   attach(table: Table | undefined): void {
     this.#table = table
-    this.#handles.review(this)
+    this.#handles.updateRetention(this)
   }
 
   /** @internal */
   changed(table: Table, row: number): void {
     if (!this.#isWatched && this.listenerCount('change') === 0) return
-    const [key, reading] = [table.keyAt(row), table.at(row)]
-    this.#shared.later(() => this.#deliver(table, key, reading))
+    const [key, entry] = [table.keyAt(row), table.at(row)]
+    this.#shared.defer(() => this.#deliver(table, key, entry))
   }
 
   /** @internal */
@@ -116,7 +116,7 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
     const { deletionMS } = mapOptions.read(options)
     if (deletionMS === undefined) return
     this.#shared.setDeletionMs(this.name, checkDuration('option deletionMS', deletionMS, 'ERR_OPTION'))
-    this.#handles.review(this)
+    this.#handles.updateRetention(this)
   }
 
   /** The number of keys in the map. */
@@ -126,8 +126,8 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
 
   /** Returns the value of `key`, or `undefined` if it isn't set. */
   get(key: string): V | undefined {
-    const reading = this.#shared.read(this.#table, key)
-    return reading && this.#decode(reading)
+    const entry = this.#shared.read(this.#table, key)
+    return entry && this.#decode(entry)
   }
 
   /**
@@ -136,10 +136,10 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
    * @internal
    */
   entry(key: string): SharedChange<V> | undefined {
-    const reading = this.#shared.read(this.#table, key)
-    if (this.#table === undefined || reading === undefined) return undefined
-    const by = this.#shared.writerOf(this.#table, key, reading)
-    return { key, value: this.#decode(reading), by, expiresAt: this.#shared.unixTime(reading.deadline) }
+    const entry = this.#shared.read(this.#table, key)
+    if (this.#table === undefined || entry === undefined) return undefined
+    const by = this.#shared.writerOf(this.#table, key, entry)
+    return { key, value: this.#decode(entry), by, expiresAt: this.#shared.unixTime(entry.deadline) }
   }
 
   /** Returns `true` if `key` has a value. */
@@ -161,10 +161,10 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
     let ttlMs: number | undefined
     if (expiresAt !== undefined && expiresAt !== Infinity) {
       const wall = shared.peer.clock.wall()
-      ttlMs = checkMoment('expiresAt', expiresAt, wall, 'ERR_VALUE') - wall
+      ttlMs = checkTimestamp('expiresAt', expiresAt, wall, 'ERR_VALUE') - wall
     }
     const record = this.#encode(value)
-    if (ttlMs === undefined || ttlMs > 0) return shared.write(this.#writable(), key, record, ttlMs)
+    if (ttlMs === undefined || ttlMs > 0) return shared.write(this.#getOrCreateTable(), key, record, ttlMs)
     this.delete(key)
     return true
   }
@@ -186,7 +186,7 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
     this.#shared.peer.checkName(key, 'key')
     // The value is checked in any case: otherwise only the first start of a cluster would show the error.
     const record = this.#encode(value)
-    return this.has(key) || this.#shared.writeDefault(this.#writable(), key, record)
+    return this.has(key) || this.#shared.writeDefault(this.#getOrCreateTable(), key, record)
   }
 
   /**
@@ -198,7 +198,7 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
    */
   delete(key: string): boolean {
     this.#shared.peer.checkName(key, 'key')
-    return this.#shared.delete(this.#writable(), key)
+    return this.#shared.delete(this.#getOrCreateTable(), key)
   }
 
   /**
@@ -209,24 +209,24 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
    */
   clear(): void {
     this.#shared.peer.checkName(this.name, 'name')
-    for (const key of this.keys()) this.#shared.delete(this.#writable(), key)
+    for (const key of this.keys()) this.#shared.delete(this.#getOrCreateTable(), key)
   }
 
   /** Returns an iterator over the keys, in no particular order. */
   keys(): IterableIterator<string> {
-    return this.#table === undefined ? this.#laterKeys() : this.#shared.keys(this.#table)
+    return this.#table === undefined ? this.#lazyKeys() : this.#shared.keys(this.#table)
   }
 
   /** As with a Map, an iterator yields the keys that are set before its first step. */
-  *#laterKeys(): IterableIterator<string> {
+  *#lazyKeys(): IterableIterator<string> {
     yield* this.#shared.keys(this.#table)
   }
 
   /** Returns an iterator over the `[key, value]` pairs. */
   *entries(): IterableIterator<[key: string, value: V]> {
     for (const key of this.keys()) {
-      const reading = this.#shared.read(this.#table, key)
-      if (reading !== undefined) yield [key, this.#decode(reading) as V]
+      const entry = this.#shared.read(this.#table, key)
+      if (entry !== undefined) yield [key, this.#decode(entry) as V]
     }
   }
 
@@ -237,7 +237,7 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
 
   /** Calls a function once per entry, like `Map.prototype.forEach`. */
   forEach(each: (value: V, key: string, map: this) => unknown, thisArg?: unknown): void {
-    if (typeof each !== 'function') throw refuse('each', each, 'a function')
+    if (typeof each !== 'function') throw invalidArgument('each', each, 'a function')
     for (const [key, value] of this.entries()) each.call(thisArg, value, key, this)
   }
 
@@ -255,41 +255,45 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
    */
   watch(pattern = '**', options: StreamOptions = {}): Stream<SharedChange<V>> {
     if (typeof pattern !== 'string' || pattern === '') {
-      throw refuse('pattern', pattern, 'a non-empty string', 'ERR_KEY')
+      throw invalidArgument('pattern', pattern, 'a non-empty string', 'ERR_KEY')
     }
-    const matches = compile(pattern) ?? ((key: string) => key === pattern)
+    const matches = compilePattern(pattern) ?? ((key: string) => key === pattern)
     return this.#shared.peer.streams.open<SharedChange<V>>(streamOptions.map.read(options), (push) => {
       const watcher = (change: SharedChange<V>): void => {
         if (matches(change.key)) push(change)
       }
       const watchers = (this.#watchers ??= new Set())
       watchers.add(watcher)
-      this.#handles.review(this)
+      this.#handles.updateRetention(this)
       return () => {
         watchers.delete(watcher)
-        this.#handles.review(this)
+        this.#handles.updateRetention(this)
       }
     })
   }
 
-  #writable(): Table {
+  #getOrCreateTable(): Table {
     return this.#table ?? this.#shared.create('M', this.name)
   }
 
   #encode(value: V): BorrowedBytes {
-    return encodeValue(value, Math.max(0, this.#shared.peer.settings.maxValueBytes - takenOverBytes), headBytes)
+    return encodeValue(
+      value,
+      Math.max(0, this.#shared.peer.settings.maxValueBytes - copyOverheadBytes),
+      recordHeaderBytes,
+    )
   }
 
-  #decode({ record }: Reading): V | undefined {
-    return this.#shared.decode(record, headBytes) as V | undefined
+  #decode({ record }: TableEntry): V | undefined {
+    return this.#shared.decode(record, recordHeaderBytes) as V | undefined
   }
 
-  #deliver(table: Table, key: string, reading: Reading): void {
+  #deliver(table: Table, key: string, entry: TableEntry): void {
     const listeners = this.rawListeners('change')
-    const by = this.#shared.writerOf(table, key, reading)
-    const hasValue = reading.state === State.value
-    const value = hasValue ? this.#decode(reading) : undefined
-    const expiresAt = hasValue ? this.#shared.unixTime(reading.deadline) : undefined
+    const by = this.#shared.writerOf(table, key, entry)
+    const hasValue = entry.state === State.value
+    const value = hasValue ? this.#decode(entry) : undefined
+    const expiresAt = hasValue ? this.#shared.unixTime(entry.deadline) : undefined
     for (const watcher of this.#watchers ?? []) watcher({ key, value, by, expiresAt })
     for (const listener of listeners) this.#shared.peer.announcer.call(listener, this.name, [key, value, by, expiresAt])
   }

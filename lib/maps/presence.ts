@@ -1,12 +1,12 @@
 import { EventEmitter } from 'node:events'
-import { refuse } from '../common/arguments.js'
+import { invalidArgument } from '../common/arguments.js'
 import type { BorrowedBytes } from '../common/pure/borrowed.js'
 import { Slices, type Steps } from '../common/pure/slices.js'
 import type { Notice } from '../gossip/effects.js'
 import type { Gossip } from '../gossip/gossip.js'
 import { encodeValue } from '../common/codec/values.js'
-import { afterListenerChange, type Handle, type Handles } from './handles.js'
-import { printAs } from './printing.js'
+import { afterListenerChange, type Handle, type HandleCache } from './handles.js'
+import { defineInspect } from './printing.js'
 import type { SharedTables } from './shared-tables.js'
 import { disposable } from '../common/disposable.js'
 
@@ -34,7 +34,7 @@ export interface PresenceEvents<M = unknown> {
  *
  * @internal
  */
-export interface Stay {
+export interface PeerSession {
   isOver: boolean
 }
 
@@ -50,36 +50,41 @@ export interface Stay {
 export class Presence<M = unknown, End = () => void> extends EventEmitter<PresenceEvents<M>> {
   /** The name of this presence list. */
   readonly name: string
-  readonly #handles: Pick<Handles<Handle>, 'review'>
+  readonly #handles: Pick<HandleCache<Handle>, 'updateRetention'>
   readonly #shared: SharedTables
-  readonly #tracked: Tracked
+  readonly #tracker: PresenceTracker
   /** Entries whose stay is over are hidden, until they are removed and reported. */
-  readonly #listed = new Map<string, Map<PresenceEntry<M>, Stay>>()
+  readonly #entriesByName = new Map<string, Map<PresenceEntry<M>, PeerSession>>()
   /** The number of visible names. It is counted again after a {@link Stay} has ended, which hides many names. */
   #size = 0
-  #countedAtStay = -1
+  #countedAtSession = -1
 
   static {
-    afterListenerChange(this.prototype, (handle) => handle.#handles.review(handle))
-    printAs(this.prototype, (list) =>
-      #listed in list
-        ? { kind: 'Presence', name: list.name, size: list.size, entries: list.#printed(), wrappers: 2 }
+    afterListenerChange(this.prototype, (handle) => handle.#handles.updateRetention(handle))
+    defineInspect(this.prototype, (list) =>
+      #entriesByName in list
+        ? { kind: 'Presence', name: list.name, size: list.size, entries: list.#entriesForInspect(), wrapperDepth: 2 }
         : undefined,
     )
   }
 
   /** @internal */
-  constructor(shared: SharedTables, handles: Pick<Handles<Handle>, 'review'>, tracked: Tracked, name: string) {
+  constructor(
+    shared: SharedTables,
+    handles: Pick<HandleCache<Handle>, 'updateRetention'>,
+    tracker: PresenceTracker,
+    name: string,
+  ) {
     super()
     this.name = name
     this.#shared = shared
     this.#handles = handles
-    this.#tracked = tracked
+    this.#tracker = tracker
   }
 
   /** @internal */
   get isInUse(): boolean {
-    return this.#listed.size > 0
+    return this.#entriesByName.size > 0
   }
 
   /**
@@ -91,9 +96,9 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
    */
   track(name: string, meta?: M): End {
     this.#shared.peer.checkName(name, 'name')
-    if (name.includes('\0')) throw refuse('name', name, 'a string without NUL', 'ERR_KEY')
+    if (name.includes('\0')) throw invalidArgument('name', name, 'a string without NUL', 'ERR_KEY')
     const bytes = encodeValue(meta, this.#shared.peer.settings.maxValueBytes)
-    return disposable(this.#tracked.track(this.name, name, bytes)) as End
+    return disposable(this.#tracker.track(this.name, name, bytes)) as End
   }
 
   /** Returns the entries from all live peers, grouped by name. */
@@ -104,7 +109,7 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
   /** Returns the entries for `name`, or an empty array if it isn't present on any peer. */
   get(name: string): readonly PresenceEntry<M>[] {
     const entries: PresenceEntry<M>[] = []
-    this.#listed.get(name)?.forEach((stay, entry) => stay.isOver || entries.push(entry))
+    this.#entriesByName.get(name)?.forEach((session, entry) => session.isOver || entries.push(entry))
     return entries
   }
 
@@ -112,8 +117,8 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
   get size(): number {
     if (!this.#isCounted) {
       this.#size = 0
-      for (const name of this.#listed.keys()) if (this.#has(name)) this.#size++
-      this.#countedAtStay = this.#tracked.endedStays
+      for (const name of this.#entriesByName.keys()) if (this.#has(name)) this.#size++
+      this.#countedAtSession = this.#tracker.endedSessions
     }
     return this.#size
   }
@@ -124,7 +129,7 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
    * @internal
    */
   get storedSize(): number {
-    return this.#listed.size
+    return this.#entriesByName.size
   }
 
   /**
@@ -133,53 +138,53 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
    * @internal
    */
   allNames(): string[] {
-    return [...this.#listed.keys()]
+    return [...this.#entriesByName.keys()]
   }
 
   /** @internal */
   *names(): IterableIterator<string> {
-    for (const name of this.#listed.keys()) if (this.#has(name)) yield name
+    for (const name of this.#entriesByName.keys()) if (this.#has(name)) yield name
   }
 
   /** @internal */
-  joined(name: string, entry: PresenceEntry, stay: Stay): void {
+  joined(name: string, entry: PresenceEntry, session: PeerSession): void {
     if (this.#isCounted && !this.#has(name)) this.#size++
-    let entries = this.#listed.get(name)
-    if (entries === undefined) this.#listed.set(name, (entries = new Map()))
-    entries.set(entry as PresenceEntry<M>, stay)
-    if (this.#listed.size === 1) this.#handles.review(this)
+    let entries = this.#entriesByName.get(name)
+    if (entries === undefined) this.#entriesByName.set(name, (entries = new Map()))
+    entries.set(entry as PresenceEntry<M>, session)
+    if (this.#entriesByName.size === 1) this.#handles.updateRetention(this)
     this.#report('join', name, entry)
   }
 
   /** @internal */
   left(name: string, entry: PresenceEntry): void {
-    const entries = this.#listed.get(name)
+    const entries = this.#entriesByName.get(name)
     const wasCounted = this.#isCounted && entries?.get(entry as PresenceEntry<M>)?.isOver === false
     entries?.delete(entry as PresenceEntry<M>)
     if (wasCounted && !this.#has(name)) this.#size--
-    if (entries?.size === 0) this.#listed.delete(name)
-    if (this.#listed.size === 0) this.#handles.review(this)
+    if (entries?.size === 0) this.#entriesByName.delete(name)
+    if (this.#entriesByName.size === 0) this.#handles.updateRetention(this)
     this.#report('leave', name, entry)
   }
 
   get #isCounted(): boolean {
-    return this.#countedAtStay === this.#tracked.endedStays
+    return this.#countedAtSession === this.#tracker.endedSessions
   }
 
   #has(name: string): boolean {
-    for (const { isOver } of this.#listed.get(name)?.values() ?? []) if (!isOver) return true
+    for (const { isOver } of this.#entriesByName.get(name)?.values() ?? []) if (!isOver) return true
     return false
   }
 
   /** Copies the entries, because a local entry's `peer` is a getter, which would be printed without its value. */
-  *#printed(): IterableIterator<[string, PresenceEntry<M>[]]> {
+  *#entriesForInspect(): IterableIterator<[string, PresenceEntry<M>[]]> {
     for (const name of this.names()) yield [name, this.get(name).map(({ peer, meta }) => ({ peer, meta }))]
   }
 
   #report(event: 'join' | 'leave', name: string, entry: PresenceEntry): void {
     this.#shared.changed('presence', this.name, name)
     if (this.listenerCount(event) === 0) return
-    this.#shared.later(() => {
+    this.#shared.defer(() => {
       for (const listener of this.rawListeners(event))
         this.#shared.peer.announcer.call(listener, this.name, [name, entry])
     })
@@ -187,12 +192,12 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
 }
 
 /** The key prefix for entries. It is followed by the list name, the name and a sequence number, separated by NULs. */
-const mark = '\0p'
+const presencePrefix = '\0p'
 /** The delay before a returning peer's entries are restored, because it may have removed some while it was away. */
-const returnMs = 1_000
+const restoreDelayMs = 1_000
 
 /** What {@link Tracked} uses of its peer. */
-export interface TrackedDeps {
+export interface PresenceTrackerDeps {
   readonly gossip: Pick<Gossip, 'view' | 'set' | 'delete'>
   /** Name of this peer. */
   name(): string
@@ -207,24 +212,24 @@ export interface TrackedDeps {
 }
 
 /** The entries of one stay of a peer. */
-interface PeerEntries extends Stay {
+interface PeerEntries extends PeerSession {
   /** '' is this peer. */
   readonly peer: string
   /** The entries, by stored key. */
   readonly entries: Map<string, PresenceEntry>
   /** Cancels the pending restore of the entries from an earlier stay. */
-  cancelReturn?: () => void
+  cancelRestore?: () => void
 }
 
 /**
  * Follows the entries of all peers. An entry is a key of its peer's log, and is valid while that peer is alive. So the
  * entries of a dead peer end all at once. They are reported in slices, and later changes of that peer wait for them.
  */
-export class Tracked {
+export class PresenceTracker {
   /** How many stays have ended with entries. */
-  endedStays = 0
-  readonly #deps: TrackedDeps
-  readonly #own: PeerEntries = { peer: '', isOver: false, entries: new Map() }
+  endedSessions = 0
+  readonly #deps: PresenceTrackerDeps
+  readonly #local: PeerEntries = { peer: '', isOver: false, entries: new Map() }
   /** The other live peers. */
   readonly #live = new Map<string, PeerEntries>()
   /** The stored keys of other peers, live or not. So a peer's return needs no search through its whole log. */
@@ -233,27 +238,27 @@ export class Tracked {
   #cancelSlice: (() => void) | undefined
   #count = 0
 
-  constructor(deps: TrackedDeps) {
+  constructor(deps: PresenceTrackerDeps) {
     this.#deps = deps
   }
 
   /** Number of valid entries. */
   get size(): number {
-    let { size } = this.#own.entries
+    let { size } = this.#local.entries
     for (const { entries } of this.#live.values()) size += entries.size
     return size
   }
 
   track(list: string, name: string, value: BorrowedBytes): () => void {
     const { gossip } = this.#deps
-    const key = `${mark}${list}\0${name}\0${++this.#count}`
+    const key = `${presencePrefix}${list}\0${name}\0${++this.#count}`
     gossip.set(key, value, undefined, this.#deps.now())
     this.#deps.wrote()
-    this.#join(this.#own, key, value)
+    this.#join(this.#local, key, value)
     return () => {
       if (!gossip.delete(key, this.#deps.now())) return
       this.#deps.wrote()
-      this.#leave(this.#own, key)
+      this.#leave(this.#local, key)
     }
   }
 
@@ -261,16 +266,16 @@ export class Tracked {
     for (const notice of batch) {
       switch (notice.kind) {
         case 'set':
-          if (notice.key.startsWith(mark)) this.#onSet(notice.peer, notice.key, notice.value)
+          if (notice.key.startsWith(presencePrefix)) this.#onSet(notice.peer, notice.key, notice.value)
           break
         case 'delete':
-          if (notice.key.startsWith(mark)) this.#onDelete(notice.peer, notice.key)
+          if (notice.key.startsWith(presencePrefix)) this.#onDelete(notice.peer, notice.key)
           break
         case 'peer:start':
-          this.#begin(notice.peer)
+          this.#startSession(notice.peer)
           break
         case 'peer:stop':
-          this.#end(notice.peer)
+          this.#endSession(notice.peer)
           break
         default:
       }
@@ -279,9 +284,9 @@ export class Tracked {
 
   /** Forgets all other peers when this peer stops. */
   stop(): void {
-    for (const peer of this.#live.keys()) this.#end(peer)
+    for (const peer of this.#live.keys()) this.#endSession(peer)
     this.#keys.clear()
-    this.#slices.finish()
+    this.#slices.runToCompletion()
     this.#cancelSlice?.()
     this.#cancelSlice = undefined
   }
@@ -290,56 +295,56 @@ export class Tracked {
     let keys = this.#keys.get(peer)
     if (keys === undefined) this.#keys.set(peer, (keys = new Set()))
     keys.add(key)
-    this.#change(peer, (stay) => this.#join(stay, key, value))
+    this.#change(peer, (session) => this.#join(session, key, value))
   }
 
   #onDelete(peer: string, key: string): void {
     const keys = this.#keys.get(peer)
     if (keys?.delete(key) === true && keys.size === 0) this.#keys.delete(peer)
-    this.#change(peer, (stay) => this.#leave(stay, key))
+    this.#change(peer, (session) => this.#leave(session, key))
   }
 
   /** Changes a live peer's entry, after any tasks that are already queued for that peer. */
-  #change(peer: string, change: (stay: PeerEntries) => void): void {
-    const stay = this.#live.get(peer)
-    if (stay === undefined) return
-    if (this.#slices.has(peer)) this.#slices.add(() => change(stay), peer)
-    else change(stay)
+  #change(peer: string, change: (session: PeerEntries) => void): void {
+    const session = this.#live.get(peer)
+    if (session === undefined) return
+    if (this.#slices.has(peer)) this.#slices.add(() => change(session), peer)
+    else change(session)
   }
 
   /** Marks a peer as alive. If it was alive before, its entries are still known and are restored after a delay. */
-  #begin(peer: string): void {
-    const stay: PeerEntries = this.#live.get(peer) ?? { peer, isOver: false, entries: new Map() }
-    this.#live.set(peer, stay)
+  #startSession(peer: string): void {
+    const session: PeerEntries = this.#live.get(peer) ?? { peer, isOver: false, entries: new Map() }
+    this.#live.set(peer, session)
     const known = [...(this.#keys.get(peer) ?? [])]
     if (known.length === 0) return
-    stay.cancelReturn?.()
-    stay.cancelReturn = this.#deps.after(returnMs, () => this.#add(this.#joinAll(stay, known), peer))
+    session.cancelRestore?.()
+    session.cancelRestore = this.#deps.after(restoreDelayMs, () => this.#add(this.#joinAll(session, known), peer))
   }
 
-  *#joinAll(stay: PeerEntries, keys: readonly string[]): Steps {
+  *#joinAll(session: PeerEntries, keys: readonly string[]): Steps {
     const { gossip, now } = this.#deps
     for (const key of keys) {
-      const value = gossip.view.get(stay.peer, key, now())?.value
-      if (value !== undefined) this.#join(stay, key, value)
+      const value = gossip.view.get(session.peer, key, now())?.value
+      if (value !== undefined) this.#join(session, key, value)
       yield
     }
   }
 
-  #end(peer: string): void {
-    const stay = this.#live.get(peer)
-    if (stay === undefined) return
+  #endSession(peer: string): void {
+    const session = this.#live.get(peer)
+    if (session === undefined) return
     this.#live.delete(peer)
-    stay.isOver = true
-    stay.cancelReturn?.()
-    if (stay.entries.size === 0) return
-    this.endedStays++
-    this.#add(this.#leaveAll(stay), peer)
+    session.isOver = true
+    session.cancelRestore?.()
+    if (session.entries.size === 0) return
+    this.endedSessions++
+    this.#add(this.#leaveAll(session), peer)
   }
 
-  *#leaveAll(stay: PeerEntries): Steps {
-    for (const key of stay.entries.keys()) {
-      this.#leave(stay, key)
+  *#leaveAll(session: PeerEntries): Steps {
+    for (const key of session.entries.keys()) {
+      this.#leave(session, key)
       yield
     }
   }
@@ -356,41 +361,41 @@ export class Tracked {
     this.#cancelSlice = wasIdle ? undefined : this.#deps.after(0, this.#runSlice)
   }
 
-  #join(stay: PeerEntries, key: string, value: BorrowedBytes): void {
-    const { peer, entries } = stay
-    if (stay.isOver || entries.has(key)) return
-    const place = placeOf(key)
-    if (place === undefined) return
+  #join(session: PeerEntries, key: string, value: BorrowedBytes): void {
+    const { peer, entries } = session
+    if (session.isOver || entries.has(key)) return
+    const parsed = parseKey(key)
+    if (parsed === undefined) return
     const meta = this.#deps.decode(peer, value)
-    const entry = stay === this.#own ? ownEntry(this.#deps, meta) : { peer, meta }
+    const entry = session === this.#local ? createLocalEntry(this.#deps, meta) : { peer, meta }
     entries.set(key, entry)
-    this.#deps.list(place.list).joined(place.name, entry, stay)
+    this.#deps.list(parsed.list).joined(parsed.name, entry, session)
   }
 
   #leave({ entries }: PeerEntries, key: string): void {
     const entry = entries.get(key)
     if (entry === undefined) return
     entries.delete(key)
-    const { list, name } = placeOf(key) as Place
+    const { list, name } = parseKey(key) as ParsedKey
     this.#deps.list(list).left(name, entry)
   }
 }
 
-interface Place {
+interface ParsedKey {
   readonly list: string
   readonly name: string
 }
 
 /** What a stored key names; undefined if it is malformed. `split` takes several times as long. */
-function placeOf(key: string): Place | undefined {
-  const middle = key.indexOf('\0', mark.length)
+function parseKey(key: string): ParsedKey | undefined {
+  const middle = key.indexOf('\0', presencePrefix.length)
   if (middle < 0) return undefined
   const end = key.indexOf('\0', middle + 1)
-  return { list: key.slice(mark.length, middle), name: key.slice(middle + 1, end < 0 ? key.length : end) }
+  return { list: key.slice(presencePrefix.length, middle), name: key.slice(middle + 1, end < 0 ? key.length : end) }
 }
 
 /** `peer` is a getter because the local peer's name isn't final until it has started. */
-function ownEntry(owner: Pick<TrackedDeps, 'name'>, meta: unknown): PresenceEntry {
+function createLocalEntry(owner: Pick<PresenceTrackerDeps, 'name'>, meta: unknown): PresenceEntry {
   return {
     get peer() {
       return owner.name()

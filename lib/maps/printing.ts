@@ -2,13 +2,13 @@
 import { inspect, type InspectOptions } from 'node:util'
 
 /** An object as it is printed: `kind(size) 'name' { content }`. */
-export type Printed = { readonly kind: string; readonly name: string } & (
+export type InspectContent = { readonly kind: string; readonly name: string } & (
   | { readonly value: number }
   | {
       readonly size: number
       readonly entries: Iterable<readonly [string, unknown]>
       /** Levels around the program's own data, which do not count towards the depth. */
-      readonly wrappers?: number
+      readonly wrapperDepth?: number
     }
 )
 
@@ -17,25 +17,25 @@ export type Printed = { readonly kind: string; readonly name: string } & (
  *
  * @param printed returns undefined for a proxy or a derived object, which lacks the private fields and prints as usual
  */
-export function printAs(prototype: object, printed: (object: object) => Printed | undefined): void {
+export function defineInspect(prototype: object, getContent: (object: object) => InspectContent | undefined): void {
   function value(this: object, depth: number | null, options: InspectOptions): unknown {
-    const content = printed(this)
+    const content = getContent(this)
     return content === undefined ? this : format(content, depth ?? Infinity, options)
   }
   Object.defineProperty(prototype, inspect.custom, { value, writable: true, configurable: true })
 }
 
-function format(content: Printed, depth: number, options: InspectOptions): string {
+function format(content: InspectContent, depth: number, options: InspectOptions): string {
   const { kind } = content
   if (depth < 0) return `[${kind}]`
   const name = inspect(content.name, options)
   if ('value' in content) return `${kind} ${name} ${inspect({ value: content.value }, options)}`
-  const { size, entries, wrappers = 0 } = content
-  const shownMax = options.maxArrayLength ?? Infinity
+  const { size, entries, wrapperDepth = 0 } = content
+  const maxShown = options.maxArrayLength ?? Infinity
   const shown = new Map<string, unknown>()
   // Decoding all entries of a large map would block the event loop.
-  if (shownMax > 0) for (const [key, value] of entries) if (shown.set(key, value).size >= shownMax) break
-  const text = inspect(shown, { ...options, depth: depth + wrappers })
-  const rest = shown.size >= shownMax && size > shown.size ? ` and ${size - shown.size} more` : ''
+  if (maxShown > 0) for (const [key, value] of entries) if (shown.set(key, value).size >= maxShown) break
+  const text = inspect(shown, { ...options, depth: depth + wrapperDepth })
+  const rest = shown.size >= maxShown && size > shown.size ? ` and ${size - shown.size} more` : ''
   return `${kind}(${size}) ${name} ${text.slice(text.indexOf('{'))}${rest}`
 }

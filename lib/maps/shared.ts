@@ -1,39 +1,39 @@
 /** The maps, counters and presence lists of a peer by name, and the deletions of believed keys. */
-import { refuse } from '../common/arguments.js'
+import { invalidArgument } from '../common/arguments.js'
 import type { Notice } from '../gossip/effects.js'
-import { headBytes, stampOf } from '../gossip/tables/record.js'
+import { recordHeaderBytes, readTimestamp } from '../gossip/tables/record.js'
 import type { TableStore } from '../gossip/tables/store.js'
 import type { Table } from '../gossip/tables/table.js'
-import { beliefDeletionMs } from '../peer/beliefs.js'
+import { beliefTombstoneTtlMs } from '../peer/beliefs.js'
 import type { PeerObserver } from '../peer/port.js'
-import type { Held } from '../peer/state.js'
+import type { DecodedEntry } from '../peer/state.js'
 import { Counter } from './counter.js'
-import { Handles } from './handles.js'
+import { HandleCache } from './handles.js'
 import { SharedMap, type SharedMapOptions } from './map.js'
-import { Presence, Tracked } from './presence.js'
+import { Presence, PresenceTracker } from './presence.js'
 import { SharedTables, type SharingPeer } from './shared-tables.js'
 
 /** Reading a counter takes about as long as so many pieces of an answer. */
 const stepsPerCounter = 48
 
 /** A map or a presence list, with its number of keys. */
-export interface Sized {
+export interface CollectionSize {
   readonly name: string
   readonly size: number
 }
 
 /** What all peers share and can change. */
-export class Shared implements PeerObserver {
+export class SharedRegistry implements PeerObserver {
   readonly tables: SharedTables
   /** What all peers track. */
-  readonly tracked: Tracked
+  readonly presenceTracker: PresenceTracker
   readonly #store: TableStore
   /** Deletions of keys that peers believe; see `Beliefs`. */
   readonly #beliefDeletions: Table
-  readonly #maps: Handles<SharedMap> = new Handles((name) => new SharedMap(this.tables, this.#maps, name))
-  readonly #counters: Handles<Counter> = new Handles((name) => new Counter(this.tables, this.#counters, name))
-  readonly #presences: Handles<Presence> = new Handles(
-    (name) => new Presence(this.tables, this.#presences, this.tracked, name),
+  readonly #maps: HandleCache<SharedMap> = new HandleCache((name) => new SharedMap(this.tables, this.#maps, name))
+  readonly #counters: HandleCache<Counter> = new HandleCache((name) => new Counter(this.tables, this.#counters, name))
+  readonly #presences: HandleCache<Presence> = new HandleCache(
+    (name) => new Presence(this.tables, this.#presences, this.presenceTracker, name),
   )
 
   /** @param deleted called when another peer has deleted a key that it believed */
@@ -45,15 +45,15 @@ export class Shared implements PeerObserver {
       },
       changed: (table, row) => {
         // A map that is held weakly has no listeners.
-        if (table.prefix[1] === 'M') this.#maps.kept.get(table.name)?.changed(table, row)
+        if (table.prefix[1] === 'M') this.#maps.retained.get(table.name)?.changed(table, row)
         else if (table.prefix[1] === 'C') this.#counters.find(table.name)?.changed()
         else if (table === this.#beliefDeletions) {
           const key = table.keyAt(row)
-          this.tables.later(() => deleted(key))
+          this.tables.defer(() => deleted(key))
         }
       },
     })
-    this.tracked = new Tracked({
+    this.presenceTracker = new PresenceTracker({
       gossip: peer.gossip,
       name: () => peer.name,
       now: () => peer.clock.now(),
@@ -67,17 +67,17 @@ export class Shared implements PeerObserver {
   }
 
   map(name: string, options: SharedMapOptions = {}): SharedMap {
-    const map = this.#maps.open(checked(name))
+    const map = this.#maps.open(validateName(name))
     map.configure(options)
     return map
   }
 
   counter(name: string): Counter {
-    return this.#counters.open(checked(name))
+    return this.#counters.open(validateName(name))
   }
 
   presence(name: string): Presence {
-    return this.#presences.open(checked(name))
+    return this.#presences.open(validateName(name))
   }
 
   get counterCount(): number {
@@ -96,7 +96,7 @@ export class Shared implements PeerObserver {
   /** The value of a counter; undefined if it is unknown. It makes no {@link Counter}. */
   counterValue(name: string): number | undefined {
     const table = this.#store.known('C', name)
-    return table && this.tables.sums.of(table)
+    return table && this.tables.totals.get(table)
   }
 
   /** The counters with their values, and undefined for each step between. It makes no {@link Counter}. */
@@ -104,24 +104,24 @@ export class Shared implements PeerObserver {
     // A copy, so that the walk ends although counters are added meanwhile.
     const tables = [...this.#store.ofKind('C')]
     for (const table of tables) {
-      yield { name: table.name, value: this.tables.sums.of(table) }
+      yield { name: table.name, value: this.tables.totals.get(table) }
       for (let step = 0; step < stepsPerCounter; step++) yield
     }
   }
 
   /** The maps with their numbers of keys. */
-  mapSizes(): Iterable<Sized> {
-    return sizesOf([...this.#store.ofKind('M')])
+  mapSizes(): Iterable<CollectionSize> {
+    return iterateSizes([...this.#store.ofKind('M')])
   }
 
   /** The presence lists with their numbers of names. */
-  presenceSizes(): Iterable<Sized> {
-    return Array.from(this.#presences.kept.values(), ({ name, storedSize }) => ({ name, size: storedSize }))
+  presenceSizes(): Iterable<CollectionSize> {
+    return Array.from(this.#presences.retained.values(), ({ name, storedSize }) => ({ name, size: storedSize }))
   }
 
   /** A presence list, if it has entries or listeners. */
-  listed(name: string): Presence | undefined {
-    return this.#presences.kept.get(name)
+  findPresence(name: string): Presence | undefined {
+    return this.#presences.retained.get(name)
   }
 
   /** Whether a map has values or deletions. */
@@ -135,19 +135,19 @@ export class Shared implements PeerObserver {
   }
 
   /** A key of a map, as the dashboard shows it. Its value is decoded if the record takes at most `bytesMax`. */
-  held(name: string, key: string, bytesMax: number): Held | undefined {
+  inspectEntry(name: string, key: string, maxBytes: number): DecodedEntry | undefined {
     const table = this.#store.known('M', name)
-    const reading = table && this.tables.read(table, key)
-    if (table === undefined || reading === undefined) return undefined
-    const { record, deadline } = reading
-    const value = record.length > bytesMax ? undefined : this.tables.decode(record, headBytes)
-    return { value, bytes: record.length, version: stampOf(record), expiresAt: this.tables.unixTime(deadline) }
+    const entry = table && this.tables.read(table, key)
+    if (table === undefined || entry === undefined) return undefined
+    const { record, deadline } = entry
+    const value = record.length > maxBytes ? undefined : this.tables.decode(record, recordHeaderBytes)
+    return { value, bytes: record.length, version: readTimestamp(record), expiresAt: this.tables.unixTime(deadline) }
   }
 
   /** Number of entries of each kind. */
   census(): { map: number; counter: number; presence: number } {
     const count = (kind: 'M' | 'C'): number => [...this.#store.ofKind(kind)].reduce((sum, { size }) => sum + size, 0)
-    return { map: count('M'), counter: count('C'), presence: this.tracked.size }
+    return { map: count('M'), counter: count('C'), presence: this.presenceTracker.size }
   }
 
   /** Sizes of maps and counters, and their limit. */
@@ -158,15 +158,15 @@ export class Shared implements PeerObserver {
   // ---- for the peer
 
   /** The stamp of the latest deletion of a believed key; 0: none that is remembered. */
-  deletionOf(key: string): number {
-    const reading = this.#beliefDeletions.isEmpty ? undefined : this.tables.read(this.#beliefDeletions, key)
-    return reading === undefined ? 0 : stampOf(reading.record)
+  getDeletionTimestamp(key: string): number {
+    const entry = this.#beliefDeletions.isEmpty ? undefined : this.tables.read(this.#beliefDeletions, key)
+    return entry === undefined ? 0 : readTimestamp(entry.record)
   }
 
   /** Makes all peers that believe a key delete it. `stamp` is that of the deleted value. */
-  rememberDeletion(key: string, stamp: number): void {
+  rememberDeletion(key: string, timestamp: number): void {
     try {
-      this.tables.deleteAbove(this.#beliefDeletions, key, beliefDeletionMs, stamp)
+      this.tables.deleteAbove(this.#beliefDeletions, key, beliefTombstoneTtlMs, timestamp)
     } catch (error) {
       this.tables.peer.announcer.report(error)
     }
@@ -174,33 +174,34 @@ export class Shared implements PeerObserver {
 
   started(): void {
     // The observer that lists problems starts after this one.
-    this.tables.later(() => this.tables.growth.setRunning(true))
+    this.tables.defer(() => this.tables.growthMonitor.setRunning(true))
   }
 
   stopping(): void {
-    this.tables.later(() => this.tables.growth.setRunning(false))
-    this.tracked.stop()
+    this.tables.defer(() => this.tables.growthMonitor.setRunning(false))
+    this.presenceTracker.stop()
   }
 
   /** Covers a cancelled start, which has loaded the saved shares. */
   stopped(): void {
-    this.tables.growth.check()
+    this.tables.growthMonitor.check()
   }
 
   notices(batch: readonly Notice[]): void {
-    this.tracked.notices(batch)
-    const { growth } = this.tables
+    this.presenceTracker.notices(batch)
+    const { growthMonitor } = this.tables
     // A founder has no members to wait for, and may be a job that is about to exit.
-    if (growth.isCheckDue && batch.some(({ kind }) => kind === 'founded')) this.tables.later(() => growth.check())
+    if (growthMonitor.isCheckDue && batch.some(({ kind }) => kind === 'founded'))
+      this.tables.defer(() => growthMonitor.check())
   }
 }
 
-function checked(name: unknown): string {
+function validateName(name: unknown): string {
   if (typeof name === 'string' && name !== '' && !name.includes('\0')) return name
-  throw refuse('name', name, 'a non-empty string without NUL', 'ERR_KEY')
+  throw invalidArgument('name', name, 'a non-empty string without NUL', 'ERR_KEY')
 }
 
 /** Reads each size when it is asked for. The list is a copy, so a walk ends although more are added meanwhile. */
-function* sizesOf(all: readonly Sized[]): Iterable<Sized> {
+function* iterateSizes(all: readonly CollectionSize[]): Iterable<CollectionSize> {
   for (const { name, size } of all) yield { name, size }
 }

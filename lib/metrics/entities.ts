@@ -3,7 +3,7 @@ import { otherService } from '../work/stats.js'
 import { type Family, gauge } from './families.js'
 
 /** Types with a label of their own. The others share `_other`. */
-const typesMax = 64
+const maxTypeLabels = 64
 
 /** The metrics of the entities that this peer hosts. */
 export function entityFamilies(types: () => ReadonlyMap<string, () => EntityStats> | undefined): Family[] {
@@ -11,7 +11,7 @@ export function entityFamilies(types: () => ReadonlyMap<string, () => EntityStat
     gauge(name, help, ['entity'], () => {
       const sums = new Map<string, number>()
       for (const [type, read] of types() ?? []) {
-        const label = sums.size < typesMax ? type : otherService
+        const label = sums.size < maxTypeLabels ? type : otherService
         sums.set(label, (sums.get(label) ?? 0) + read()[field])
       }
       return Array.from(sums, ([entity, sum]) => [{ entity }, sum] as const)

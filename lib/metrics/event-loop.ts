@@ -1,5 +1,5 @@
 import { monitorEventLoopDelay, type EventLoopUtilization, type IntervalHistogram, performance } from 'node:perf_hooks'
-import { counter, type Family, only, type Quantiles } from './families.js'
+import { counter, type Family, unlabeled, type Quantiles } from './families.js'
 
 /** Interval of the timer whose delay is measured. */
 const resolutionMs = 20
@@ -18,7 +18,7 @@ export class EventLoopMonitor {
   #count = 0
   #sum = 0
   /** The highest sum so far. A timer that is early lowers the mean, and a sum that falls would read as a restart. */
-  #sumShown = 0
+  #reportedSum = 0
 
   start(): void {
     this.#utilisationAtStart = performance.eventLoopUtilization()
@@ -39,10 +39,10 @@ export class EventLoopMonitor {
         help: 'Event loop delay, as quantiles over the last 30 to 60 s.',
         type: 'summary',
         labels: [],
-        read: () => only(this.#quantiles()),
+        read: () => unlabeled(this.#quantiles()),
       },
       counter('event_loop_active_seconds_total', 'Time the event loop has been busy since HTTP started.', [], () =>
-        only(performance.eventLoopUtilization(this.#utilisationAtStart).active / 1_000),
+        unlabeled(performance.eventLoopUtilization(this.#utilisationAtStart).active / 1_000),
       ),
     ]
   }
@@ -50,7 +50,7 @@ export class EventLoopMonitor {
   #nextWindow(): void {
     const ending = this.#current
     this.#count += this.#previous?.count ?? 0
-    this.#sum += sumOf(this.#previous)
+    this.#sum += totalDelaySeconds(this.#previous)
     this.#previous = ending
     this.#current = startHistogram()
     // The windows overlap. The old one has yet to record a stall that delayed this timer, and the new one records
@@ -60,14 +60,17 @@ export class EventLoopMonitor {
 
   #quantiles(): Quantiles {
     const windows = [this.#previous, this.#current].filter((window) => window !== undefined && window.count > 0)
-    const worst = (share: number): number =>
-      Math.max(0, ...windows.map((window) => secondsOf(window?.percentile(share * 100) ?? 0)))
+    const worst = (quantile: number): number =>
+      Math.max(0, ...windows.map((window) => toDelaySeconds(window?.percentile(quantile * 100) ?? 0)))
     const count = (this.#previous?.count ?? 0) + (this.#current?.count ?? 0)
-    this.#sumShown = Math.max(this.#sumShown, this.#sum + sumOf(this.#previous) + sumOf(this.#current))
+    this.#reportedSum = Math.max(
+      this.#reportedSum,
+      this.#sum + totalDelaySeconds(this.#previous) + totalDelaySeconds(this.#current),
+    )
     return {
-      quantiles: new Map(quantiles.map((share) => [share, worst(share)])),
+      quantiles: new Map(quantiles.map((quantile) => [quantile, worst(quantile)])),
       count: this.#count + count,
-      sum: this.#sumShown,
+      sum: this.#reportedSum,
     }
   }
 }
@@ -79,10 +82,10 @@ function startHistogram(): IntervalHistogram {
 }
 
 /** Converts a value of the histogram, the time between two timer events in ns, to the delay in seconds. */
-function secondsOf(ns: number): number {
+function toDelaySeconds(ns: number): number {
   return Math.max(0, ns / nsPerSecond - resolutionMs / 1_000)
 }
 
-function sumOf(histogram: IntervalHistogram | undefined): number {
-  return histogram === undefined || histogram.count === 0 ? 0 : histogram.count * secondsOf(histogram.mean)
+function totalDelaySeconds(histogram: IntervalHistogram | undefined): number {
+  return histogram === undefined || histogram.count === 0 ? 0 : histogram.count * toDelaySeconds(histogram.mean)
 }

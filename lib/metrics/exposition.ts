@@ -18,7 +18,7 @@ export interface Exposition {
 let processMetrics: Registry | undefined
 
 /** Reads the metrics of a peer. `withProcess` adds prom-client's default metrics of the Node.js process. */
-export async function expose(families: Families, withProcess: boolean): Promise<Exposition> {
+export async function renderMetrics(families: Families, withProcess: boolean): Promise<Exposition> {
   // the global registry belongs to the application, and a new one keeps no values of peers that stopped
   const registry = new Registry()
   // read together, so that all values are from the same moment, except those of slow gauges
@@ -37,14 +37,14 @@ async function register(registry: Registry, family: Family): Promise<void> {
   switch (family.type) {
     case 'counter': {
       const counter = new Counter(config)
-      for (const [of, value] of family.read()) counter.inc(of, value)
+      for (const [labelValues, value] of family.read()) counter.inc(labelValues, value)
       return
     }
     case 'gauge': {
       const gauge = new Gauge(config)
       // prom-client sets a gauge without labels to 0, but a missing value must stay missing
       if (labels.length === 0) gauge.remove()
-      for (const [of, value] of await family.read()) gauge.set(of, value)
+      for (const [labelValues, value] of await family.read()) gauge.set(labelValues, value)
       return
     }
     default:
@@ -60,33 +60,33 @@ type Value = MetricValueWithName<string>
  */
 function registerCounts(registry: Registry, family: HistogramFamily | SummaryFamily): void {
   const { name, help, type } = family
-  const values = family.type === 'histogram' ? bucketsOf(family) : quantilesOf(family)
+  const values = family.type === 'histogram' ? bucketSamples(family) : quantileSamples(family)
   const counted = AggregatorRegistry.aggregate([[{ name, help, type, aggregator: 'first', values }]])
   const metric = counted.getSingleMetric(name)
   if (metric !== undefined) registry.registerMetric(metric)
 }
 
-function bucketsOf({ name, read }: HistogramFamily): Value[] {
+function bucketSamples({ name, read }: HistogramFamily): Value[] {
   return Array.from(read(), ([labels, { bounds, counts, sum }]) => {
     let count = 0
     const buckets = counts.map((inBucket, i) => {
       count += inBucket
       return { metricName: `${name}_bucket`, labels: { ...labels, le: bounds[i] ?? '+Inf' }, value: count }
     })
-    return [...buckets, ...totals(name, labels, sum, count)]
+    return [...buckets, ...sumAndCountSamples(name, labels, sum, count)]
   }).flat()
 }
 
-function quantilesOf({ name, read }: SummaryFamily): Value[] {
+function quantileSamples({ name, read }: SummaryFamily): Value[] {
   return Array.from(read(), ([labels, { quantiles, sum, count }]) => {
     const values = Array.from(quantiles, ([quantile, value]) => {
       return { metricName: name, labels: { ...labels, quantile }, value }
     })
-    return [...values, ...totals(name, labels, sum, count)]
+    return [...values, ...sumAndCountSamples(name, labels, sum, count)]
   }).flat()
 }
 
-function totals(name: string, labels: Value['labels'], sum: number, count: number): Value[] {
+function sumAndCountSamples(name: string, labels: Value['labels'], sum: number, count: number): Value[] {
   return [
     { metricName: `${name}_sum`, labels, value: sum },
     { metricName: `${name}_count`, labels, value: count },

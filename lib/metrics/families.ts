@@ -7,7 +7,7 @@ import type { PeerPort } from '../peer/port.js'
  */
 export type Labels = Readonly<Record<string, string>>
 
-interface FamilyHead {
+interface FamilyMetadata {
   /** Follows the conventions of Prometheus: a base unit at the end, `_total` for counters. */
   readonly name: string
   readonly help: string
@@ -16,21 +16,21 @@ interface FamilyHead {
 }
 
 /** A metric that only rises. */
-export interface CounterFamily extends FamilyHead {
+export interface CounterFamily extends FamilyMetadata {
   readonly type: 'counter'
   /** Called for each scrape. */
   readonly read: () => Iterable<readonly [Labels, number]>
 }
 
 /** A metric that rises and falls. */
-export interface GaugeFamily extends FamilyHead {
+export interface GaugeFamily extends FamilyMetadata {
   readonly type: 'gauge'
   /** Called for each scrape. A promise must not reject. */
   readonly read: () => Iterable<readonly [Labels, number]> | Promise<Iterable<readonly [Labels, number]>>
 }
 
 /** A metric with a distribution over fixed buckets. */
-export interface HistogramFamily extends FamilyHead {
+export interface HistogramFamily extends FamilyMetadata {
   readonly type: 'histogram'
   readonly read: () => Iterable<readonly [Labels, Distribution]>
 }
@@ -44,7 +44,7 @@ export interface Quantiles {
 }
 
 /** A metric with quantiles. */
-export interface SummaryFamily extends FamilyHead {
+export interface SummaryFamily extends FamilyMetadata {
   readonly type: 'summary'
   readonly read: () => Iterable<readonly [Labels, Quantiles]>
 }
@@ -71,8 +71,8 @@ export class Families {
 }
 
 /** The metric families of a peer. They exist without HTTP too, so its parts can add theirs at any time. */
-export function familiesOf(port: PeerPort): Families {
-  return port.own(Families, () => new Families())
+export function getMetricFamilies(port: PeerPort): Families {
+  return port.getOrCreate(Families, () => new Families())
 }
 
 /** Makes a counter `telepathine_<name>`. */
@@ -101,11 +101,11 @@ export function histogram(
 }
 
 /** The value of a metric without labels. */
-export function only<T>(value: T): readonly (readonly [Labels, T])[] {
+export function unlabeled<T>(value: T): readonly (readonly [Labels, T])[] {
   return [[{}, value]]
 }
 
 /** The values of a metric with one label, whose values are the names in a record. */
-export function each(label: string, record: Readonly<Record<string, number>>): (readonly [Labels, number])[] {
+export function byLabel(label: string, record: Readonly<Record<string, number>>): (readonly [Labels, number])[] {
   return Object.entries(record).map(([name, value]) => [{ [label]: name }, value] as const)
 }

@@ -1,23 +1,25 @@
 import { errorCodes } from '../common/errors.js'
 import type { Problems } from '../peer/health/problems.js'
-import { counter, each, type Family, gauge, type Labels } from './families.js'
+import { counter, byLabel, type Family, gauge, type Labels } from './families.js'
 import { lossCodes, withZeros } from './zeros.js'
 
 /** The metrics of what is wrong with a peer. */
 export function problemFamilies(problems: Problems): Family[] {
   return [
-    gauge('problems', 'Active problems on this peer, by kind.', ['kind'], () => each('kind', problems.counts)),
+    gauge('problems', 'Active problems on this peer, by kind.', ['kind'], () => byLabel('kind', problems.counts)),
     counter('problems_total', 'Problems that have occurred on this peer, by kind.', ['kind'], () =>
-      each('kind', problems.begun),
+      byLabel('kind', problems.startedCounts),
     ),
-    counter('losses_total', 'Items that this peer has reported as lost.', ['what', 'code'], () => losses(problems)),
+    counter('losses_total', 'Items that this peer has reported as lost.', ['what', 'code'], () =>
+      lossSamples(problems),
+    ),
     counter('warnings_total', 'Warnings from this peer and its process, by code.', ['code'], () =>
       Array.from(withZeros(problems.warnings, errorCodes), ([code, count]) => [{ code }, count] as const),
     ),
   ]
 }
 
-function* losses(problems: Problems): Iterable<readonly [Labels, number]> {
+function* lossSamples(problems: Problems): Iterable<readonly [Labels, number]> {
   const sums = [...problems.losses.values()]
   for (const [what, codes] of Object.entries(lossCodes)) {
     const counts = sums.filter((sum) => sum.what === what).map(({ code, count }) => [code, count] as const)

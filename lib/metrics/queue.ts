@@ -1,9 +1,9 @@
 import type { QueueInfo } from '../work/index.js'
 import { otherService } from '../work/stats.js'
-import { type Family, gauge, type Labels, only } from './families.js'
+import { type Family, gauge, type Labels, unlabeled } from './families.js'
 
 /** Services with a label of their own. The others share `_other`. */
-const servicesMax = 64
+const maxServiceLabels = 64
 
 const states = ['waiting', 'delayed', 'running', 'dead', 'unreadable'] as const
 
@@ -15,8 +15,8 @@ const states = ['waiting', 'delayed', 'running', 'dead', 'unreadable'] as const
 export function queueFamilies(query: () => Promise<readonly QueueInfo[] | undefined> | undefined): Family[] {
   return [
     gauge('queue_up', '1 if the queue engine responds within a second, otherwise 0.', [], async () => {
-      const answer = query()
-      return answer === undefined ? [] : only((await answer) === undefined ? 0 : 1)
+      const response = query()
+      return response === undefined ? [] : unlabeled((await response) === undefined ? 0 : 1)
     }),
     gauge('queue_jobs', 'Jobs in the queue, by service and state.', ['service', 'state'], async () =>
       jobCounts((await query()) ?? []),
@@ -28,7 +28,7 @@ export function queueFamilies(query: () => Promise<readonly QueueInfo[] | undefi
 function jobCounts(queues: readonly QueueInfo[]): (readonly [Labels, number])[] {
   const sums = new Map<string, readonly [Labels, number]>()
   queues.forEach((queue, at) => {
-    const service = at < servicesMax ? queue.name : otherService
+    const service = at < maxServiceLabels ? queue.name : otherService
     for (const state of states) {
       const key = `${state} ${service}`
       const count = queue[state]

@@ -1,11 +1,11 @@
-import { isSystems } from '../peer/names.js'
+import { isSystemName } from '../peer/names.js'
 import { otherService, type OutcomeCounts } from '../work/stats.js'
 import type { MessageRouter } from '../work/wire/message-router.js'
-import { counter, type Family, gauge, histogram, type Labels, only } from './families.js'
-import { callCodes, enqueueCodes, serveCodes, uncounted, withZeros } from './zeros.js'
+import { counter, type Family, gauge, histogram, type Labels, unlabeled } from './families.js'
+import { callCodes, enqueueCodes, serveCodes, namesWithoutCounts, withZeros } from './zeros.js'
 
 /** Services with a label of their own, as in {@link OutcomeCounts}. The others share `_other`. */
-const servicesMax = 64
+const maxServiceLabels = 64
 
 /** The metrics of calls: `calls` for the caller, `serves` for the worker. */
 export function workFamilies(router: () => MessageRouter | undefined): Family[] {
@@ -19,7 +19,7 @@ export function workFamilies(router: () => MessageRouter | undefined): Family[] 
       () => outcomes(called(), callCodes),
     ),
     histogram('call_duration_seconds', 'Duration of calls from this peer.', ['service'], () => durations(called())),
-    gauge('calls_pending', 'Calls from this peer in progress.', [], () => only(router()?.client.pending ?? 0)),
+    gauge('calls_pending', 'Calls from this peer in progress.', [], () => unlabeled(router()?.client.pending ?? 0)),
     counter(
       'call_retries_total',
       'Retries of calls from this peer, because a worker was busy or lost.',
@@ -39,7 +39,7 @@ export function workFamilies(router: () => MessageRouter | undefined): Family[] 
       () => outcomes(served(), serveCodes, servedNames(router())),
     ),
     counter('pushes_dropped_total', 'Pushes that this peer accepted but never started.', [], () =>
-      only(router()?.server.counts.dropped ?? 0),
+      unlabeled(router()?.server.counts.dropped ?? 0),
     ),
     histogram('serve_duration_seconds', 'Duration of handlers.', ['service'], () => durations(served())),
     gauge('serve_running', 'Running handlers.', ['service'], () => perService(router(), ({ running }) => running)),
@@ -56,11 +56,11 @@ export function workFamilies(router: () => MessageRouter | undefined): Family[] 
       () => outcomes(router()?.durable?.producer.enqueued.services ?? new Map(), enqueueCodes),
     ),
     gauge('serve_held_bytes', 'Input bytes of calls that are waiting or being received.', [], () =>
-      only(router()?.server.counts.heldBytes ?? 0),
+      unlabeled(router()?.server.counts.heldBytes ?? 0),
     ),
     counter('late_replies_total', 'Messages received for calls that are finished or unknown.', [], () => {
       const { client, server } = router() ?? {}
-      return only((client?.counts.late ?? 0) + (server?.counts.late ?? 0))
+      return unlabeled((client?.counts.late ?? 0) + (server?.counts.late ?? 0))
     }),
   ]
 }
@@ -71,7 +71,7 @@ function* outcomes(
   codes: readonly string[],
   expected: readonly string[] = [],
 ): Iterable<readonly [Labels, number]> {
-  for (const service of [...services.keys(), ...uncounted(services, expected, servicesMax)]) {
+  for (const service of [...services.keys(), ...namesWithoutCounts(services, expected, maxServiceLabels)]) {
     const { ok = 0, failed = [] } = services.get(service) ?? {}
     yield [{ service, outcome: 'ok' }, ok]
     for (const [outcome, count] of withZeros(failed, codes)) yield [{ service, outcome }, count]
@@ -79,7 +79,7 @@ function* outcomes(
 }
 
 function servedNames(router: MessageRouter | undefined): string[] {
-  return [...(router?.server.services.keys() ?? [])].filter((service) => !isSystems(service))
+  return [...(router?.server.services.keys() ?? [])].filter((service) => !isSystemName(service))
 }
 
 function durations(services: OutcomeCounts['services']) {
@@ -89,13 +89,13 @@ function durations(services: OutcomeCounts['services']) {
 /** A number for each service that this peer serves. */
 function perService(
   router: MessageRouter | undefined,
-  of: (slots: { readonly running: number; readonly waiting: number; readonly concurrency: number }) => number,
+  select: (slots: { readonly running: number; readonly waiting: number; readonly concurrency: number }) => number,
 ): (readonly [Labels, number])[] {
   const sums = new Map<string, number>()
   for (const [service, served] of router?.server.services ?? []) {
-    if (isSystems(service)) continue
-    const name = sums.has(service) || sums.size < servicesMax ? service : otherService
-    sums.set(name, (sums.get(name) ?? 0) + of(served.slots))
+    if (isSystemName(service)) continue
+    const name = sums.has(service) || sums.size < maxServiceLabels ? service : otherService
+    sums.set(name, (sums.get(name) ?? 0) + select(served.slots))
   }
   return Array.from(sums, ([service, sum]) => [{ service }, sum] as const)
 }

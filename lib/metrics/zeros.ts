@@ -3,7 +3,7 @@
  * whatever a series has counted when it first appears.
  */
 import { errorCodes, type ErrorCode } from '../common/errors.js'
-import type { LostThing } from '../common/warnings.js'
+import type { LossKind } from '../common/warnings.js'
 import { otherService } from '../work/stats.js'
 
 /** The codes for invalid arguments, which are thrown before a call is counted. */
@@ -28,7 +28,7 @@ export const enqueueCodes: readonly ErrorCode[] = [
 ]
 
 /** The codes with which each kind of loss is reported. */
-export const lossCodes: Readonly<Record<LostThing, readonly ErrorCode[]>> = {
+export const lossCodes: Readonly<Record<LossKind, readonly ErrorCode[]>> = {
   writes: ['ERR_STOPPED', 'ERR_TIMEOUT'],
   requests: ['ERR_STOPPED'],
   calls: ['ERR_STOPPED', 'ERR_TIMEOUT'],
@@ -55,9 +55,13 @@ export function withZeros(
  * The expected services or apps that have no counts yet. They only fill the places that the counted ones leave free,
  * so they never displace one. The rest are represented by `_other`.
  */
-export function uncounted(counted: ReadonlyMap<string, unknown>, expected: Iterable<string>, max: number): string[] {
+export function namesWithoutCounts(
+  counted: ReadonlyMap<string, unknown>,
+  expected: Iterable<string>,
+  max: number,
+): string[] {
   const missing = [...expected].filter((name) => !counted.has(name))
-  const room = Math.max(0, max - counted.size)
-  const names = missing.length > room ? [...missing.slice(0, room), otherService] : missing
+  const freeSlots = Math.max(0, max - counted.size)
+  const names = missing.length > freeSlots ? [...missing.slice(0, freeSlots), otherService] : missing
   return [...new Set(names)].filter((name) => !counted.has(name))
 }

@@ -1,32 +1,32 @@
 import { randomBytes } from 'node:crypto'
 import { basename, resolve } from 'node:path'
-import { redactedError, refuse } from '../common/arguments.js'
-import { Folder } from '../files/folder.js'
-import { nameFault } from '../files/name.js'
+import { redactedError, invalidArgument } from '../common/arguments.js'
+import { SharedDirectory } from '../files/folder.js'
+import { fileNameError } from '../files/name.js'
 import { TelepathineError } from '../common/errors.js'
-import { portOf } from '../peer/port.js'
+import { getPeerPort } from '../peer/port.js'
 import type { Telepathine } from '../telepathine.js'
-import type { OwnStop } from '../peer/own-stop.js'
+import type { LayerShutdown } from '../peer/own-stop.js'
 import type { Call, Dispatcher, RemoteError, Withdraw } from '../work/index.js'
 import { EncodedValue } from '../work/wire/payload.js'
 import { AdmissionQueue } from '../work/server/admission.js'
 import type { MissingAgent } from './mapper/job.js'
 import { OfferedFile } from './offered-file.js'
-import { checkFunction, snakeReader } from './options.js'
+import { checkFunction, createSnakeCaseReader } from './options.js'
 
 /** The service from which receivers read an offered file. */
-const readService = 'nanite file'
+const readServiceName = 'nanite file'
 /** Most files sent at the same time, and received per subscription. */
-const sendingMax = 64
-const receivingMax = 4
+const maxConcurrentSends = 64
+const maxConcurrentReceives = 4
 /** Most broadcasts of an agent that are not complete, and most waiting offers per subscription. */
-const pendingMax = 10_000
+const maxPendingFiles = 10_000
 /** Largest `meta`, as for the calls of a dispatcher. */
-const metaBytesMax = 64 << 20
+const maxMetaBytes = 64 << 20
 /** Largest total size of the files written to one folder, in bytes. */
-const folderBytesMax = 2 ** 36
-const timeoutMsDefault = 60_000
-const domainMax = 100
+const maxDirectoryBytes = 2 ** 36
+const defaultTimeoutMs = 60_000
+const maxDomainLength = 100
 
 /** Options for {@link Agent.broadcast_file}. */
 export interface BroadcastOptions {
@@ -63,7 +63,7 @@ export interface FileSettings {
 }
 
 /** The offer of a file to its subscribers. */
-interface Offer {
+interface FileOffer {
   readonly id: string
   readonly bytes: number
   readonly destination: string
@@ -73,7 +73,7 @@ interface Offer {
 }
 
 /** The checked arguments of a broadcast. */
-interface Broadcast {
+interface FileBroadcast {
   readonly path: string
   readonly service: string
   readonly destination: string
@@ -90,14 +90,14 @@ export class FileExchange {
   readonly #work: Dispatcher
   readonly #settings: FileSettings
   /** Files being sent, by the id of the offer. Bounded by {@link sendingMax}. */
-  readonly #open = new Map<string, OfferedFile>()
-  readonly #sending = new AdmissionQueue<() => void>(sendingMax, pendingMax)
+  readonly #offeredFiles = new Map<string, OfferedFile>()
+  readonly #sending = new AdmissionQueue<() => void>(maxConcurrentSends, maxPendingFiles)
   readonly #pending = new Set<Promise<unknown>>()
   /** The last pending broadcast, by domain and destination. */
-  readonly #latest = new Map<string, Promise<unknown>>()
+  readonly #latestBroadcasts = new Map<string, Promise<unknown>>()
   /** Functions that end the subscriptions. */
   readonly #withdrawals = new Set<Withdraw>()
-  #folder: Promise<Folder> | undefined
+  #directory: Promise<SharedDirectory> | undefined
   #isServing = false
 
   constructor(peer: Telepathine, work: Dispatcher, settings: FileSettings) {
@@ -108,50 +108,50 @@ export class FileExchange {
 
   /** See {@link Agent.broadcast_file}. */
   async broadcast(path: string, options: BroadcastOptions = {}): Promise<FileDelivery> {
-    const { domain = 'global', meta, timeout = timeoutMsDefault, ...rest } = broadcastOptions.read(options)
+    const { domain = 'global', meta, timeout = defaultTimeoutMs, ...rest } = broadcastOptions.read(options)
     const destination = checkDestination(rest.destination ?? basename(path))
-    const service = serviceOf(domain)
-    if (this.#pending.size >= pendingMax) {
-      throw new TelepathineError('ERR_OVERLOAD', `at most ${pendingMax} files can be waiting to be sent`)
+    const service = domainServiceName(domain)
+    if (this.#pending.size >= maxPendingFiles) {
+      throw new TelepathineError('ERR_OVERLOAD', `at most ${maxPendingFiles} files can be waiting to be sent`)
     }
     const broadcast = {
       path: resolve(this.#settings.fileRoot ?? '.', path),
       service,
       destination,
       timeout,
-      meta: EncodedValue.of(meta, metaBytesMax),
+      meta: EncodedValue.of(meta, maxMetaBytes),
     }
     const key = JSON.stringify([domain, destination])
-    const sent = this.#sendAfter(this.#latest.get(key), broadcast)
-    this.#latest.set(key, sent)
+    const sent = this.#sendAfter(this.#latestBroadcasts.get(key), broadcast)
+    this.#latestBroadcasts.set(key, sent)
     this.#pending.add(sent)
     try {
       return await sent
     } finally {
       this.#pending.delete(sent)
-      if (this.#latest.get(key) === sent) this.#latest.delete(key)
+      if (this.#latestBroadcasts.get(key) === sent) this.#latestBroadcasts.delete(key)
     }
   }
 
   /** See {@link Agent.subscribe_to_files}. */
   subscribe(domain = 'global', write = false, reader: FileReader = () => undefined): Withdraw {
     checkFunction('reader', reader)
-    const folder = write ? this.#openFolder() : undefined
+    const directory = write ? this.#openDirectory() : undefined
     // An error is reported to each sender of a file.
-    folder?.catch(() => undefined)
+    directory?.catch(() => undefined)
     const withdraw = this.#work.serve(
-      serviceOf(domain),
+      domainServiceName(domain),
       async (offer, call) => {
         const { id, bytes, destination, meta, mode } = this.#checkOffer(offer)
         const data = await this.#read(id, bytes, call)
         // A file whose call has ended is not written, because it could replace a file that was sent later.
         const mayReplace = async (): Promise<boolean> => !call.signal.aborted
-        await (await folder)?.write(destination, data, Date.now(), { mode, mayReplace })
+        await (await directory)?.write(destination, data, Date.now(), { mode, mayReplace })
         call.signal.throwIfAborted()
         await reader(data, destination, meta)
         return bytes
       },
-      { concurrency: receivingMax, queue: pendingMax },
+      { concurrency: maxConcurrentReceives, queue: maxPendingFiles },
     )
     this.#withdrawals.add(withdraw)
     return (options) => {
@@ -165,25 +165,25 @@ export class FileExchange {
   }
 
   /** Ends all subscriptions, and resolves when pending transfers are complete, or the grace of the stop is over. */
-  async stop(stop: OwnStop): Promise<void> {
+  async stop(stop: LayerShutdown): Promise<void> {
     const grace = stop.graceMs
     const sent = grace > 0 ? stop.wait([...this.#pending]) : undefined
     await Promise.all([sent, ...Array.from(this.#withdrawals, (withdraw) => withdraw({ grace }))])
   }
 
-  #openFolder(): Promise<Folder> {
+  #openDirectory(): Promise<SharedDirectory> {
     const { fileRoot, maxFileBytes } = this.#settings
-    if (fileRoot === undefined) throw refuse('file_root', fileRoot, 'a directory to write files to')
-    const limits = { maxFileSize: maxFileBytes, maxTotalSize: folderBytesMax }
-    return (this.#folder ??= Folder.open(fileRoot, limits))
+    if (fileRoot === undefined) throw invalidArgument('file_root', fileRoot, 'a directory to write files to')
+    const limits = { maxFileSize: maxFileBytes, maxTotalSize: maxDirectoryBytes }
+    return (this.#directory ??= SharedDirectory.open(fileRoot, limits))
   }
 
   /** Files for one destination go one by one, so that a large one cannot replace a small one that was sent later. */
-  async #sendAfter(earlier: Promise<unknown> | undefined, broadcast: Broadcast): Promise<FileDelivery> {
+  async #sendAfter(earlier: Promise<unknown> | undefined, broadcast: FileBroadcast): Promise<FileDelivery> {
     await earlier?.catch(() => undefined)
     // Until then the subscribers are unknown.
-    if (portOf(this.#peer).isRunning) await this.#peer.joined()
-    await new Promise<void>((begin) => this.#sending.enter(begin) === 'run' && begin())
+    if (getPeerPort(this.#peer).isRunning) await this.#peer.joined()
+    await new Promise<void>((start) => this.#sending.enter(start) === 'run' && start())
     try {
       return await this.#send(broadcast)
     } finally {
@@ -191,22 +191,22 @@ export class FileExchange {
     }
   }
 
-  async #send({ path, service, destination, meta, timeout }: Broadcast): Promise<FileDelivery> {
+  async #send({ path, service, destination, meta, timeout }: FileBroadcast): Promise<FileDelivery> {
     const id = randomBytes(16).toString('hex')
     const file = await OfferedFile.open(path, (bytes) => this.#checkSize(bytes))
     try {
-      this.#open.set(id, file)
+      this.#offeredFiles.set(id, file)
       this.#serve()
       const { bytes } = file
-      const offer: Offer = { id, bytes, destination, meta: meta.decode(), mode: privateMode(file.mode) }
+      const offer: FileOffer = { id, bytes, destination, meta: meta.decode(), mode: privateMode(file.mode) }
       const { results, errors, missing } = await this.#work
         .gather(service, offer, { ttl: timeout, allowEmpty: true })
         .result()
-      const refused = Array.from(errors, ([agent, error]) => ({ agent, reason: codeOf(error) }))
-      const silent = missing.map(({ peer, reason }) => ({ agent: peer, reason }))
-      return { bytes, delivered: [...results.keys()], missing: [...refused, ...silent] }
+      const rejected = Array.from(errors, ([agent, error]) => ({ agent, reason: deliveryErrorCode(error) }))
+      const unresponsive = missing.map(({ peer, reason }) => ({ agent: peer, reason }))
+      return { bytes, delivered: [...results.keys()], missing: [...rejected, ...unresponsive] }
     } finally {
-      this.#open.delete(id)
+      this.#offeredFiles.delete(id)
       await file.close()
     }
   }
@@ -214,8 +214,8 @@ export class FileExchange {
   /** Serves the offered files to their receivers. */
   #serve(): void {
     if (this.#isServing) return
-    this.#work.serve(readService, (id: unknown) => {
-      const file = typeof id === 'string' ? this.#open.get(id) : undefined
+    this.#work.serve(readServiceName, (id: unknown) => {
+      const file = typeof id === 'string' ? this.#offeredFiles.get(id) : undefined
       if (file !== undefined) return file.chunks()
       throw new TelepathineError('ERR_KEY', 'this file is not being offered')
     })
@@ -225,27 +225,27 @@ export class FileExchange {
   async #read(id: string, bytes: number, { from, signal }: Call): Promise<Buffer> {
     await this.#waitForSender(from, signal)
     const chunks: Uint8Array[] = []
-    let left = bytes
-    for await (const chunk of this.#work.stream(readService, id, { target: from, signal })) {
-      if (!(chunk instanceof Uint8Array) || chunk.length === 0 || chunk.length > left) break
+    let remaining = bytes
+    for await (const chunk of this.#work.stream(readServiceName, id, { target: from, signal })) {
+      if (!(chunk instanceof Uint8Array) || chunk.length === 0 || chunk.length > remaining) break
       chunks.push(chunk)
-      left -= chunk.length
+      remaining -= chunk.length
     }
-    if (left === 0) return Buffer.concat(chunks)
+    if (remaining === 0) return Buffer.concat(chunks)
     throw new TelepathineError('ERR_VALUE', `${from} offered ${bytes} bytes but sent a different amount`)
   }
 
   /** Waits until the sender's service is known. Its offer can arrive earlier. */
   async #waitForSender(from: string, signal: AbortSignal): Promise<void> {
     for (;;) {
-      const senders = this.#work.workers(readService)
+      const senders = this.#work.workers(readServiceName)
       if (senders.some(({ peer }) => peer === from)) return
-      await this.#work.waitFor(readService, { count: senders.length + 1, signal })
+      await this.#work.waitFor(readServiceName, { count: senders.length + 1, signal })
     }
   }
 
-  #checkOffer(given: unknown): Offer {
-    const offer: Partial<Offer> = typeof given === 'object' && given !== null ? given : {}
+  #checkOffer(given: unknown): FileOffer {
+    const offer: Partial<FileOffer> = typeof given === 'object' && given !== null ? given : {}
     const { id, bytes, destination, meta } = offer
     if (typeof id !== 'string' || !Number.isSafeInteger(bytes) || (bytes as number) < 0) {
       throw new TelepathineError('ERR_VALUE', 'not a file offer')
@@ -263,18 +263,18 @@ export class FileExchange {
   }
 }
 
-const broadcastOptions = snakeReader<BroadcastOptions>(['domain', 'destination', 'meta', 'timeout'])
+const broadcastOptions = createSnakeCaseReader<BroadcastOptions>(['domain', 'destination', 'meta', 'timeout'])
 
-function serviceOf(domain: unknown): string {
-  if (typeof domain === 'string' && domain !== '' && domain.length <= domainMax) return `nanite files ${domain}`
-  throw refuse('domain', domain, `a string of 1 to ${domainMax} characters`)
+function domainServiceName(domain: unknown): string {
+  if (typeof domain === 'string' && domain !== '' && domain.length <= maxDomainLength) return `nanite files ${domain}`
+  throw invalidArgument('domain', domain, `a string of 1 to ${maxDomainLength} characters`)
 }
 
 /** @throws TelepathineError `ERR_KEY` for an absolute path, or one that leaves the folder */
 function checkDestination(destination: unknown): string {
-  const fault = typeof destination === 'string' ? nameFault(destination) : 'is not a string'
-  if (fault === undefined) return destination as string
-  throw redactedError('ERR_KEY', `destination ${JSON.stringify(destination)}: the name ${fault}`)
+  const issue = typeof destination === 'string' ? fileNameError(destination) : 'is not a string'
+  if (issue === undefined) return destination as string
+  throw redactedError('ERR_KEY', `destination ${JSON.stringify(destination)}: the name ${issue}`)
 }
 
 /** The mode for copies of a file that not all users may read; otherwise undefined. A copy is never a program. */
@@ -283,8 +283,8 @@ function privateMode(mode: unknown): number | undefined {
 }
 
 /** The error code with which an agent refused a file, or with which its read from the sender failed. */
-function codeOf(error: Error): string {
-  const refusal = error.cause as RemoteError | undefined
-  const { code } = (refusal?.code === 'ERR_HANDLER' ? (refusal.cause as RemoteError | undefined) : refusal) ?? {}
+function deliveryErrorCode(error: Error): string {
+  const rejection = error.cause as RemoteError | undefined
+  const { code } = (rejection?.code === 'ERR_HANDLER' ? (rejection.cause as RemoteError | undefined) : rejection) ?? {}
   return typeof code === 'string' ? code : 'ERR_HANDLER'
 }

@@ -1,8 +1,8 @@
 import { outsideRequest } from '../common/async/context.js'
 import { createDebug } from '../common/debug.js'
-import { type Reporter, warnUnheard } from '../common/warnings.js'
+import { type Reporter, warnUnhandledError } from '../common/warnings.js'
 import type { ErrorCode } from '../common/errors.js'
-import { portOf } from '../peer/port.js'
+import { getPeerPort } from '../peer/port.js'
 import type { Telepathine } from '../telepathine.js'
 import { CallError, type CallErrorDetails } from '../work/errors.js'
 import type { WireRequest } from './wire.js'
@@ -24,9 +24,9 @@ export class LostPushError extends CallError {
   readonly token: string
 
   /** @internal */
-  constructor({ type, payload, token }: WireRequest, code: ErrorCode, why: string, details: CallErrorDetails) {
+  constructor({ type, payload, token }: WireRequest, code: ErrorCode, reason: string, details: CallErrorDetails) {
     const what = details.maybeExecuted === true ? 'may have been lost' : 'did not run'
-    super(code, `a push of ${JSON.stringify(type)} ${what}: ${why}`, details)
+    super(code, `a push of ${JSON.stringify(type)} ${what}: ${reason}`, details)
     this.type = type
     this.payload = payload
     this.token = token
@@ -34,29 +34,29 @@ export class LostPushError extends CallError {
 }
 
 /** Passes errors to the listeners of a peer's `error`, and reports losses and errors without a listener. */
-export class ErrorEvents {
+export class PeerErrorReporter {
   readonly #peer: Telepathine
   readonly #reporter: Reporter
 
   constructor(peer: Telepathine) {
     this.#peer = peer
-    this.#reporter = portOf(peer).reporter
+    this.#reporter = getPeerPort(peer).reporter
   }
 
   /** Reports a loss, or an exception in user code. Never throws. */
   report(thrown: unknown): void {
     const error = toError(thrown)
     log('error: %O', error)
-    const isHeard = this.#peer.listeners('error').length > 0
+    const isHandled = this.#peer.listeners('error').length > 0
     if (error instanceof LostPushError) {
       const { code, type: subject, message: cause } = error
       const remedy = 'a listener for the error event receives each one, and can push it again'
-      this.#reporter.report({ code, subject, cause, remedy, lost: 'pushes', isHeard })
-    } else if (!isHeard) warnUnheard(error, this.#reporter)
+      this.#reporter.report({ code, subject, cause, remedy, reportLostMessages: 'pushes', isHandled })
+    } else if (!isHandled) warnUnhandledError(error, this.#reporter)
     try {
-      if (isHeard) outsideRequest(() => this.#peer.emit('error', error))
-    } catch (inListener) {
-      warnUnheard(toError(inListener), this.#reporter)
+      if (isHandled) outsideRequest(() => this.#peer.emit('error', error))
+    } catch (listenerError) {
+      warnUnhandledError(toError(listenerError), this.#reporter)
     }
   }
 }

@@ -1,13 +1,13 @@
-import { refuse } from '../common/arguments.js'
+import { invalidArgument } from '../common/arguments.js'
 
 /** Longest route, in characters. */
-const routeMax = 1_024
+const maxRouteLength = 1_024
 
 /**
  * The default prefix of a class: `foo_bar` for `FooBar`, `headline_cnn_news` for `HeadlineCNNNews`, `foo_bar/baz` for
  * `FooBar::Baz`.
  */
-export function prefixOf(className: string): string {
+export function defaultPrefix(className: string): string {
   return className
     .replaceAll('::', '/')
     .replaceAll(/([A-Z]+)([A-Z][a-z])/g, '$1_$2')
@@ -16,19 +16,19 @@ export function prefixOf(className: string): string {
 }
 
 /** The route of a method: `/foo/bar`. */
-export function routeOf(prefix: string, method: string): string {
+export function toRoute(prefix: string, method: string): string {
   return `/${prefix}/${method}`.replaceAll(/\/+/g, '/')
 }
 
 /** @throws TelepathineError `ERR_KEY` */
 export function checkRoute(type: unknown): string {
-  if (typeof type === 'string' && type !== '' && type.length <= routeMax) return type
-  throw refuse('type', type, "a route such as '/foo/bar'", 'ERR_KEY')
+  if (typeof type === 'string' && type !== '' && type.length <= maxRouteLength) return type
+  throw invalidArgument('type', type, "a route such as '/foo/bar'", 'ERR_KEY')
 }
 
 /** @throws TelepathineError `ERR_KEY` */
 export function checkPrefix(prefix: unknown): string {
   const bare = typeof prefix === 'string' ? prefix.replaceAll(/\/+/g, '/').replaceAll(/^\/|\/$/g, '') : ''
-  if (bare !== '' && bare.length <= routeMax / 2) return bare
-  throw refuse('prefix', prefix, "a string such as 'foo' or 'foo/bar'", 'ERR_KEY')
+  if (bare !== '' && bare.length <= maxRouteLength / 2) return bare
+  throw invalidArgument('prefix', prefix, "a string such as 'foo' or 'foo/bar'", 'ERR_KEY')
 }

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto'
 import type { Stats } from 'node:fs'
 import { open, type FileHandle } from 'node:fs/promises'
-import { refuse } from '../common/arguments.js'
+import { invalidArgument } from '../common/arguments.js'
 import { TelepathineError } from '../common/errors.js'
 
 /** Size of a read, in bytes. */
@@ -22,10 +22,10 @@ export class OfferedFile {
     const handle = await open(path)
     try {
       const stats = await handle.stat()
-      if (!stats.isFile()) throw refuse('path', path, 'a regular file')
+      if (!stats.isFile()) throw invalidArgument('path', path, 'a regular file')
       checkSize(stats.size)
       const hash = createHash('sha256')
-      for await (const chunk of read(handle, stats.size)) hash.update(chunk)
+      for await (const chunk of readChunks(handle, stats.size)) hash.update(chunk)
       return new OfferedFile(handle, stats, hash.digest('hex'))
     } catch (error) {
       await handle.close()
@@ -43,7 +43,7 @@ export class OfferedFile {
   /** The content. @throws TelepathineError `ERR_BUSY` at the end, if it has changed */
   async *chunks(): AsyncGenerator<Buffer> {
     const hash = createHash('sha256')
-    for await (const chunk of read(this.#handle, this.bytes)) {
+    for await (const chunk of readChunks(this.#handle, this.bytes)) {
       hash.update(chunk)
       yield chunk
     }
@@ -55,7 +55,7 @@ export class OfferedFile {
   }
 }
 
-async function* read(handle: FileHandle, bytes: number): AsyncGenerator<Buffer> {
+async function* readChunks(handle: FileHandle, bytes: number): AsyncGenerator<Buffer> {
   for (let at = 0; at < bytes;) {
     const chunk = Buffer.allocUnsafe(Math.min(chunkBytes, bytes - at))
     const { bytesRead } = await handle.read(chunk, 0, chunk.length, at)

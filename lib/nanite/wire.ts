@@ -23,12 +23,12 @@ export const pushFailures = {
 export type PushFailure = keyof typeof pushFailures
 
 /** The name of a route in the queue. */
-export function queuedName(type: string): string {
+export function queueJobName(type: string): string {
   return `${serviceName}:${type}`
 }
 
 /** Longest token accepted. */
-const tokenMax = 200
+const maxTokenLength = 200
 
 /** A request from a mapper to an agent. */
 export interface WireRequest {
@@ -45,7 +45,7 @@ export function encodeRequest({ type, payload, token }: WireRequest): readonly u
 export function decodeRequest(input: unknown): WireRequest | undefined {
   if (!Array.isArray(input) || input.length !== 3) return undefined
   const [type, payload, token] = input as readonly unknown[]
-  if (typeof type !== 'string' || typeof token !== 'string' || token.length > tokenMax) return undefined
+  if (typeof type !== 'string' || typeof token !== 'string' || token.length > maxTokenLength) return undefined
   return { type, payload, token }
 }
 

@@ -1,6 +1,6 @@
 import { closeSync, openSync } from 'node:fs'
 import { devNull } from 'node:os'
-import { codeOf } from '../common/thrown.js'
+import { errorCodeOf } from '../common/thrown.js'
 import type { DescriptorShortage } from './transport.js'
 
 /**
@@ -12,7 +12,7 @@ export function descriptorShortage(): DescriptorShortage | undefined {
     closeSync(openSync(devNull, 'r'))
     return undefined
   } catch (error) {
-    const code = codeOf(error)
+    const code = errorCodeOf(error)
     return code === 'EMFILE' || code === 'ENFILE' ? code : undefined
   }
 }

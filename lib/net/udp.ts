@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import type { RejectionReason } from '../common/pure/rejection-cause.js'
 import { formatAddress, remoteHost } from './address/address.js'
 import type { AddressBook, Destination } from './address/address-book.js'
-import { type Seal, sealBytes } from './auth/seal.js'
+import { type Seal, sealOverheadBytes } from './auth/seal.js'
 import type { Traffic, TransportHandlers } from './transport.js'
 
 /** Requested size of the kernel's buffers. Datagrams wait there while the process is busy. */
@@ -22,7 +22,15 @@ export interface DatagramOptions {
 }
 
 /** Errors that mean a lost datagram: one peer is unreachable, or a queue is full. */
-const harmless = new Set(['ECONNREFUSED', 'ECONNRESET', 'EHOSTUNREACH', 'ENETUNREACH', 'EMSGSIZE', 'ENOBUFS', 'EPERM'])
+const packetLossCodes = new Set([
+  'ECONNREFUSED',
+  'ECONNRESET',
+  'EHOSTUNREACH',
+  'ENETUNREACH',
+  'EMSGSIZE',
+  'ENOBUFS',
+  'EPERM',
+])
 
 /** UDP: one unconnected socket for all peers. */
 export class DatagramSocket {
@@ -57,7 +65,7 @@ export class DatagramSocket {
     }
     this.#bound = true
     this.#socket.on('error', (error: NodeJS.ErrnoException) => {
-      if (!harmless.has(error.code ?? '')) this.#handlers?.error(error)
+      if (!packetLossCodes.has(error.code ?? '')) this.#handlers?.error(error)
     })
     for (const set of ['setRecvBufferSize', 'setSendBufferSize'] as const) {
       try {
@@ -90,8 +98,8 @@ export class DatagramSocket {
   /** Returns the message in a datagram, or the reason why it is not accepted. */
   #open(bytes: Uint8Array): Uint8Array | RejectionReason {
     const { seal, maxDatagramBytes } = this.#options
-    const bytesMax = maxDatagramBytes + (seal === undefined ? 0 : sealBytes) + slackBytes
-    if (bytes.length > bytesMax) {
+    const maxBytes = maxDatagramBytes + (seal === undefined ? 0 : sealOverheadBytes) + slackBytes
+    if (bytes.length > maxBytes) {
       return { cause: 'size', reason: `datagram of ${bytes.length} bytes, more than ${maxDatagramBytes}` }
     }
     return seal === undefined ? bytes : seal.open(bytes)
@@ -99,14 +107,14 @@ export class DatagramSocket {
 
   /** Sends a datagram, given in parts. Network errors are not reported; `traffic` counts those that are known. */
   send(to: Destination, parts: readonly Uint8Array[]): void {
-    if (to.family !== 0) return this.#transmit(to.host, to.port, parts, this.#sent)
+    if (to.family !== 0) return this.#transmit(to.host, to.port, parts, this.#onSent)
     const { addresses } = this.#options
     this.#unresolved.add(to.host)
     addresses.resolve(to.host, this.#family, (host) => {
       this.#unresolved.delete(to.host)
       if (host === undefined) return
       this.#transmit(host, to.port, parts, (error: NodeJS.ErrnoException | null) => {
-        this.#sent(error)
+        this.#onSent(error)
         if (error?.code?.endsWith('UNREACH')) addresses.avoid(host)
       })
     })
@@ -141,7 +149,7 @@ export class DatagramSocket {
     this.#socket.send(bytes, port, mapped, sent)
   }
 
-  readonly #sent = (error: Error | null): void => {
+  readonly #onSent = (error: Error | null): void => {
     if (error) this.#options.traffic.dropped++
   }
 }

@@ -9,7 +9,7 @@ import type { TelepathineError } from '../common/errors.js'
 import { defaultSocketDir } from './names.js'
 
 /** Opening the sockets takes far less time. An older lock belongs to a process that died. */
-const lockAgeMsMax = 10_000
+const staleLockMs = 10_000
 const lockRetryMs = 20
 
 /**
@@ -19,7 +19,7 @@ const lockRetryMs = 20
  * the file is replaced. Between the attempt and the replacement another server may start, so servers open their sockets
  * one at a time, inside `exclusively`.
  */
-export class SocketFolder {
+export class SocketDirectory {
   readonly #path: string
   readonly #isDefault: boolean
 
@@ -35,16 +35,16 @@ export class SocketFolder {
    * @throws TelepathineError `ERR_DENIED`
    */
   async verify(): Promise<void> {
-    const found = this.#isDefault ? await lstat(this.#path).catch(() => undefined) : undefined
-    if (found !== undefined) this.#refuseForeign(found)
+    const stats = this.#isDefault ? await lstat(this.#path).catch(() => undefined) : undefined
+    if (stats !== undefined) this.#assertOwnedByUser(stats)
   }
 
   /** Creates the folder, and runs `work` while no other server opens sockets in it. */
-  async exclusively<T>(work: () => Promise<T>): Promise<T> {
+  async withLock<T>(work: () => Promise<T>): Promise<T> {
     if (process.platform === 'win32') return work()
     await this.#prepare()
     const lock = join(this.#path, '.opening')
-    await acquire(lock)
+    await acquireLock(lock)
     try {
       return await work()
     } finally {
@@ -54,17 +54,17 @@ export class SocketFolder {
 
   async #prepare(): Promise<void> {
     await mkdir(this.#path, { recursive: true, mode: 0o700 })
-    this.#refuseForeign(await (this.#isDefault ? lstat : stat)(this.#path))
+    this.#assertOwnedByUser(await (this.#isDefault ? lstat : stat)(this.#path))
   }
 
-  #refuseForeign(found: Stats): void {
+  #assertOwnedByUser(stats: Stats): void {
     const user = process.getuid?.()
-    const { uid, mode } = found
+    const { uid, mode } = stats
     if (user === undefined) return
-    if (!found.isDirectory()) throw denied(`${this.#path} must be a directory`)
-    if (uid !== user) throw denied(`${this.#path} must belong to user ${user}, got user ${uid}`)
+    if (!stats.isDirectory()) throw deniedError(`${this.#path} must be a directory`)
+    if (uid !== user) throw deniedError(`${this.#path} must belong to user ${user}, got user ${uid}`)
     if ((mode & 0o022) !== 0) {
-      throw denied(`${this.#path} must be writable only by its owner, got mode ${(mode & 0o777).toString(8)}`)
+      throw deniedError(`${this.#path} must be writable only by its owner, got mode ${(mode & 0o777).toString(8)}`)
     }
   }
 }
@@ -76,9 +76,9 @@ export class SocketFolder {
  * @throws the system's `EADDRINUSE` if another server listens there
  * @throws TelepathineError `ERR_DENIED` if the path exists and is no socket
  */
-export async function listenAt(server: Server, path: string): Promise<void> {
+export async function listenOnSocket(server: Server, path: string): Promise<void> {
   const isFile = process.platform !== 'win32'
-  if (isFile) await removeStale(path)
+  if (isFile) await removeStaleSocket(path)
   await new Promise<void>((done, failed) => {
     server.once('error', failed)
     // `listen` creates the socket at once, with the mode that the umask leaves. Worker threads cannot change the umask.
@@ -95,10 +95,10 @@ export async function listenAt(server: Server, path: string): Promise<void> {
   if (isFile) await chmod(path, 0o600)
 }
 
-async function removeStale(path: string): Promise<void> {
-  const found = await lstat(path).catch(() => undefined)
-  if (found === undefined) return
-  if (!found.isSocket()) throw denied(`${path} is not a socket, so it was not replaced`)
+async function removeStaleSocket(path: string): Promise<void> {
+  const stats = await lstat(path).catch(() => undefined)
+  if (stats === undefined) return
+  if (!stats.isSocket()) throw deniedError(`${path} is not a socket, so it was not replaced`)
   if (await isListening(path)) {
     throw Object.assign(new Error(`${path}: another server is already listening there`), {
       code: 'EADDRINUSE',
@@ -121,18 +121,18 @@ function isListening(path: string): Promise<boolean> {
 }
 
 /** Creates the lock, a folder. Only one process can create it. A lock left by a dead process is moved away first. */
-async function acquire(lock: string): Promise<void> {
+async function acquireLock(lock: string): Promise<void> {
   for (;;) {
     try {
       return await mkdir(lock, { mode: 0o700 })
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code !== 'EEXIST') throw error
     }
-    const found = await stat(lock).catch(() => undefined)
-    if (found !== undefined && Date.now() - found.mtimeMs > lockAgeMsMax) {
-      const aside = `${lock}.${process.pid}`
-      await rename(lock, aside)
-        .then(() => rmdir(aside))
+    const stats = await stat(lock).catch(() => undefined)
+    if (stats !== undefined && Date.now() - stats.mtimeMs > staleLockMs) {
+      const stalePath = `${lock}.${process.pid}`
+      await rename(lock, stalePath)
+        .then(() => rmdir(stalePath))
         .catch(() => undefined)
     } else {
       await sleep(lockRetryMs)
@@ -140,6 +140,6 @@ async function acquire(lock: string): Promise<void> {
   }
 }
 
-function denied(message: string): TelepathineError {
+function deniedError(message: string): TelepathineError {
   return redactedError('ERR_DENIED', message)
 }

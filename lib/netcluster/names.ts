@@ -6,20 +6,20 @@ import { redactedError } from '../common/arguments.js'
 /** The channel for requests to a server. */
 export const controlChannel = 'control'
 
-const channelNameLengthMax = 64
+const maxChannelNameLength = 64
 /** Longest event name, in bytes of UTF-8. */
-export const eventBytesMax = 1_024
+export const maxEventBytes = 1_024
 /** Longest path that every supported system accepts for a Unix socket. */
-const socketPathBytesMax = 103
+const maxSocketPathBytes = 103
 
 /** Returns the rule for channel names if a value violates it; otherwise undefined. */
-export function channelNameFault(name: unknown): string | undefined {
-  if (isText(name) && name.length <= channelNameLengthMax) return undefined
-  return `a channel name of 1 to ${channelNameLengthMax} characters`
+export function channelNameError(name: unknown): string | undefined {
+  if (isWellFormedString(name) && name.length <= maxChannelNameLength) return undefined
+  return `a channel name of 1 to ${maxChannelNameLength} characters`
 }
 
 /** Whether a value is a non-empty string without lone surrogates, which UTF-8 would change. */
-export function isText(value: unknown): value is string {
+export function isWellFormedString(value: unknown): value is string {
   return typeof value === 'string' && value !== '' && !/\p{Surrogate}/u.test(value)
 }
 
@@ -36,21 +36,21 @@ export function defaultSocketDir(): string {
  * @throws TelepathineError `ERR_OPTION` if the path is too long for a socket
  */
 export function socketPath(dir: string | undefined, channel: string): string {
-  const file = fileName(channel)
+  const file = toFileName(channel)
   if (process.platform === 'win32') {
     const where = dir === undefined ? '' : `${createHash('sha256').update(resolve(dir)).digest('hex').slice(0, 16)}-`
     return `\\\\?\\pipe\\netcluster-${where}${file}`
   }
   const path = join(resolve(dir ?? defaultSocketDir()), `${file}.sock`)
   const bytes = Buffer.byteLength(path)
-  if (bytes > socketPathBytesMax) {
-    const rule = `at most ${socketPathBytesMax} bytes; choose a shorter socketdir`
+  if (bytes > maxSocketPathBytes) {
+    const rule = `at most ${maxSocketPathBytes} bytes; choose a shorter socketdir`
     throw redactedError('ERR_OPTION', `socket path must be ${rule}, got ${bytes}: ${path}`)
   }
   return path
 }
 
 /** Encodes a channel name as a file name, with percent signs for all special characters. */
-function fileName(channel: string): string {
+function toFileName(channel: string): string {
   return encodeURIComponent(channel).replaceAll('*', '%2A').replace(/^\./, '%2E')
 }

@@ -1,6 +1,6 @@
 import { TelepathineError } from '../common/errors.js'
 import { decodeValue } from '../common/codec/values.js'
-import { eventBytesMax } from './names.js'
+import { maxEventBytes } from './names.js'
 
 /** A message, as passed to {@link NCAgent} listeners. */
 export interface NCPacket<T = unknown> {
@@ -23,43 +23,43 @@ export interface NCPacket<T = unknown> {
  *
  * Messages between servers have the same format. Servers read only the channel; agents with a listener decode the rest.
  */
-export const kinds = { hello: 1, welcome: 2, message: 3, acknowledged: 4, missed: 5, closing: 6 } as const
+export const frameKinds = { hello: 1, welcome: 2, message: 3, acknowledged: 4, missed: 5, closing: 6 } as const
 
 /** Largest encoded data of a message: 8 MiB. */
-export const dataBytesMax = 8 * 1024 * 1024
+export const maxDataBytes = 8 * 1024 * 1024
 /** Largest frame on a socket. */
-export const frameBytesMax = dataBytesMax + eventBytesMax + 1_024
+export const maxFrameBytes = maxDataBytes + maxEventBytes + 1_024
 
 /** Encodes the head of a message, which the data follows. */
-export function encodeHead(channel: string, event: string, broadcast = false): Buffer {
+export function encodeHeader(channel: string, event: string, broadcast = false): Buffer {
   const channelBytes = Buffer.from(channel)
   const eventBytes = Buffer.from(event)
-  const head = Buffer.allocUnsafeSlow(5 + channelBytes.length + eventBytes.length)
-  head[0] = kinds.message
-  head[1] = broadcast ? 1 : 0
-  head[2] = channelBytes.length
-  head.set(channelBytes, 3)
-  const at = head.writeUInt16BE(eventBytes.length, 3 + channelBytes.length)
-  head.set(eventBytes, at)
-  return head
+  const header = Buffer.allocUnsafeSlow(5 + channelBytes.length + eventBytes.length)
+  header[0] = frameKinds.message
+  header[1] = broadcast ? 1 : 0
+  header[2] = channelBytes.length
+  header.set(channelBytes, 3)
+  const at = header.writeUInt16BE(eventBytes.length, 3 + channelBytes.length)
+  header.set(eventBytes, at)
+  return header
 }
 
 /** Finds the parts of a message. Returns undefined for bytes that are no message. */
-export function messageParts(frame: Uint8Array): { channelEnd: number; eventEnd: number } | undefined {
+export function parseMessageOffsets(frame: Uint8Array): { channelEnd: number; eventEnd: number } | undefined {
   const channelEnd = 3 + (frame[2] ?? 0)
   const eventEnd = channelEnd + 2 + ((frame[channelEnd] ?? 0) << 8) + (frame[channelEnd + 1] ?? 0)
-  const fits = frame[0] === kinds.message && frame[1]! <= 1 && channelEnd > 3
+  const fits = frame[0] === frameKinds.message && frame[1]! <= 1 && channelEnd > 3
   return fits && eventEnd > channelEnd + 2 && eventEnd < frame.length ? { channelEnd, eventEnd } : undefined
 }
 
 /** The channel of a message; `channelEnd` is from {@link messageParts}. */
-export function channelOf(frame: Uint8Array, channelEnd: number): string {
-  return text(frame, 3, channelEnd)
+export function readChannel(frame: Uint8Array, channelEnd: number): string {
+  return readString(frame, 3, channelEnd)
 }
 
 /** The event of a message; both ends are from {@link messageParts}. */
-export function eventOf(frame: Uint8Array, channelEnd: number, eventEnd: number): string {
-  return text(frame, channelEnd + 2, eventEnd)
+export function readEventName(frame: Uint8Array, channelEnd: number, eventEnd: number): string {
+  return readString(frame, channelEnd + 2, eventEnd)
 }
 
 /**
@@ -67,40 +67,40 @@ export function eventOf(frame: Uint8Array, channelEnd: number, eventEnd: number)
  * @throws TelepathineError `ERR_VALUE` for bytes that are no message
  */
 export function decodePacket(frame: Uint8Array): NCPacket {
-  const parts = messageParts(frame)
+  const parts = parseMessageOffsets(frame)
   if (parts === undefined) throw new TelepathineError('ERR_VALUE', `not a message: ${frame.length} bytes`)
   const { channelEnd, eventEnd } = parts
   return {
-    channel: channelOf(frame, channelEnd),
+    channel: readChannel(frame, channelEnd),
     broadcast: frame[1] === 1,
-    event: eventOf(frame, channelEnd, eventEnd),
+    event: readEventName(frame, channelEnd, eventEnd),
     data: decodeValue(frame, eventEnd),
   }
 }
 
 /** Longest printed packet, in characters. */
-const printedLengthMax = 4_096
+const maxPrintedLength = 4_096
 
 /** Formats a packet for the console, as a single line of JSON without characters that control a terminal. */
 export function formatPacket(packet: NCPacket): string {
   const line = JSON.stringify(packet, (_, value: unknown) =>
     typeof value === 'bigint' ? `${value}n` : value,
   ).replaceAll(/[\u007f-\u009f\u2028\u2029]/g, (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, '0')}`)
-  if (line.length <= printedLengthMax) return line
-  return `${line.slice(0, printedLengthMax)}… (${line.length} characters)`
+  if (line.length <= maxPrintedLength) return line
+  return `${line.slice(0, maxPrintedLength)}… (${line.length} characters)`
 }
 
 /** Encodes a frame with JSON: `hello` or `welcome`. */
-export function encodeNote(kind: number, note: object): Buffer {
-  return Buffer.concat([Buffer.of(kind), Buffer.from(JSON.stringify(note))])
+export function encodeHandshake(kind: number, handshake: object): Buffer {
+  return Buffer.concat([Buffer.of(kind), Buffer.from(JSON.stringify(handshake))])
 }
 
 /** Decodes a frame of {@link encodeNote}. Returns undefined for another kind or invalid content. */
-export function decodeNote(kind: number, frame: Uint8Array): Record<string, unknown> | undefined {
+export function decodeHandshake(kind: number, frame: Uint8Array): Record<string, unknown> | undefined {
   if (frame[0] !== kind || frame.length > 4_096) return undefined
   try {
-    const note: unknown = JSON.parse(text(frame, 1, frame.length))
-    return typeof note === 'object' && note !== null ? (note as Record<string, unknown>) : undefined
+    const handshake: unknown = JSON.parse(readString(frame, 1, frame.length))
+    return typeof handshake === 'object' && handshake !== null ? (handshake as Record<string, unknown>) : undefined
   } catch {
     return undefined
   }
@@ -119,6 +119,6 @@ export function decodeCount(frame: Uint8Array): number {
   return frame.length === 5 ? new DataView(frame.buffer, frame.byteOffset).getUint32(1) : 0
 }
 
-function text(bytes: Uint8Array, from: number, to: number): string {
+function readString(bytes: Uint8Array, from: number, to: number): string {
   return Buffer.from(bytes.buffer, bytes.byteOffset + from, to - from).toString()
 }

@@ -1,22 +1,22 @@
 import type { NCChannelConfig } from './config.js'
 import { controlChannel } from './names.js'
-import { partOfName } from './pattern.js'
+import { partialMatcher } from './pattern.js'
 
 /**
  * The channels that receive the messages of each channel: itself first, then the matches of `propagatetochannels`. A
  * pattern reaches `control` only if it contains that word, so `.*` does not.
  */
-export function routesOf(channels: ReadonlyMap<string, Required<NCChannelConfig>>): Map<string, readonly string[]> {
+export function buildRoutes(channels: ReadonlyMap<string, Required<NCChannelConfig>>): Map<string, readonly string[]> {
   const routes = new Map<string, readonly string[]>()
   for (const [name, { propagatetochannels }] of channels) {
-    routes.set(name, [name, ...others(name, propagatetochannels, [...channels.keys()])])
+    routes.set(name, [name, ...forwardingTargets(name, propagatetochannels, [...channels.keys()])])
   }
   return routes
 }
 
-function others(name: string, pattern: false | string, channels: readonly string[]): readonly string[] {
+function forwardingTargets(name: string, pattern: false | string, channels: readonly string[]): readonly string[] {
   if (pattern === false) return []
-  const matches = partOfName(pattern)
+  const matches = partialMatcher(pattern)
   const namesControl = pattern.includes(controlChannel)
   return channels.filter((other) => other !== name && matches(other) && (other !== controlChannel || namesControl))
 }

@@ -2,7 +2,7 @@ import { AsyncResource } from 'node:async_hooks'
 import type { Clock } from '../common/time/clock.js'
 
 /** A timer, single or repeated. */
-interface Job {
+interface PeerTimer {
   readonly ms: number
   readonly run: () => void
   readonly repeats: boolean
@@ -13,9 +13,9 @@ interface Job {
  * Timers of a peer, which run only while it does. Delays count from the start. Repeated timers and single ones that
  * have not fired begin again with the next start.
  */
-export class Agenda {
+export class PeerTimers {
   readonly #clock: Clock
-  readonly #jobs = new Set<Job>()
+  readonly #timers = new Set<PeerTimer>()
   #running = false
 
   constructor(clock: Clock) {
@@ -24,26 +24,26 @@ export class Agenda {
 
   add(ms: number, run: () => void, repeats: boolean): void {
     // As with setTimeout, the function keeps the async context of its caller.
-    const job: Job = { ms, run: AsyncResource.bind(run), repeats, cancel: undefined }
-    this.#jobs.add(job)
-    if (this.#running) this.#arm(job)
+    const timer: PeerTimer = { ms, run: AsyncResource.bind(run), repeats, cancel: undefined }
+    this.#timers.add(timer)
+    if (this.#running) this.#schedule(timer)
   }
 
   start(): void {
     this.#running = true
-    for (const job of this.#jobs) this.#arm(job)
+    for (const timer of this.#timers) this.#schedule(timer)
   }
 
   stop(): void {
     this.#running = false
-    for (const job of this.#jobs) job.cancel?.()
+    for (const timer of this.#timers) timer.cancel?.()
   }
 
-  #arm(job: Job): void {
-    job.cancel = this.#clock.after(job.ms, () => {
-      if (job.repeats) this.#arm(job)
-      else this.#jobs.delete(job)
-      job.run()
+  #schedule(timer: PeerTimer): void {
+    timer.cancel = this.#clock.after(timer.ms, () => {
+      if (timer.repeats) this.#schedule(timer)
+      else this.#timers.delete(timer)
+      timer.run()
     })
   }
 }

@@ -1,22 +1,22 @@
 import { TelepathineError } from '../common/errors.js'
 import type { Gossip } from '../gossip/gossip.js'
-import type { HeldValue } from '../gossip/views.js'
+import type { StoredValue } from '../gossip/views.js'
 import { Slices, type Steps } from '../common/pure/slices.js'
 import type { Clock } from '../common/time/clock.js'
 import type { Reporter } from '../common/warnings.js'
 import { storedKey, userKey } from './names.js'
-import { stampOf } from '../gossip/tables/record.js'
+import { readTimestamp } from '../gossip/tables/record.js'
 import { isLater, isSameValue, stampBytes } from './stamps.js'
-import { compile, Topics, type Subscription } from './events/topics.js'
+import { compilePattern, Topics, type Subscription } from './events/topics.js'
 
 /** How long the deletion of a believed key holds. */
-export const beliefDeletionMs = 24 * 3_600_000
+export const beliefTombstoneTtlMs = 24 * 3_600_000
 
 /** The user's handler, called with `(peer, value, key, expiresAt)`. */
-type Believed = (...values: never[]) => unknown
+type BelieveHandler = (...values: never[]) => unknown
 
 /** What {@link Beliefs} use of their peer. */
-export interface Believer {
+export interface BeliefsDeps {
   readonly gossip: Gossip
   readonly clock: Clock
   readonly reporter: Reporter
@@ -24,18 +24,18 @@ export interface Believer {
   /** Makes `joined()` wait until the returned function is called. */
   delayJoined(): () => void
   /** The stamp of a key's deletion by a believer; 0: none that is remembered. */
-  deletionOf(key: string): number
+  deletionStamp(key: string): number
   /** An own key has changed. */
-  wrote(): void
+  onLocalWrite(): void
   /** An adopted value differs from the one before: call the handlers. */
-  adopted(
-    handlers: readonly Subscription<Believed>[],
+  onAdopted(
+    handlers: readonly Subscription<BelieveHandler>[],
     peer: string,
     key: string,
     value: Uint8Array,
     deadline: number | undefined,
   ): void
-  failed(error: unknown): void
+  onError(error: unknown): void
 }
 
 /**
@@ -44,15 +44,15 @@ export interface Believer {
  * latest value.
  */
 export class Beliefs {
-  readonly #believer: Believer
-  readonly #topics = new Topics<Believed>()
+  readonly #deps: BeliefsDeps
+  readonly #topics = new Topics<BelieveHandler>()
   /** Keys that could not be adopted for lack of room; `settle` tries again. Bounded by the keys of the other peers. */
-  #unsettled = new Set<string>()
+  #postponedKeys = new Set<string>()
   #slices = new Slices()
   #isSliceScheduled = false
 
-  constructor(believer: Believer) {
-    this.#believer = believer
+  constructor(deps: BeliefsDeps) {
+    this.#deps = deps
   }
 
   /** Whether this peer believes no key. */
@@ -61,20 +61,20 @@ export class Beliefs {
   }
 
   /** Adopts matching keys from now on, and those known already. Returns a function that ends it. */
-  add(pattern: string, handler: Believed): () => void {
+  add(pattern: string, handler: BelieveHandler): () => void {
     const off = this.#topics.add(pattern, handler)
-    const searched = compile(pattern) === undefined ? undefined : this.#believer.delayJoined()
+    const searched = compilePattern(pattern) === undefined ? undefined : this.#deps.delayJoined()
     // Known keys are adopted in a microtask, so that the handler is not called before `add` returns.
     queueMicrotask(() => {
-      if (searched === undefined) this.#reconsider(pattern)
-      else this.#reconsiderAll(this.#keysOf(this.#believer.gossip.view.peers('all')), searched)
+      if (searched === undefined) this.#adoptLatest(pattern)
+      else this.#scheduleAdoption(this.#believedKeys(this.#deps.gossip.view.peers('all')), searched)
     })
     return off
   }
 
   /** The believed keys of some peers, each once, and undefined for each other entry. */
-  *#keysOf(peers: readonly string[]): Iterable<string | undefined> {
-    const { gossip, clock } = this.#believer
+  *#believedKeys(peers: readonly string[]): Iterable<string | undefined> {
+    const { gossip, clock } = this.#deps
     const seen = new Set<string>()
     for (const peer of peers) {
       for (const stored of gossip.view.walkKeys(peer, clock.now())) {
@@ -86,14 +86,14 @@ export class Beliefs {
     }
   }
 
-  #reconsiderAll(keys: Iterable<string | undefined>, done?: () => void): void {
-    this.#slices.add(this.#reconsiderEach(keys, done))
+  #scheduleAdoption(keys: Iterable<string | undefined>, done?: () => void): void {
+    this.#slices.add(this.#adoptEach(keys, done))
     this.#scheduleSlice()
   }
 
-  *#reconsiderEach(keys: Iterable<string | undefined>, done?: () => void): Steps {
+  *#adoptEach(keys: Iterable<string | undefined>, done?: () => void): Steps {
     for (const key of keys) {
-      if (key !== undefined) this.#reconsider(key)
+      if (key !== undefined) this.#adoptLatest(key)
       yield
     }
     done?.()
@@ -102,10 +102,10 @@ export class Beliefs {
   #scheduleSlice(): void {
     if (this.#isSliceScheduled) return
     this.#isSliceScheduled = true
-    this.#believer.clock.soon(() => {
+    this.#deps.clock.soon(() => {
       this.#isSliceScheduled = false
       // New slices have all their steps. A peer that has stopped receives all keys again after its next start.
-      if (this.#slices.isIdle || !this.#believer.isRunning()) this.#slices = new Slices()
+      if (this.#slices.isIdle || !this.#deps.isRunning()) this.#slices = new Slices()
       else {
         this.#scheduleSlice()
         this.#slices.run()
@@ -114,52 +114,52 @@ export class Beliefs {
   }
 
   /** Another peer set a key. */
-  take(peer: string, key: string, value: Uint8Array, deadline: number | undefined): void {
+  onRemoteSet(peer: string, key: string, value: Uint8Array, deadline: number | undefined): void {
     if (this.#topics.isEmpty) return
     const handlers = this.#topics.find(key)
     if (handlers.length === 0) return
-    const { gossip, clock } = this.#believer
+    const { gossip, clock } = this.#deps
     const now = clock.now()
     const own = gossip.view.get(gossip.view.name, storedKey(key), now)?.value
     if (own && !isLater(value, own)) return
-    if (stampOf(value) <= this.#believer.deletionOf(key)) return
+    if (readTimestamp(value) <= this.#deps.deletionStamp(key)) return
     const isNew = !own || !isSameValue(value, own)
     try {
       gossip.set(storedKey(key), value, deadline === undefined ? undefined : deadline - now, now)
     } catch (error) {
-      if (error instanceof TelepathineError && error.code === 'ERR_OVERLOAD') this.#unsettled.add(key)
-      else this.#believer.failed(error)
+      if (error instanceof TelepathineError && error.code === 'ERR_OVERLOAD') this.#postponedKeys.add(key)
+      else this.#deps.onError(error)
       return
     }
-    this.#believer.wrote()
-    if (isNew) this.#believer.adopted(handlers, peer, key, value, deadline)
+    this.#deps.onLocalWrite()
+    if (isNew) this.#deps.onAdopted(handlers, peer, key, value, deadline)
   }
 
   /** Another believer deleted a key: gives up the own value, unless it is later. */
-  deleted(key: string): void {
-    const known = this.knownStamp(key)
-    if (known === 0 || known > this.#believer.deletionOf(key)) return
-    const { gossip, clock } = this.#believer
-    if (gossip.delete(storedKey(key), clock.now())) this.#believer.wrote()
+  onRemoteDelete(key: string): void {
+    const known = this.localStamp(key)
+    if (known === 0 || known > this.#deps.deletionStamp(key)) return
+    const { gossip, clock } = this.#deps
+    if (gossip.delete(storedKey(key), clock.now())) this.#deps.onLocalWrite()
   }
 
   /** A value exceeds a limit of this peer. An earlier own one must not stand in for it. */
-  omitted(key: string, head: Uint8Array): void {
-    const known = this.knownStamp(key)
-    if (known === 0 || head.length < stampBytes || known >= stampOf(head)) return
-    const { gossip, clock } = this.#believer
-    if (gossip.delete(storedKey(key), clock.now())) this.#believer.wrote()
+  onValueOmitted(key: string, head: Uint8Array): void {
+    const known = this.localStamp(key)
+    if (known === 0 || head.length < stampBytes || known >= readTimestamp(head)) return
+    const { gossip, clock } = this.#deps
+    if (gossip.delete(storedKey(key), clock.now())) this.#deps.onLocalWrite()
   }
 
   /** A peer is back after a long time without contact. It may hold values whose deletion has ended meanwhile. */
-  reunited(peer: string, apartMs: number): void {
+  onPeerReturned(peer: string, apartMs: number): void {
     if (this.#topics.isEmpty) return
-    this.#reconsiderAll(this.#keysOf([peer]))
-    if (apartMs <= beliefDeletionMs) return
-    const [{ name }, hours] = [this.#believer.gossip.view, Math.floor(apartMs / 3_600_000)]
+    this.#scheduleAdoption(this.#believedKeys([peer]))
+    if (apartMs <= beliefTombstoneTtlMs) return
+    const [{ name }, hours] = [this.#deps.gossip.view, Math.floor(apartMs / 3_600_000)]
     const effect =
       'believed keys that were deleted in the meantime can reappear, because deletions are kept for only 24 hours'
-    this.#believer.reporter.report({
+    this.#deps.reporter.report({
       code: 'ERR_PEER_LOST',
       subject: `${name} apart ${hours}`,
       cause: `${name} was disconnected from ${peer} for ${hours} hours: ${effect}`,
@@ -168,26 +168,26 @@ export class Beliefs {
   }
 
   /** The stamp of the own value of a key that this peer believes; otherwise 0. */
-  knownStamp(key: string): number {
+  localStamp(key: string): number {
     if (this.#topics.isEmpty || this.#topics.find(key).length === 0) return 0
-    const { gossip, clock } = this.#believer
+    const { gossip, clock } = this.#deps
     const own = gossip.view.get(gossip.view.name, storedKey(key), clock.now())?.value
-    return own === undefined ? 0 : stampOf(own)
+    return own === undefined ? 0 : readTimestamp(own)
   }
 
   /** There is room again: tries the postponed keys. */
-  settle(): void {
-    const keys = this.#unsettled
+  retryPostponed(): void {
+    const keys = this.#postponedKeys
     if (keys.size === 0) return
-    this.#unsettled = new Set()
-    this.#reconsiderAll(keys)
+    this.#postponedKeys = new Set()
+    this.#scheduleAdoption(keys)
   }
 
   /** Adopts the latest known value of a key. */
-  #reconsider(key: string): void {
+  #adoptLatest(key: string): void {
     if (this.#topics.find(key).length === 0) return
-    const { gossip, clock } = this.#believer
-    let latest: HeldValue | undefined
+    const { gossip, clock } = this.#deps
+    let latest: StoredValue | undefined
     let owner = ''
     for (const peer of gossip.view.peers('all')) {
       const held = gossip.view.get(peer, storedKey(key), clock.now())
@@ -195,6 +195,6 @@ export class Beliefs {
       latest = held
       owner = peer
     }
-    if (latest) this.take(owner, key, latest.value, latest.deadline)
+    if (latest) this.onRemoteSet(owner, key, latest.value, latest.deadline)
   }
 }

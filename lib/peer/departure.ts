@@ -1,31 +1,31 @@
-import { Sequence, type SequenceStep } from '../common/async/sequence.js'
+import { StepSequence, type SequenceStep } from '../common/async/sequence.js'
 import { TimeLimit } from '../common/async/time-limit.js'
-import { afterLong, type Clock } from '../common/time/clock.js'
+import { setLongTimeout, type Clock } from '../common/time/clock.js'
 import { TelepathineError } from '../common/errors.js'
 import type { Reporter } from '../common/warnings.js'
-import type { StopRegistry } from './stop-registry.js'
+import type { ShutdownRegistry } from './stop-registry.js'
 
 /** Most peers that an error names. */
-const namedMax = 5
+const maxListedPeers = 5
 /** The part of a stop's timeout that is reserved for confirming the leave. At most half of the timeout is reserved. */
-const leaveMs = 1_000
+const leaveReserveMs = 1_000
 
 /** One stop of a peer: its steps, their time limits, and how the program learns that confirmations are missing. */
-export class Departure {
+export class PeerShutdown {
   readonly #clock: Clock
   /** The shortest grace that was named before the end of the drain. Undefined: the layers are only flushed. */
   #graceMs: number | undefined
   /** Runs from the end of the drain. Later callers can shorten it. */
   readonly #grace: TimeLimit
-  #isGraceNamed = false
+  #hasExplicitGrace = false
   #timeoutMs: number
   /** When a caller named the timeout, or else Infinity. That caller gets an error in place of a warning. */
-  #timeoutNamedAt = Infinity
-  #timeoutBeganAt = Infinity
+  #explicitTimeoutSetAt = Infinity
+  #timeoutStartedAt = Infinity
   /** What the layers' own stops have used of a named timeout. It shortens the leave, but not the hand-over. */
-  #waitedMs = 0
+  #layerWaitMs = 0
   #drainEndedAt = Infinity
-  #sequence: Sequence | undefined
+  #sequence: StepSequence | undefined
   #error: TelepathineError | undefined
 
   constructor(clock: Clock, timeoutMs: number) {
@@ -38,47 +38,47 @@ export class Departure {
    * Runs the steps of the layers, and calls `leave` when they are done or their time is over. All layers finish one
    * step before the next, so that no layer loses another too early.
    */
-  stopLayers(layers: StopRegistry, leave: () => Promise<void>): Promise<void> {
+  stopLayers(layers: ShutdownRegistry, leave: () => Promise<void>): Promise<void> {
     this.#drainEndedAt = this.#clock.now()
     this.#grace.shorten(this.#graceMs ?? Infinity)
 
     if (this.closesLayers) {
       const steps = [
-        () => layers.finish(() => this.#isCut || this.#grace.isOver),
-        () => layers.abort(),
-        () => this.#beginTimeout(),
-        () => layers.handOver(this.#layersLeftMs),
-        () => layers.flush(this.#layersLeftMs),
+        () => layers.finishWork(() => this.#isWaitSkipped || this.#grace.isOver),
+        () => layers.abortWork(),
+        () => this.#startTimeout(),
+        () => layers.handOffState(this.#layerBudgetLeftMs),
+        () => layers.flush(this.#layerBudgetLeftMs),
         () => layers.close(),
       ]
-      return this.#run(steps, () => Promise.all([...layers.kill(), leave()]))
+      return this.#run(steps, () => Promise.all([...layers.killProcesses(), leave()]))
     }
 
-    if (layers.isLayerFinishing) {
+    if (layers.hasBusyStoppingLayer) {
       const steps = [
-        () => [layers.awaitOwnStops(() => (this.#isCut ? 0 : this.#ownStopsLeftMs))],
-        () => this.#beginTimeout(),
+        () => [layers.awaitLayerShutdowns(() => (this.#isWaitSkipped ? 0 : this.#layerShutdownsLeftMs))],
+        () => this.#startTimeout(),
         () => {
-          const aborted = this.#ownStopsLeftMs <= 0 ? layers.abortOwnStops() : []
-          return this.#withinGrace(layers, [...aborted, ...layers.flush(this.#layersLeftMs)])
+          const aborted = this.#layerShutdownsLeftMs <= 0 ? layers.abortLayerShutdowns() : []
+          return this.#abortFlushAfterGrace(layers, [...aborted, ...layers.flush(this.#layerBudgetLeftMs)])
         },
       ]
       return this.#run(steps, leave)
     }
 
-    const flushed = layers.flush(this.#layersMs)
+    const flushed = layers.flush(this.#layerBudgetMs)
     if (flushed.length === 0) return leave()
-    return this.#run([() => this.#beginTimeout(), () => this.#withinGrace(layers, flushed)], leave)
+    return this.#run([() => this.#startTimeout(), () => this.#abortFlushAfterGrace(layers, flushed)], leave)
   }
 
   /** Leaves now, if the peer waits for its layers. */
-  endWait(): void {
-    this.#sequence?.cut()
+  skipLayerWait(): void {
+    this.#sequence?.fastForward()
   }
 
   /** While the peer waits for its layers: the promise of the whole stop. */
-  get waiting(): Promise<void> | undefined {
-    return this.#isCut ? undefined : this.#sequence?.ended
+  get pending(): Promise<void> | undefined {
+    return this.#isWaitSkipped ? undefined : this.#sequence?.ended
   }
 
   /** Whether this stop ends the layers for good. */
@@ -93,88 +93,96 @@ export class Departure {
 
   /** The time that is left for the leave. */
   get timeoutMs(): number {
-    return Math.max(this.#timeoutMs - this.#waitedMs - this.#spentMs, this.#timeoutMs - this.#layersMs)
+    return Math.max(this.#timeoutMs - this.#layerWaitMs - this.#spentMs, this.#timeoutMs - this.#layerBudgetMs)
   }
 
   /** A caller names a grace. It counts from that call or from the end of the drain, and the earliest end wins. */
-  allow(graceMs: number): void {
-    this.#isGraceNamed = true
+  setGrace(graceMs: number): void {
+    this.#hasExplicitGrace = true
     if (this.isBeforeLayers) this.#graceMs = Math.min(this.#graceMs ?? Infinity, graceMs)
     else this.#grace.shorten(graceMs)
   }
 
   /** A caller names the timeout, and will call {@link Departure.check}. The earliest end wins here too. */
-  limit(timeoutMs: number): void {
+  setExplicitTimeout(timeoutMs: number): void {
     const now = this.#clock.now()
-    if (now + timeoutMs >= this.#timeoutNamedAt + this.#timeoutMs) return
+    if (now + timeoutMs >= this.#explicitTimeoutSetAt + this.#timeoutMs) return
     this.#timeoutMs = timeoutMs
-    this.#timeoutNamedAt = now
+    this.#explicitTimeoutSetAt = now
   }
 
   /**
    * The peer has stopped. `unconfirmed` are the peers that may lack some of its writes. If those are all on its disk,
    * they are only delayed, which is no loss.
    */
-  ended(name: string, unconfirmed: readonly string[], reporter: Reporter, areSaved = false): void {
+  reportUnconfirmed(name: string, unconfirmed: readonly string[], reporter: Reporter, areSaved = false): void {
     if (unconfirmed.length === 0) return
-    const others = unconfirmed.length > namedMax ? ` and ${unconfirmed.length - namedMax} others` : ''
-    const peers = unconfirmed.slice(0, namedMax).join(', ') + others
+    const others = unconfirmed.length > maxListedPeers ? ` and ${unconfirmed.length - maxListedPeers} others` : ''
+    const peers = unconfirmed.slice(0, maxListedPeers).join(', ') + others
     const effect = areSaved ? 'they may be missing some until it restarts' : 'they may be missing some'
     const cause = `${name} has stopped, but ${peers} did not confirm its last writes in time: ${effect}`
     const remedy = 'raise the timeoutMS option of stop(), or check the network if they are considered dead'
     const code = 'ERR_TIMEOUT'
     this.#error = new TelepathineError(code, `${cause}; ${remedy}`)
     const count = unconfirmed.length
-    const isHeard = this.#timeoutNamedAt < Infinity
-    reporter.report({ code, subject: 'stop', cause, remedy, lost: areSaved ? undefined : 'writes', count, isHeard })
+    const isHandled = this.#explicitTimeoutSetAt < Infinity
+    reporter.report({
+      code,
+      subject: 'stop',
+      cause,
+      remedy,
+      reportLostMessages: areSaved ? undefined : 'writes',
+      count,
+      isHandled,
+    })
   }
 
   /** @throws TelepathineError `ERR_TIMEOUT` */
-  check(): void {
+  throwIfUnconfirmed(): void {
     if (this.#error !== undefined) throw this.#error
   }
 
   #run(steps: SequenceStep[], last: () => Promise<unknown>): Promise<void> {
-    this.#sequence = new Sequence(this.#clock, steps, last)
+    this.#sequence = new StepSequence(this.#clock, steps, last)
     return this.#sequence.ended
   }
 
   /** A flush waits for the methods of entities. A later stop can still name a grace for them. */
-  #withinGrace(layers: StopRegistry, flushed: Promise<unknown>[]): Promise<unknown>[] {
-    this.#sequence?.onCut(this.#grace.onEnd(() => layers.abortFlush()))
+  #abortFlushAfterGrace(layers: ShutdownRegistry, flushed: Promise<unknown>[]): Promise<unknown>[] {
+    this.#sequence?.onDoneWaiting(this.#grace.onEnd(() => layers.abortFlush()))
     return flushed
   }
 
-  #beginTimeout(): void {
-    this.#timeoutBeganAt = this.#clock.now()
-    this.#waitedMs = Math.max(0, this.#timeoutBeganAt - this.#soleTimeoutBeganAt)
-    this.#sequence?.onCut(afterLong(this.#clock, this.#layersLeftMs, () => this.endWait()))
+  #startTimeout(): void {
+    this.#timeoutStartedAt = this.#clock.now()
+    this.#layerWaitMs = Math.max(0, this.#timeoutStartedAt - this.#overallTimeoutStartedAt)
+    this.#sequence?.onDoneWaiting(setLongTimeout(this.#clock, this.#layerBudgetLeftMs, () => this.skipLayerWait()))
   }
 
   /** A timeout that is named without a grace includes the wait for the layers' own stops. Otherwise Infinity. */
-  get #soleTimeoutBeganAt(): number {
-    return this.#isGraceNamed ? Infinity : Math.max(this.#drainEndedAt, this.#timeoutNamedAt)
+  get #overallTimeoutStartedAt(): number {
+    return this.#hasExplicitGrace ? Infinity : Math.max(this.#drainEndedAt, this.#explicitTimeoutSetAt)
   }
 
   /** Nothing is reserved for the hand-over, as that would abort work that fits into the timeout. */
-  get #ownStopsLeftMs(): number {
-    return Math.min(this.#grace.leftMs, this.#soleTimeoutBeganAt + this.#timeoutMs - this.#clock.now())
+  get #layerShutdownsLeftMs(): number {
+    return Math.min(this.#grace.leftMs, this.#overallTimeoutStartedAt + this.#timeoutMs - this.#clock.now())
   }
 
-  get #isCut(): boolean {
-    return this.#sequence?.isCut === true
+  get #isWaitSkipped(): boolean {
+    return this.#sequence?.isDoneWaiting === true
   }
 
   /** The part of the timeout that the layers may use. */
-  get #layersMs(): number {
-    return this.#timeoutMs - Math.min(leaveMs, this.#timeoutMs / 2)
+  get #layerBudgetMs(): number {
+    return this.#timeoutMs - Math.min(leaveReserveMs, this.#timeoutMs / 2)
   }
 
-  get #layersLeftMs(): number {
-    return this.#isCut ? 0 : Math.max(0, this.#layersMs - this.#spentMs)
+  get #layerBudgetLeftMs(): number {
+    return this.#isWaitSkipped ? 0 : Math.max(0, this.#layerBudgetMs - this.#spentMs)
   }
 
   get #spentMs(): number {
-    return Math.max(0, this.#clock.now() - this.#timeoutBeganAt)
+    return Math.max(0, this.#clock.now() - this.#timeoutStartedAt)
   }
 }

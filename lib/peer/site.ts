@@ -4,21 +4,21 @@ import { hostname, networkInterfaces } from 'node:os'
 import { isLoopback, isUnspecified, parseAddress } from '../net/address/address.js'
 import type { PeerPort } from './port.js'
 
-let ownStack: string | undefined
+let cachedNamespaceId: string | undefined
 
 /**
  * Identifies the network stack of this process. An address such as `127.0.0.1:1111` is another socket in each
  * container, so a name alone does not show whose port a peer holds or dials.
  */
-export function stackOf({ isReal }: PeerPort): string {
-  return isReal ? (ownStack ??= hashOf(readStack())) : 'simulated'
+export function networkNamespaceId({ isReal }: PeerPort): string {
+  return isReal ? (cachedNamespaceId ??= shortHash(readNetworkNamespace())) : 'simulated'
 }
 
 /** Identifies where a peer listens: its network stack, plus its `bind` if that differs from the address in its name. */
-export function siteOf(port: PeerPort): string {
+export function listenerId(port: PeerPort): string {
   const { bind, name, isReal } = port
   const isAtName = !isReal || bind === 'auto' || isUnspecified(bind) || bind === parseAddress(name).host
-  return isAtName ? stackOf(port) : hashOf(`${stackOf(port)} ${bind}`)
+  return isAtName ? networkNamespaceId(port) : shortHash(`${networkNamespaceId(port)} ${bind}`)
 }
 
 /**
@@ -26,25 +26,25 @@ export function siteOf(port: PeerPort): string {
  *
  * @param site the member's {@link siteOf}; empty if it is unknown
  */
-export function dialsElsewhere(port: PeerPort, name: string, site: string): boolean {
-  return site !== '' && site !== stackOf(port) && isLoopback(parseAddress(name).host)
+export function mayDialWrongSocket(port: PeerPort, name: string, site: string): boolean {
+  return site !== '' && site !== networkNamespaceId(port) && isLoopback(parseAddress(name).host)
 }
 
 /** Linux reuses the number of a network namespace only after its last process has ended, so live stacks differ. */
-function readStack(): string {
-  const read = (act: () => string): string | undefined => {
+function readNetworkNamespace(): string {
+  const tryRead = (act: () => string): string | undefined => {
     try {
       return act()
     } catch {
       return undefined
     }
   }
-  const ofLinux = () =>
+  const readOnLinux = () =>
     `${readFileSync('/proc/sys/kernel/random/boot_id', 'utf8')} ${readlinkSync('/proc/self/ns/net')}`
-  const ofOthers = () => String(Object.values(networkInterfaces()).map((addresses) => addresses?.[0]?.mac))
-  return `${read(hostname)} ${read(ofLinux) ?? read(ofOthers)}`
+  const readMacAddresses = () => String(Object.values(networkInterfaces()).map((addresses) => addresses?.[0]?.mac))
+  return `${tryRead(hostname)} ${tryRead(readOnLinux) ?? tryRead(readMacAddresses)}`
 }
 
-function hashOf(text: string): string {
+function shortHash(text: string): string {
   return createHash('sha256').update(text).digest('base64url').slice(0, 16)
 }

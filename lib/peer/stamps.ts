@@ -1,5 +1,5 @@
 import type { BorrowedBytes } from '../common/pure/borrowed.js'
-import { setStamp, stampOf } from '../gossip/tables/record.js'
+import { writeTimestamp, readTimestamp } from '../gossip/tables/record.js'
 
 /**
  * Every value begins with the time at which it was set. The stamp is a hybrid logical clock: it follows the wall clock
@@ -11,17 +11,17 @@ import { setStamp, stampOf } from '../gossip/tables/record.js'
 export const stampBytes = 7
 
 /** Steps in a millisecond. So many values can be stamped in it without running ahead of the clock. */
-const stepsPerMs = 1_024
+const ticksPerMs = 1_024
 /** A stamp further ahead of the wall clock than 24 hours is ignored, so that one wrong clock cannot advance all. */
-const aheadMax = 24 * 3_600_000 * stepsPerMs
+const maxSkewTicks = 24 * 3_600_000 * ticksPerMs
 
 /** Latest time that a stamp takes from the wall clock, in the year 2109. So many later writes still have a stamp. */
-const wallStampMax = 2 ** 52
+const maxWallStamp = 2 ** 52
 /** The stamps up to this one are those of defaults in shared maps: one for each millisecond until 2109. */
-const defaultStampMax = wallStampMax / stepsPerMs
+const maxDefaultStamp = maxWallStamp / ticksPerMs
 
 /** One peer's hybrid logical clock. */
-export class Stamps {
+export class HybridLogicalClock {
   readonly #wall: () => number
   #last = 0
   /** Stamps below this are at most a millisecond after one that was compared with the wall clock. */
@@ -37,40 +37,40 @@ export class Stamps {
    * the value that this one replaces. However far ahead that is, it does not advance the clock.
    */
   write(bytes: BorrowedBytes, known = 0): void {
-    setStamp(bytes, Math.max(this.#next(), known + 1))
+    writeTimestamp(bytes, Math.max(this.#next(), known + 1))
   }
 
   /** The next stamp for a shared table. It exceeds those of defaults, also on a machine whose clock starts in 1970. */
   nextShared(): number {
     const stamp = this.#next()
-    return Math.max(stamp, defaultStampMax + Math.ceil(stamp / 2))
+    return Math.max(stamp, maxDefaultStamp + Math.ceil(stamp / 2))
   }
 
   /** The stamp for a default in a shared map. It falls with time, so the earliest default wins. */
-  ofDefault(): number {
-    return Math.max(1, defaultStampMax - Math.max(0, Math.floor(this.#wall())))
+  stampForDefault(): number {
+    return Math.max(1, maxDefaultStamp - Math.max(0, Math.floor(this.#wall())))
   }
 
   #next(): number {
-    const wall = Math.min(wallStampMax, Math.floor(this.#wall() * stepsPerMs))
+    const wall = Math.min(maxWallStamp, Math.floor(this.#wall() * ticksPerMs))
     return (this.#last = Math.max(this.#last + 1, wall))
   }
 
   /** Advances the clock to a stamp of another peer. */
-  see(bytes: Uint8Array): void {
-    const stamp = (setAt(bytes) ?? 0) * stepsPerMs
+  observe(bytes: Uint8Array): void {
+    const stamp = (writeTimeMs(bytes) ?? 0) * ticksPerMs
     if (stamp <= this.#last) return
     if (stamp >= this.#checkedUntil) {
-      if (stamp >= this.#wall() * stepsPerMs + aheadMax) return
-      this.#checkedUntil = stamp + stepsPerMs
+      if (stamp >= this.#wall() * ticksPerMs + maxSkewTicks) return
+      this.#checkedUntil = stamp + ticksPerMs
     }
     this.#last = stamp
   }
 }
 
 /** When a value was set, by its writer's clock: unix time in milliseconds; undefined without a stamp. */
-export function setAt(value: Uint8Array): number | undefined {
-  return value.length < stampBytes ? undefined : stampOf(value) / stepsPerMs
+export function writeTimeMs(value: Uint8Array): number | undefined {
+  return value.length < stampBytes ? undefined : readTimestamp(value) / ticksPerMs
 }
 
 /** Whether the first value was set later than the second. Equal times are decided alike on all peers. */

@@ -3,12 +3,12 @@ import type { BorrowedBytes } from '../common/pure/borrowed.js'
 import type { GossipView, MembershipMessage, PeerView } from '../gossip/views.js'
 import type { Clock } from '../common/time/clock.js'
 import { storedKey, userKey } from './names.js'
-import type { SeedRefusals } from './health/seed-refusals.js'
+import type { SeedRejections } from './health/seed-refusals.js'
 import { stampBytes } from './stamps.js'
 import { decodeValue } from '../common/codec/values.js'
 
 /** A key's value, decoded. */
-export interface Held {
+export interface DecodedEntry {
   /** Undefined if the value is larger than requested, or cannot be decoded. */
   readonly value: unknown
   /** The encoded length of the value. */
@@ -26,7 +26,7 @@ export interface StateDeps {
   /** Seeds, without this peer's own address. */
   readonly seeds: () => readonly string[]
   /** Seeds that refuse this peer. */
-  readonly refusals: SeedRefusals
+  readonly seedRejections: SeedRejections
   /** A value cannot be decoded. */
   rejected(from: string, reason: string, cause: RejectionCause): void
 }
@@ -40,14 +40,14 @@ export class ClusterState {
   /** The option `metadata` of this peer. */
   readonly metadata: unknown
   readonly seeds: StateDeps['seeds']
-  readonly refusals: SeedRefusals
+  readonly seedRejections: SeedRejections
   readonly #deps: StateDeps
 
   constructor(deps: StateDeps) {
     this.view = deps.view
     this.metadata = deps.metadata
     this.seeds = deps.seeds
-    this.refusals = deps.refusals
+    this.seedRejections = deps.seedRejections
     this.#deps = deps
   }
 
@@ -88,11 +88,11 @@ export class ClusterState {
   read(peer: string, key: string): unknown {
     const { view, clock } = this.#deps
     const found = view.get(peer, storedKey(key), clock.now())
-    return found && this.#valueOf(peer, found.value)
+    return found && this.#decodeStamped(peer, found.value)
   }
 
   /** A key of a peer; its value is decoded if it takes at most `bytesMax`. */
-  held(peer: string, key: string, bytesMax = Infinity): Held | undefined {
+  getEntry(peer: string, key: string, maxBytes = Infinity): DecodedEntry | undefined {
     const { view, clock } = this.#deps
     const found = view.get(peer, storedKey(key), clock.now())
     if (!found) return undefined
@@ -100,7 +100,7 @@ export class ClusterState {
     const bytes = value.length
     // Versions are counted from the first key, so the capability announcement that precedes it is excluded.
     const counted = view.hasAnnounced(peer) ? version - 1 : version
-    const decoded = bytes > bytesMax ? undefined : this.#valueOf(peer, value)
+    const decoded = bytes > maxBytes ? undefined : this.#decodeStamped(peer, value)
     return { value: decoded, bytes, version: counted, expiresAt: this.unixTime(deadline) }
   }
 
@@ -122,7 +122,7 @@ export class ClusterState {
     return deadline === undefined ? undefined : Math.round(clock.wall() + deadline - clock.now())
   }
 
-  #valueOf(peer: string, bytes: Uint8Array): unknown {
+  #decodeStamped(peer: string, bytes: Uint8Array): unknown {
     const value = this.decode(peer, bytes, stampBytes)
     return value === undecodable ? undefined : value
   }

@@ -1,4 +1,4 @@
-import { StallWatch } from '../common/time/stall-watch.js'
+import { StallDetector } from '../common/time/stall-watch.js'
 import type { Notice } from '../gossip/effects.js'
 import type { PeerPort } from '../peer/port.js'
 
@@ -6,7 +6,7 @@ import type { PeerPort } from '../peer/port.js'
  * The notices that can follow a lost event. `missed` needs the sender's log, which a restart or a crash takes away. A
  * dead peer may go on publishing behind a partition, and never return.
  */
-const signals = new Set<Notice['kind']>([
+const gapNoticeKinds = new Set<Notice['kind']>([
   'missed',
   'incomplete',
   'joined',
@@ -17,7 +17,7 @@ const signals = new Set<Notice['kind']>([
 ])
 
 /** Calls `gap` when the peer may have missed events, at most once in a turn of the event loop. */
-export function watchGaps(port: PeerPort, gap: () => void): void {
+export function watchGaps(port: PeerPort, onGap: () => void): void {
   // `observe` first reports the peers that are known already, and those are no gap.
   let isMuted = true
   const signal = (): void => {
@@ -25,15 +25,15 @@ export function watchGaps(port: PeerPort, gap: () => void): void {
     isMuted = true
     port.clock.soon(() => {
       isMuted = false
-      gap()
+      onGap()
     })
   }
   // During a stall, a sender can come, go and be forgotten.
-  const stalls = new StallWatch(port.pulse, signal)
+  const stalls = new StallDetector(port.coalescer, signal)
   port.observe({
     started: () => stalls.start(),
     stopping: () => stalls.stop(),
-    notices: (batch) => batch.some(({ kind }) => signals.has(kind)) && signal(),
+    notices: (batch) => batch.some(({ kind }) => gapNoticeKinds.has(kind)) && signal(),
   })
   isMuted = false
 }

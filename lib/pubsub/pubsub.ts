@@ -1,12 +1,12 @@
-import { refuse } from '../common/arguments.js'
+import { invalidArgument } from '../common/arguments.js'
 import { outsideRequest } from '../common/async/context.js'
 import { decodeValue, encodeValue } from '../common/codec/values.js'
 import { disposable } from '../common/disposable.js'
 import { Topics } from '../peer/events/topics.js'
-import { type PeerPort, portOf } from '../peer/port.js'
+import { type PeerPort, getPeerPort } from '../peer/port.js'
 import type { Telepathine } from '../telepathine.js'
 import { watchGaps } from './gaps.js'
-import { SendWaits } from './send-waits.js'
+import { PublishTracker } from './send-waits.js'
 
 /** Cluster-wide publish/subscribe. Each channel corresponds to the peer event with the same name. */
 export interface PubSub {
@@ -45,16 +45,16 @@ export interface PubSub {
  * @throws A `TelepathineError` with code `ERR_OPTION` if `peer` isn't a `Telepathine` instance.
  */
 export function pubsub(peer: Telepathine): PubSub {
-  const port = portOf(peer)
-  return port.own(pubsub, () => channelsOf(port))
+  const port = getPeerPort(peer)
+  return port.getOrCreate(pubsub, () => createPubSub(port))
 }
 
 type Listener = (...values: never[]) => unknown
 
-function channelsOf(port: PeerPort): PubSub {
+function createPubSub(port: PeerPort): PubSub {
   const subscribers = new Topics<(message: unknown, event: string) => void>()
   const gapListeners = new Set<() => void>()
-  const waits = new SendWaits(port)
+  const tracker = new PublishTracker(port)
   const call = (listener: Listener, name: string, ...values: unknown[]): void =>
     outsideRequest(() => port.announcer.call(listener, name, values))
   watchGaps(port, () => {
@@ -68,22 +68,22 @@ function channelsOf(port: PeerPort): PubSub {
         // `hear` and `Topics` read a `*` as a wildcard.
         if (event === channel) call(listener, channel, message, channel)
       }
-      const offOwn = subscribers.add(channel, deliver)
-      const offOthers = port.peer.hear(channel, function (message) {
+      const offLocal = subscribers.add(channel, deliver)
+      const offRemote = port.peer.hear(channel, function (message) {
         deliver(message, this.event)
       })
       return disposable(() => {
-        offOwn()
-        offOthers()
+        offLocal()
+        offRemote()
       })
     },
     async publish(channel, message) {
       checkChannel(channel)
       port.peer.say(channel, message, { newcomers: false })
       const own = subscribers.find(channel)
-      if (own.length === 0) return waits.add()
+      if (own.length === 0) return tracker.add()
       const copy = decodeValue(encodeValue(message, Infinity))
-      return waits.add(() => {
+      return tracker.add(() => {
         for (const { active, handler } of own) if (active) handler(copy, channel)
       })
     },
@@ -98,9 +98,9 @@ function channelsOf(port: PeerPort): PubSub {
 
 function checkChannel(channel: unknown): void {
   if (typeof channel === 'string' && channel !== '') return
-  throw refuse('channel', channel, 'a non-empty string', 'ERR_KEY')
+  throw invalidArgument('channel', channel, 'a non-empty string', 'ERR_KEY')
 }
 
 function checkListener(listener: unknown): void {
-  if (typeof listener !== 'function') throw refuse('listener', listener, 'a function')
+  if (typeof listener !== 'function') throw invalidArgument('listener', listener, 'a function')
 }

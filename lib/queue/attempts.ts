@@ -21,7 +21,7 @@ import type { Counting } from './engine.js'
 export const firstAttempt = 1
 
 /** The limit for doubling a backoff. A backoff that is configured longer is not shortened. */
-const backoffMsMax = 300_000
+const maxBackoffMs = 300_000
 
 /** The attempt of a job's next delivery. */
 export function nextAttempt(attempt: number, counting: Counting): number {
@@ -49,12 +49,12 @@ export function parkedAttempt(attempt: number): number {
  * @param hops how many deliveries were no attempts
  * @param failed the last attempt that is known to have failed; 0 if none
  */
-export function attemptOf(deliveries: number, hops: number, failed: number): number {
-  return Math.max(deliveries - hops, nextAttempt(failed, 'counted'))
+export function computeAttempt(deliveries: number, uncountedRequeues: number, lastFailedAttempt: number): number {
+  return Math.max(deliveries - uncountedRequeues, nextAttempt(lastFailedAttempt, 'counted'))
 }
 
 /** The delay after a failed attempt. It doubles with each attempt; `unit` (0 to 1) scales it to between 50 and 100%. */
-export function backoffAfter(attempt: number, backoffMs: number, unit: number): number {
-  const doubledMs = Math.min(backoffMs * 2 ** (attempt - firstAttempt), backoffMsMax)
-  return Math.round(Math.max(backoffMs, doubledMs) * (0.5 + unit / 2))
+export function computeBackoffMs(attempt: number, backoffMs: number, jitter: number): number {
+  const doubledMs = Math.min(backoffMs * 2 ** (attempt - firstAttempt), maxBackoffMs)
+  return Math.round(Math.max(backoffMs, doubledMs) * (0.5 + jitter / 2))
 }

@@ -1,12 +1,12 @@
 /** Explains a connection that fails because the program has ruled out certificate authorities. */
 import * as tls from 'node:tls'
-import { codeOf } from '../common/thrown.js'
+import { errorCodeOf } from '../common/thrown.js'
 
-type AuthoritySource = 'default' | 'bundled' | 'system' | 'extra'
+type CaSource = 'default' | 'bundled' | 'system' | 'extra'
 
 /** Node.js has these since 22.19 and 24.5. */
-export const authorityStore = tls as {
-  readonly getCACertificates?: (source?: AuthoritySource) => string[]
+export const caStore = tls as {
+  readonly getCACertificates?: (source?: CaSource) => string[]
   readonly setDefaultCACertificates?: (certificates: readonly string[]) => void
 }
 
@@ -23,8 +23,8 @@ const untrustedCodes = new Set<unknown>([
  * The cause and remedy for the error of a connection that uses the default authorities. Undefined if the program's list
  * cannot be the cause.
  */
-export function whyUntrusted(error: unknown): string | undefined {
-  if (!untrustedCodes.has(codeOf(error)) || !hasDroppedAuthorities()) return undefined
+export function explainUntrustedCert(error: unknown): string | undefined {
+  if (!untrustedCodes.has(errorCodeOf(error)) || !hasRemovedDefaultCas()) return undefined
   // Node.js appends the advice to use --use-system-ca, which the list overrides.
   const [failure] = (error as Error).message.split(';')
   return (
@@ -34,17 +34,19 @@ export function whyUntrusted(error: unknown): string | undefined {
 }
 
 /** Whether this thread lacks an authority that Node.js trusted at its start. */
-function hasDroppedAuthorities(): boolean {
-  if (authorityStore.setDefaultCACertificates === undefined) return false
+function hasRemovedDefaultCas(): boolean {
+  if (caStore.setDefaultCACertificates === undefined) return false
   const flags = [...process.execArgv, ...(process.env['NODE_OPTIONS'] ?? '').split(/[\s"]+/)]
-  const [present, extra] = [listOf('default'), listOf('extra')]
+  const [present, extra] = [getCaCertificates('default'), getCaCertificates('extra')]
   // Node.js does not list OpenSSL's authorities, and any list replaces them.
   if (flags.includes('--use-openssl-ca')) return present.join() !== extra.join()
   const usesSystem = flags.includes('--use-system-ca') || process.env['NODE_USE_SYSTEM_CA'] === '1'
-  return [...listOf('bundled'), ...extra, ...(usesSystem ? listOf('system') : [])].some((it) => !present.includes(it))
+  return [...getCaCertificates('bundled'), ...extra, ...(usesSystem ? getCaCertificates('system') : [])].some(
+    (it) => !present.includes(it),
+  )
 }
 
 /** Without line breaks, which differ between the sources. */
-function listOf(source: AuthoritySource): string[] {
-  return authorityStore.getCACertificates?.(source).map((pem) => pem.replaceAll(/\s/g, '')) ?? []
+function getCaCertificates(source: CaSource): string[] {
+  return caStore.getCACertificates?.(source).map((pem) => pem.replaceAll(/\s/g, '')) ?? []
 }

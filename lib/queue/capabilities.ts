@@ -5,7 +5,7 @@ const postgres = 'a queue on PostgreSQL (postgres:)'
 const allButRabbit = `${postgres}, a queue in a directory (file:) or on NATS JetStream (nats:)`
 
 /** The engines that have each capability. The error for a missing capability names them. */
-const providers: Readonly<Record<Capability, string>> = {
+const supportingEngines: Readonly<Record<Capability, string>> = {
   locks: allButRabbit,
   records: allButRabbit,
   values: allButRabbit,
@@ -26,17 +26,18 @@ const providers: Readonly<Record<Capability, string>> = {
  * @param feature what the user asked for, as the subject of the error
  * @throws TelepathineError `ERR_OPTION` if the engine lacks it
  */
-export function need<C extends Capability>(
+export function requireCapability<C extends Capability>(
   engine: Capabilities,
   capability: C,
   feature: string,
 ): NonNullable<Capabilities[C]> {
   const found = engine[capability]
-  if (found === undefined) throw new TelepathineError('ERR_OPTION', `${feature} requires ${providers[capability]}`)
+  if (found === undefined)
+    throw new TelepathineError('ERR_OPTION', `${feature} requires ${supportingEngines[capability]}`)
   return found
 }
 
 /** The names of an engine's capabilities. */
 export function capabilitiesOf(engine: Capabilities): Capability[] {
-  return (Object.keys(providers) as Capability[]).filter((capability) => engine[capability] !== undefined)
+  return (Object.keys(supportingEngines) as Capability[]).filter((capability) => engine[capability] !== undefined)
 }

@@ -21,7 +21,7 @@ export interface NewJob {
   /** Whether a job with this token may exist already, in which case this one is dropped. Otherwise the token is new. */
   readonly isKeyed: boolean
   /** Only for engines with {@link Capabilities.control}. */
-  readonly after?: Predecessors | undefined
+  readonly after?: JobDependencies | undefined
 }
 
 /** A new job with an id that is free again when the job has ended; see {@link EngineDeduping}. */
@@ -52,7 +52,7 @@ export type DiscardResult = { readonly kind: 'missing' } | { readonly kind: 'dis
 /**
  * The jobs that must succeed before a job begins. A predecessor that is unknown when the job is stored counts as done.
  */
-export interface Predecessors {
+export interface JobDependencies {
   readonly tokens: readonly string[]
   /** When the job is delivered although it still waits, as it has expired; unix milliseconds. */
   readonly expiresAt: number
@@ -62,14 +62,14 @@ export interface Predecessors {
 export type Readiness = 'ready' | 'waits' | { readonly failed: string }
 
 /** The pauses and rate limits of all services. */
-export interface Rules {
+export interface JobControls {
   readonly paused: ReadonlySet<string>
   /** Jobs a second, over all consumers. */
   readonly limits: ReadonlyMap<string, number>
 }
 
 /** `perSecond` is Infinity for no limit. */
-export type RuleChange = { readonly isPaused: boolean } | { readonly perSecond: number }
+export type JobControlChange = { readonly isPaused: boolean } | { readonly perSecond: number }
 
 /** A job as a consumer receives it. */
 export interface Delivery {
@@ -84,9 +84,9 @@ export interface Delivery {
    * Whether an earlier consumer may still run the job: the engine lost contact with it, and cannot tell a dead process
    * from a broken connection. Always false if the engine can.
    */
-  readonly isDoubtful: boolean
+  readonly isPossibleRedelivery: boolean
   /** Whether the delivery has used a start of its service's rate limit. */
-  readonly isPaced?: boolean
+  readonly hasPermit?: boolean
   /**
    * Whether the job has lost its worker twice; see `quarantine.ts`. It arrives parked. The engine delivers no other
    * such job until this one is settled, or its turn is over.
@@ -129,7 +129,7 @@ export interface FoundJob extends Omit<ListedJob, 'bytes' | 'outcome'> {
 }
 
 /** How a list is read. */
-export interface ListManner {
+export interface PageOptions {
   /** Only for dead letters. */
   readonly isNewestFirst?: boolean
   /** Whether the page ends early, even empty, after many jobs of other services. */
@@ -155,7 +155,7 @@ export interface Depth {
 export type CountedState = Exclude<keyof Depth, 'service'>
 
 /** The jobs of a service, from a number of rows that does not grow with them. */
-export interface Survey extends Depth {
+export interface JobCounts extends Depth {
   /** The states whose counting was cut short. */
   readonly atLeast?: readonly CountedState[]
   /** The first due job of each priority: when it became due, or its bytes if it was never delayed. */
@@ -347,9 +347,9 @@ export interface EngineControl {
   cancel(token: string, outcome: Uint8Array): Promise<Uint8Array | undefined>
   /** Reports cancelled jobs that this process holds. They must still be settled. Returns a function that ends that. */
   onCancel(listener: CancelListener): () => void
-  rules(): Promise<Rules>
+  rules(): Promise<JobControls>
   /** When it resolves, the rule applies to all jobs that are delivered later. */
-  setRule(service: string, change: RuleChange): Promise<void>
+  setRule(service: string, change: JobControlChange): Promise<void>
   /** Stores that a held job has not begun, so that the loss of this process costs it no attempt. */
   park(delivery: Delivery): Promise<void>
   /** Stores that a parked job begins. Resolves to false, and ends the delivery, if the job may not begin any more. */
@@ -361,7 +361,7 @@ export interface EngineControl {
    *
    * @param after for a job that an earlier release stored
    */
-  readiness(delivery: Delivery, after: Predecessors): Promise<Readiness>
+  readiness(delivery: Delivery, after: JobDependencies): Promise<Readiness>
 }
 
 /** Jobs of which at most one waits and one runs for each id. */
@@ -389,16 +389,16 @@ export interface EngineLists {
     state: 'waiting' | 'delayed' | 'dead',
     limit: number,
     from: string | undefined,
-    manner?: ListManner,
+    options?: PageOptions,
   ): Promise<JobPage>
   /** The jobs of a service that consumers hold. */
   held(service: string): Promise<ListedJob[]>
   /** Like {@link Engine.depths}, but cheap enough to repeat every second. */
-  survey(): Promise<Survey[]>
+  survey(): Promise<JobCounts[]>
 }
 
 /** How many of the newest outcomes of all services {@link EngineHistory} looks at. */
-export const historyMax = 10_000
+export const maxHistoryScan = 10_000
 
 /** Final outcomes by service. */
 export interface EngineHistory {
@@ -409,7 +409,7 @@ export interface EngineHistory {
 /** Copies of a queue whose engine has no tools of its own for that. */
 export interface EngineBackup {
   /** Copies the queue, as it is at one moment, to a new folder. */
-  copyTo(folder: string): Promise<void>
+  copyTo(dir: string): Promise<void>
 }
 
 /** The peers that use the queue, so that they can meet without DNS. */
@@ -499,7 +499,7 @@ export type Capability = keyof Capabilities
  */
 export interface Engine extends Capabilities {
   /** The highest priority; 0 if the engine has no priorities. */
-  readonly priorityMax: number
+  readonly maxPriority: number
   /** What the engine has found out while it opened, for the code that opened it. It can be copied between threads. */
   readonly setup?: unknown
   /** In a simulation, the source of tokens, so that a seed repeats the run. */
@@ -538,7 +538,7 @@ export interface Engine extends Capabilities {
    * The dead letters of a service, by default the oldest first. RabbitMQ keeps no order: it returns more than `limit`
    * for `isNewestFirst`, so that the caller can choose.
    */
-  dead(service: string, limit: number, manner?: ListManner): Promise<DeadLetter[]>
+  dead(service: string, limit: number, options?: PageOptions): Promise<DeadLetter[]>
   /** Returns a dead letter to the queue, with all its attempts. False if there is no such dead letter. */
   revive(token: string): Promise<boolean>
   /** Removes a dead letter and stores this outcome. */

@@ -1,46 +1,46 @@
 /** What a failure of the queue says about the operation that met it, and about those that wait behind it. */
 import { TelepathineError } from '../common/errors.js'
 
-export interface FailureFacts {
+export interface FailureInfo {
   /** The operation has sent no write, or only refused ones. Users see that as `maybeExecuted: false`. */
   readonly isUnsent: boolean
   /** Operations that were not sent go on: the engine still waits for a lost server, or only a write was refused. */
   readonly isTransient: boolean
 }
 
-const transient = new WeakSet<object>()
+const transientErrors = new WeakSet<object>()
 
-export function factsOf(error: unknown): FailureFacts {
+export function getFailureInfo(error: unknown): FailureInfo {
   if (!isEngineFailure(error)) return { isUnsent: false, isTransient: false }
-  return { isUnsent: Reflect.get(error, 'maybeExecuted') === false, isTransient: transient.has(error) }
+  return { isUnsent: Reflect.get(error, 'maybeExecuted') === false, isTransient: transientErrors.has(error) }
 }
 
 /** An `ERR_QUEUE` with other facts. It is a copy, because many operations share one error. Other errors pass. */
-export function withFacts<Thrown>(error: Thrown, changes: Partial<FailureFacts>): Thrown | TelepathineError {
-  const old = factsOf(error)
+export function withFailureInfo<Thrown>(error: Thrown, changes: Partial<FailureInfo>): Thrown | TelepathineError {
+  const old = getFailureInfo(error)
   const { isUnsent, isTransient } = { ...old, ...changes }
   if (!isEngineFailure(error) || (isUnsent === old.isUnsent && isTransient === old.isTransient)) return error
   const copy = new TelepathineError('ERR_QUEUE', error.message, 'cause' in error ? { cause: error.cause } : undefined)
-  if (isTransient) transient.add(copy)
+  if (isTransient) transientErrors.add(copy)
   return isUnsent ? Object.assign(copy, { maybeExecuted: false }) : copy
 }
 
 /** The error for an operation that has sent no write. */
-export function unsent<Thrown>(error: Thrown): Thrown | TelepathineError {
-  return withFacts(error, { isUnsent: true })
+export function markUnsent<Thrown>(error: Thrown): Thrown | TelepathineError {
+  return withFailureInfo(error, { isUnsent: true })
 }
 
 /** Rethrows the failure of a later part of an operation, whose earlier part has written. */
 export function failAfterWrite(error: unknown): never {
-  throw withFacts(error, { isUnsent: false })
+  throw withFailureInfo(error, { isUnsent: false })
 }
 
 /** Runs an operation that changes nothing. It runs a second time if its connection is lost. */
-export async function asRead<T>(read: () => Promise<T>): Promise<T> {
+export async function runReadOnly<T>(read: () => Promise<T>): Promise<T> {
   try {
-    return await read().catch((error: unknown) => (factsOf(error).isTransient ? read() : Promise.reject(error)))
+    return await read().catch((error: unknown) => (getFailureInfo(error).isTransient ? read() : Promise.reject(error)))
   } catch (error) {
-    throw withFacts(error, { isUnsent: true, isTransient: false })
+    throw withFailureInfo(error, { isUnsent: true, isTransient: false })
   }
 }
 

@@ -1,11 +1,11 @@
 /** The `file:` URL of a queue in a directory. It is separate from `queue.ts` so that the CLI can load it cheaply. */
-import { refuse } from '../common/arguments.js'
+import { invalidArgument } from '../common/arguments.js'
 
 /** The path in a `file:` URL, which may be relative. @throws TelepathineError `ERR_OPTION` */
-export function pathOf(url: string): string {
+export function fileUrlToQueuePath(url: string): string {
   const parsed = parseFileUrl(url)
   if (parsed !== undefined) return parsed.path
-  throw refuse('queue url', url, 'file:./folder or file:///folder, with %25 for a %')
+  throw invalidArgument('queue url', url, 'file:./folder or file:///folder, with %25 for a %')
 }
 
 /** The path in a valid `file:` URL, both as written and decoded. */
@@ -13,12 +13,13 @@ export function parseFileUrl(url: string): { readonly written: string; readonly 
   if (!url.startsWith('file:')) return undefined
   const written = url.replace(/^file:(\/\/(?=\/))?/, '')
   // `file:///C:/queue` has a slash before the drive
-  const path = process.platform === 'win32' ? decoded(written).replace(/^\/(?=[a-z]:)/i, '') : decoded(written)
+  const path =
+    process.platform === 'win32' ? decodeOrEmpty(written).replace(/^\/(?=[a-z]:)/i, '') : decodeOrEmpty(written)
   return path !== '' && !path.startsWith('//') && !path.includes('\0') ? { written, path } : undefined
 }
 
 /** Empty if the text has an invalid escape sequence. */
-function decoded(text: string): string {
+function decodeOrEmpty(text: string): string {
   try {
     return decodeURIComponent(text)
   } catch {

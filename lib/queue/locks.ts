@@ -1,20 +1,20 @@
 import { offAbort, onAbort } from '../common/async/abort.js'
 import { outsideRequest } from '../common/async/context.js'
-import { describe, refuse } from '../common/arguments.js'
-import { keepAlive, keepingAlive } from '../common/async/timers.js'
-import { deferred, settledWithin, within } from '../common/async/wait.js'
-import { afterLong, type Clock } from '../common/time/clock.js'
+import { describeValue, invalidArgument } from '../common/arguments.js'
+import { keepAlive, refTimers } from '../common/async/timers.js'
+import { deferred, settledWithin, raceTimeout } from '../common/async/wait.js'
+import { setLongTimeout, type Clock } from '../common/time/clock.js'
 import { checkSignal, OptionReader } from '../common/options.js'
 import { checkDuration } from '../common/time/times.js'
 import { TelepathineError } from '../common/errors.js'
 import { warnOnce } from '../common/warnings.js'
-import { need } from './capabilities.js'
+import { requireCapability } from './capabilities.js'
 import type { Engine, EngineLock } from './engine.js'
 
-const waitMsDefault = 30_000
-const nameBytesMax = 200
+const defaultWaitMs = 30_000
+const maxNameBytes = 200
 /** How long functions have to end when the queue is closed, and a lock to be released. */
-const endMs = 5_000
+const shutdownTimeoutMs = 5_000
 
 /** Options for {@link Queue.lock}. */
 export interface LockOptions {
@@ -40,7 +40,7 @@ export class Locks {
   readonly #engine: Engine
   readonly #clock: Clock
   /** Functions that abort a lock or the wait for it, each with a promise that resolves when that has ended. */
-  readonly #uses = new Map<(why: TelepathineError) => void, Promise<unknown>>()
+  readonly #active = new Map<(why: TelepathineError) => void, Promise<unknown>>()
 
   constructor(engine: Engine, clock: Clock) {
     this.#engine = engine
@@ -49,8 +49,8 @@ export class Locks {
 
   async lock<T>(name: string, act: (hold: LockHold) => T | PromiseLike<T>, options: LockOptions): Promise<T> {
     checkName(name)
-    if (typeof act !== 'function') throw refuse('lock function', act, 'a function')
-    return this.hold(`lock ${name}`, act, lockSettings(options))
+    if (typeof act !== 'function') throw invalidArgument('lock function', act, 'a function')
+    return this.hold(`lock ${name}`, act, parseLockOptions(options))
   }
 
   /** Runs a function while it holds a lock. A name begins with the purpose of the lock. */
@@ -65,47 +65,52 @@ export class Locks {
       outsideRequest(() => held.abort(why))
       wait.abort()
     }
-    const giveUp = (): void => {
+    const onCallerAbort = (): void => {
       const { reason } = signal as { reason: unknown }
       const isOwn = reason instanceof TelepathineError
       abort(isOwn ? reason : new TelepathineError('ERR_ABORTED', 'the lock was aborted', { cause: reason }))
     }
-    if (signal?.aborted === true) giveUp()
-    onAbort(signal, giveUp)
+    if (signal?.aborted === true) onCallerAbort()
+    onAbort(signal, onCallerAbort)
     const ended = deferred()
-    this.#uses.set(abort, ended.promise)
+    this.#active.set(abort, ended.promise)
     try {
       held.signal.throwIfAborted()
       const acquired = this.#acquire(name, wait, waitMs, (why) => abort(new TelepathineError('ERR_QUEUE', why)))
-      const lock = await (this.#engine.endOutageWaits === undefined ? acquired : this.#until(held.signal, acquired))
+      const lock = await (this.#engine.endOutageWaits === undefined
+        ? acquired
+        : this.#unlessAborted(held.signal, acquired))
       try {
         held.signal.throwIfAborted()
         if (lock === undefined) {
-          const what = describe(name.slice(name.indexOf(' ') + 1))
+          const what = describeValue(name.slice(name.indexOf(' ') + 1))
           throw new TelepathineError('ERR_BUSY', `the lock ${what} did not become free within ${waitMs} ms`)
         }
         return await act({ signal: held.signal, token: lock.token })
       } finally {
-        if (lock !== undefined) await settledWithin(keepingAlive(this.#clock), endMs, [lock.release()])
+        if (lock !== undefined) await settledWithin(refTimers(this.#clock), shutdownTimeoutMs, [lock.release()])
       }
     } finally {
-      offAbort(signal, giveUp)
-      this.#uses.delete(abort)
+      offAbort(signal, onCallerAbort)
+      this.#active.delete(abort)
       ended.resolve()
     }
   }
 
   /** Aborts all locks and waits. Resolves when their functions have ended, at most five seconds later. */
-  async end(why: string): Promise<void> {
-    const uses = [...this.#uses]
-    for (const [abort] of uses) abort(new TelepathineError('ERR_QUEUE', why))
-    const ends = uses.map(([, ended]) => ended)
-    if (ends.length > 0) await settledWithin(keepingAlive(this.#clock), endMs, ends)
+  async abortAll(why: string): Promise<void> {
+    const active = [...this.#active]
+    for (const [abort] of active) abort(new TelepathineError('ERR_QUEUE', why))
+    const ends = active.map(([, ended]) => ended)
+    if (ends.length > 0) await settledWithin(refTimers(this.#clock), shutdownTimeoutMs, ends)
   }
 
   /** An engine always completes the first try, which may wait for the server. An aborted caller does not wait. */
-  async #until(signal: AbortSignal, acquired: Promise<EngineLock | undefined>): Promise<EngineLock | undefined> {
-    const lock = await within(this.#clock, Infinity, acquired, signal)
+  async #unlessAborted(
+    signal: AbortSignal,
+    acquired: Promise<EngineLock | undefined>,
+  ): Promise<EngineLock | undefined> {
+    const lock = await raceTimeout(this.#clock, Infinity, acquired, signal)
     if (lock === undefined) acquired.then((late) => late?.release()).catch(() => undefined)
     return lock
   }
@@ -117,15 +122,15 @@ export class Locks {
     lost: (why: string) => void,
   ): Promise<EngineLock | undefined> {
     const { signal } = wait
-    const locks = need(this.#engine, 'locks', 'lock')
+    const locks = requireCapability(this.#engine, 'locks', 'lock')
     if (waitMs === 0) wait.abort()
-    const cancelTimer = afterLong(this.#clock, waitMs, () => wait.abort())
-    const letEnd = keepAlive(this.#clock)
+    const cancelTimer = setLongTimeout(this.#clock, waitMs, () => wait.abort())
+    const stopKeepAlive = keepAlive(this.#clock)
     try {
       return await locks.lock({ name, signal, lost })
     } finally {
       cancelTimer()
-      letEnd()
+      stopKeepAlive()
     }
   }
 }
@@ -137,18 +142,18 @@ export interface LockSettings {
 
 const lockOptions = new OptionReader<LockOptions>(['wait', 'signal'])
 
-function lockSettings(options: LockOptions): LockSettings {
-  const { wait = waitMsDefault, signal } = lockOptions.read(options)
+function parseLockOptions(options: LockOptions): LockSettings {
+  const { wait = defaultWaitMs, signal } = lockOptions.read(options)
   return { signal: checkSignal(signal), waitMs: Math.ceil(checkDuration('wait', wait, 'ERR_OPTION')) }
 }
 
 function checkName(name: unknown): void {
-  const isName = typeof name === 'string' && name !== '' && Buffer.byteLength(name) <= nameBytesMax
-  if (!isName) throw refuse('lock name', name, `a string of 1 to ${nameBytesMax} bytes`, 'ERR_KEY')
+  const isName = typeof name === 'string' && name !== '' && Buffer.byteLength(name) <= maxNameBytes
+  if (!isName) throw invalidArgument('lock name', name, `a string of 1 to ${maxNameBytes} bytes`, 'ERR_KEY')
   if (name.isWellFormed()) return
   // Another encoding would let an earlier release hold the same lock at the same time.
   const cause =
-    `lock name should not contain a lone surrogate, got ${describe(name)}; ` +
+    `lock name should not contain a lone surrogate, got ${describeValue(name)}; ` +
     'different names can map to the same lock'
   warnOnce('lock name', cause, 'ERR_KEY')
 }

@@ -1,30 +1,30 @@
 /** What the engines share about jobs that wait for others. */
-import { describe } from '../common/arguments.js'
+import { describeValue } from '../common/arguments.js'
 import { reportToAll } from '../common/warnings.js'
 
 /** The state of a predecessor. `open`: it waits or runs. `unknown` counts as done. */
-export type Fate = 'open' | 'dead' | 'done' | 'failed' | 'unknown'
+export type DependencyStatus = 'open' | 'dead' | 'done' | 'failed' | 'unknown'
 
 /** Reports a job that will run although its predecessor may have failed. Each such job is counted as a loss. */
-export function warnOfUnknown(service: string, token: string, unknown: string): void {
+export function warnUnknownDependency(service: string, token: string, unknown: string): void {
   reportToAll({
     code: 'ERR_OPTION',
-    lost: 'predecessors',
+    reportLostMessages: 'predecessors',
     subject: `after ${service} ${unknown}`,
     cause:
-      `the after option of ${describe(service)} names the unknown job ${unknown}, which is treated as done for the ` +
+      `the after option of ${describeValue(service)} names the unknown job ${unknown}, which is treated as done for the ` +
       `job ${token}`,
     remedy: 'name only jobs in this queue whose outcomes are newer than keep',
   })
 }
 
 /** Shortest and longest time until a waiting job's predecessors are looked at again. */
-const recheckMsMin = 200
-const recheckMsMax = 30_000
+const minRecheckMs = 200
+const maxRecheckMs = 30_000
 
 /** When to look at a job's predecessors again: the longer it has waited, the later. */
-export function recheckMs(waitedMs: number): number {
-  return Math.round(Math.min(Math.max(recheckMsMin, waitedMs / 10), recheckMsMax))
+export function recheckDelayMs(waitedMs: number): number {
+  return Math.round(Math.min(Math.max(minRecheckMs, waitedMs / 10), maxRecheckMs))
 }
 
 /**

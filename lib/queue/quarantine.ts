@@ -8,10 +8,10 @@
 import type { Timers } from '../common/async/timers.js'
 
 /** A job is quarantined once it has lost so many workers. */
-export const quarantineLosses = 2
+export const quarantineThreshold = 2
 
 /** After a job has run for so long, the next one begins beside it. The first may be waiting for the second. */
-export const turnMs = 60_000
+export const quarantineSlotMs = 60_000
 
 /**
  * The ranks below this number are those of the priorities, and a job's own is the remainder of its rank.
@@ -22,36 +22,36 @@ export const turnMs = 60_000
 export const quarantineRank = 11
 
 /** The right to begin a quarantined job. */
-export class QuarantineTurn<Holder> {
+export class QuarantineSlot<Holder> {
   readonly #timers: Timers
-  readonly #freed: () => void
+  readonly #onFree: () => void
   #holder: Holder | undefined
   #cancelTimer: (() => void) | undefined
 
-  constructor(timers: Timers, freed: () => void) {
+  constructor(timers: Timers, onFree: () => void) {
     this.#timers = timers
-    this.#freed = freed
+    this.#onFree = onFree
   }
 
   get isFree(): boolean {
     return this.#holder === undefined
   }
 
-  take(holder: Holder): void {
+  acquire(holder: Holder): void {
     this.#holder = holder
   }
 
   /** Ends this holder's turn {@link turnMs} from now. */
-  limit(holder: Holder): void {
+  startTimeout(holder: Holder): void {
     if (holder !== this.#holder) return
     this.#cancelTimer?.()
-    this.#cancelTimer = this.#timers.after(turnMs, () => this.end(holder))
+    this.#cancelTimer = this.#timers.after(quarantineSlotMs, () => this.release(holder))
   }
 
-  end(holder: Holder): void {
+  release(holder: Holder): void {
     if (holder !== this.#holder) return
     this.close()
-    this.#freed()
+    this.#onFree()
   }
 
   close(): void {

@@ -11,94 +11,101 @@
  */
 import { Packr } from 'msgpackr/pack'
 import { TelepathineError } from '../common/errors.js'
-import type { EngineRecord, EngineRecords, RuleChange, Rules } from './engine.js'
+import type { EngineRecord, EngineRecords, JobControlChange, JobControls } from './engine.js'
 
 const version = 1
-const bytesMax = 512 << 10
-export const pausesName = '\0pauses'
-export const limitsName = '\0limits'
+const maxRecordBytes = 512 << 10
+export const pausesRecordName = '\0pauses'
+export const limitsRecordName = '\0limits'
 /** Longest time until a worker notices a rule that a peer of 1.1.0 has changed, as that sends no notice. */
-export const rulesLookMs = 5_000
+export const controlsPollMs = 5_000
 
 const packr = new Packr({ useRecords: false })
 
 type Limit = readonly [service: string, perSecond: number]
 
 /** Decodes rules, and remembers the last ones, as they are read for each batch of jobs. */
-export class RuleReader {
+export class JobControlReader {
   #last: { readonly pauses: EngineRecord | undefined; readonly limits: EngineRecord | undefined } | undefined
-  #rules: Rules = { paused: new Set(), limits: new Map() }
+  #controls: JobControls = { paused: new Set(), limits: new Map() }
 
   /** @throws TelepathineError `ERR_QUEUE` if a later release stored a record */
-  read(pauses: EngineRecord | undefined, limits: EngineRecord | undefined): Rules {
-    if (isSame(pauses, this.#last?.pauses) && isSame(limits, this.#last?.limits)) return this.#rules
-    this.#rules = { paused: new Set(fieldsOf(pauses) as string[]), limits: new Map(fieldsOf(limits) as Limit[]) }
+  read(pauses: EngineRecord | undefined, limits: EngineRecord | undefined): JobControls {
+    if (hasSameContent(pauses, this.#last?.pauses) && hasSameContent(limits, this.#last?.limits)) return this.#controls
+    this.#controls = {
+      paused: new Set(decodeRecord(pauses) as string[]),
+      limits: new Map(decodeRecord(limits) as Limit[]),
+    }
     this.#last = { pauses, limits }
-    return this.#rules
+    return this.#controls
   }
 }
 
 /** By content: revisions start again when a server has lost its records. */
-function isSame(one: EngineRecord | undefined, other: EngineRecord | undefined): boolean {
+function hasSameContent(one: EngineRecord | undefined, other: EngineRecord | undefined): boolean {
   if (one?.bytes === undefined || other?.bytes === undefined) return one?.bytes === other?.bytes
   return Buffer.compare(one.bytes, other.bytes) === 0
 }
 
 /** See {@link EngineControl.setRule}. */
-export async function storeRule(records: EngineRecords, service: string, change: RuleChange): Promise<void> {
+export async function storeJobControl(
+  records: EngineRecords,
+  service: string,
+  change: JobControlChange,
+): Promise<void> {
   if ('isPaused' in change) {
-    return update(records, pausesName, (names) => {
+    return updateRecord(records, pausesRecordName, (names) => {
       if (names.includes(service) === change.isPaused) return undefined
       return change.isPaused ? [...names, service] : names.filter((each) => each !== service)
     })
   }
   const { perSecond } = change
-  await update(records, limitsName, (fields) => {
+  await updateRecord(records, limitsRecordName, (fields) => {
     const limits = new Map(fields as Limit[])
     if ((limits.get(service) ?? Infinity) === perSecond) return undefined
     if (perSecond === Infinity) limits.delete(service)
     else limits.set(service, perSecond)
     return [...limits]
   })
-  const rate = perSecond === Infinity ? await records.get(rateName(service)) : undefined
+  const rate = perSecond === Infinity ? await records.get(rateRecordName(service)) : undefined
   if (rate !== undefined) await records.replace({ ...rate, bytes: undefined }, [])
 }
 
 /** Changes the fields of a record until no other process does so at the same time. Undefined leaves them. */
-async function update(
+async function updateRecord(
   records: EngineRecords,
   name: string,
   change: (fields: readonly unknown[]) => readonly unknown[] | undefined,
 ): Promise<void> {
   for (;;) {
-    const known = await records.get(name)
-    const fields = change(fieldsOf(known))
-    if (fields === undefined || (await records.replace(recordOf(name, known, fields), [])) !== undefined) return
+    const current = await records.get(name)
+    const fields = change(decodeRecord(current))
+    if (fields === undefined || (await records.replace(encodeRecord(name, current, fields), [])) !== undefined) return
   }
 }
 
-export function rateName(service: string): string {
+export function rateRecordName(service: string): string {
   return `\0rate ${service}`
 }
 
 /** The time in a rate record; 0 without one. */
-export function lastStartOf(record: EngineRecord | undefined): number {
-  return (fieldsOf(record)[0] ?? 0) as number
+export function getLastStart(record: EngineRecord | undefined): number {
+  return (decodeRecord(record)[0] ?? 0) as number
 }
 
 /** The record that replaces `known`. */
-export function rateRecord(service: string, known: EngineRecord | undefined, lastStart: number): EngineRecord {
-  return recordOf(rateName(service), known, [lastStart])
+export function createRateRecord(service: string, current: EngineRecord | undefined, lastStart: number): EngineRecord {
+  return encodeRecord(rateRecordName(service), current, [lastStart])
 }
 
-function recordOf(name: string, known: EngineRecord | undefined, fields: readonly unknown[]): EngineRecord {
+function encodeRecord(name: string, current: EngineRecord | undefined, fields: readonly unknown[]): EngineRecord {
   const bytes = new Uint8Array(packr.pack([version, ...fields]))
-  if (bytes.length <= bytesMax) return { name, revision: known?.revision ?? 0, bytes }
-  const message = `the names of all ${name.slice(1)} must fit in ${bytesMax} bytes, got ${bytes.length}: remove some`
+  if (bytes.length <= maxRecordBytes) return { name, revision: current?.revision ?? 0, bytes }
+  const message = `the names of all ${name.slice(1)} must fit in ${maxRecordBytes} bytes, got ${bytes.length}: remove some`
   throw new TelepathineError('ERR_TOO_LARGE', message)
 }
 
-function fieldsOf(record: EngineRecord | undefined): readonly unknown[] {
+function decodeRecord(record: EngineRecord | undefined): readonly unknown[] {
   if (record?.bytes === undefined) return []
   const [storedVersion, ...fields] = packr.unpack(record.bytes) as readonly unknown[]
   if (storedVersion === version) return fields

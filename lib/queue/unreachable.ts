@@ -1,6 +1,6 @@
 /** Describes failed connections to a broker, in the same words when a queue opens and when it reconnects. */
-import { reasonOf } from '../common/thrown.js'
-import { whyUntrusted } from './authorities.js'
+import { errorReason } from '../common/thrown.js'
+import { explainUntrustedCert } from './authorities.js'
 
 /** Client errors that don't name their cause. */
 const explanations: readonly (readonly [RegExp, string])[] = [
@@ -8,8 +8,8 @@ const explanations: readonly (readonly [RegExp, string])[] = [
   [/node provided an undefined error/, 'the server closed the connection without a greeting'],
 ]
 
-export function whyUnreachable(error: unknown): string {
-  const reason = whyUntrusted(error) ?? reasonOf(error).trim()
+export function describeConnectionError(error: unknown): string {
+  const reason = explainUntrustedCert(error) ?? errorReason(error).trim()
   const [, explanation] = explanations.find(([pattern]) => pattern.test(reason)) ?? []
   return explanation === undefined ? reason : `${reason} (${explanation})`
 }

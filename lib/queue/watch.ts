@@ -9,7 +9,7 @@ import type { OutcomeListener } from './engine.js'
  * @returns `end`
  */
 export async function startWatch(
-  end: () => void,
+  stopWatching: () => void,
   lookup: Promise<Uint8Array | undefined>,
   listener: OutcomeListener,
 ): Promise<() => void> {
@@ -17,8 +17,8 @@ export async function startWatch(
     const outcome = await lookup
     if (outcome !== undefined) listener(outcome)
   } catch (error) {
-    end()
+    stopWatching()
     throw error
   }
-  return end
+  return stopWatching
 }

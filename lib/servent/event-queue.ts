@@ -1,23 +1,23 @@
 import type { Clock } from '../common/time/clock.js'
 import { SendBuffer } from '../common/send-buffer.js'
-import type { StallWatch } from '../common/time/stall-watch.js'
+import type { StallDetector } from '../common/time/stall-watch.js'
 import { TelepathineError } from '../common/errors.js'
 
 /** Maximum queue size in bytes, including the batch in transit. */
-const queueBytesMax = 80 << 20
+const maxQueueBytes = 80 << 20
 /** Largest batch, in bytes. A larger event is sent alone. */
-const batchBytesMax = 1 << 20
+const maxBatchBytes = 1 << 20
 /** Estimated overhead of an event in a batch, in bytes. */
 const eventOverheadBytes = 32
 /** How long `close` waits for the peer. */
-const closeMs = 10_000
+const closeTimeoutMs = 10_000
 
 /** What an {@link EventQueue} needs. */
 export interface EventQueueDeps {
   /** The name of the peer. */
   readonly name: string
   readonly clock: Clock
-  readonly stalls: StallWatch
+  readonly stalls: StallDetector
   /** Sends events, and resolves when the peer has passed them to its listeners. */
   send(batch: readonly Uint8Array[]): Promise<unknown>
   /** Reports events that may not have arrived. */
@@ -30,7 +30,7 @@ export interface EventQueueDeps {
  */
 export class EventQueue {
   readonly #deps: EventQueueDeps
-  readonly #buffer = new SendBuffer({ bytesMax: queueBytesMax, overheadBytes: eventOverheadBytes })
+  readonly #buffer = new SendBuffer({ maxBytes: maxQueueBytes, overheadBytes: eventOverheadBytes })
   #isSending = false
   #isPeerGone = false
 
@@ -40,7 +40,7 @@ export class EventQueue {
 
   /** Adds an event, whose bytes must not change. Reports it and returns false if the queue is full. */
   add(event: Uint8Array): boolean {
-    if (!this.#buffer.share([event])) {
+    if (!this.#buffer.addShared([event])) {
       const message = `too many events for ${this.#deps.name}: an event was lost`
       this.#deps.failed(new TelepathineError('ERR_OVERLOAD', message), [event])
       return false
@@ -50,19 +50,19 @@ export class EventQueue {
   }
 
   /** Sends no further batch, so that none reaches the peer's successor. The batch in transit may still be confirmed. */
-  peerGone(): void {
+  markPeerGone(): void {
     this.#isPeerGone = true
   }
 
   /** Resolves when the present events are confirmed or reported, after 10 s at most. Undefined if there are none. */
-  flushed(ms = closeMs): Promise<void> | undefined {
+  flushed(ms = closeTimeoutMs): Promise<void> | undefined {
     return this.#buffer.isEmpty ? undefined : this.#buffer.flushed(this.#deps.clock, ms)
   }
 
   /** Resolves when each event is confirmed or reported, after 10 s at most. */
   async close(): Promise<void> {
-    await this.#buffer.flushed(this.#deps.clock, closeMs)
-    this.#giveUp('ERR_TIMEOUT', `did not respond within ${closeMs} ms`)
+    await this.#buffer.flushed(this.#deps.clock, closeTimeoutMs)
+    this.#failRemaining('ERR_TIMEOUT', `did not respond within ${closeTimeoutMs} ms`)
   }
 
   async #send(): Promise<void> {
@@ -75,7 +75,7 @@ export class EventQueue {
         await recovery
         continue
       }
-      const batch = this.#buffer.nextBatch(batchBytesMax)
+      const batch = this.#buffer.nextBatch(maxBatchBytes)
       try {
         await this.#deps.send(batch)
         this.#buffer.acknowledge(batch.length)
@@ -85,13 +85,13 @@ export class EventQueue {
       }
     }
     this.#isSending = false
-    if (this.#isPeerGone) this.#giveUp('ERR_PEER_LOST', 'is gone')
+    if (this.#isPeerGone) this.#failRemaining('ERR_PEER_LOST', 'is gone')
   }
 
-  #giveUp(code: 'ERR_TIMEOUT' | 'ERR_PEER_LOST', why: string): void {
+  #failRemaining(code: 'ERR_TIMEOUT' | 'ERR_PEER_LOST', reason: string): void {
     const lost = this.#buffer.takeAll()
     if (lost.length === 0) return
-    const message = `${lost.length} events may not have arrived: ${this.#deps.name} ${why}`
+    const message = `${lost.length} events may not have arrived: ${this.#deps.name} ${reason}`
     this.#deps.failed(new TelepathineError(code, message), lost)
   }
 }

@@ -1,15 +1,15 @@
-import { refuse } from '../common/arguments.js'
-import { decodeValue, encodeValue, ownBytes } from '../common/codec/values.js'
+import { invalidArgument } from '../common/arguments.js'
+import { decodeValue, encodeValue, toOwnedBytes } from '../common/codec/values.js'
 
 /** Largest encoded event, in bytes. */
-const eventBytesMax = 16 << 20
+const maxEventBytes = 16 << 20
 
 /** Events that a servent emits itself: {@link ServentEvents}, and those of every emitter. */
-const ownEvents = new Set(['listening', 'peer', 'close', 'error', 'newListener', 'removeListener'])
+const reservedEvents = new Set(['listening', 'peer', 'close', 'error', 'newListener', 'removeListener'])
 
 /** Whether an event name is reserved, so that other servents cannot emit it. */
-export function isOwnEvent(event: string): boolean {
-  return ownEvents.has(event)
+export function isReservedEvent(event: string): boolean {
+  return reservedEvents.has(event)
 }
 
 /**
@@ -17,19 +17,19 @@ export function isOwnEvent(event: string): boolean {
  * @throws TelepathineError `ERR_KEY` for a reserved or invalid name, `ERR_VALUE`, `ERR_TOO_LARGE`
  */
 export function encodeEvent(event: unknown, args: readonly unknown[]): Uint8Array {
-  if (typeof event !== 'string' || event === '' || isOwnEvent(event)) {
-    const rule = `a string that is neither empty nor ${[...ownEvents].join(', ')}`
-    throw refuse('event', event, rule, 'ERR_KEY')
+  if (typeof event !== 'string' || event === '' || isReservedEvent(event)) {
+    const rule = `a string that is neither empty nor ${[...reservedEvents].join(', ')}`
+    throw invalidArgument('event', event, rule, 'ERR_KEY')
   }
-  return ownBytes(encodeValue([event, args], eventBytesMax))
+  return toOwnedBytes(encodeValue([event, args], maxEventBytes))
 }
 
 /** Decodes an event; undefined if the bytes are invalid. */
-export function readEvent(bytes: unknown): [event: string, args: readonly unknown[]] | undefined {
+export function decodeEvent(bytes: unknown): [event: string, args: readonly unknown[]] | undefined {
   try {
     const content = bytes instanceof Uint8Array ? decodeValue(bytes) : undefined
     const [event, args] = Array.isArray(content) ? (content as unknown[]) : []
-    return typeof event === 'string' && !isOwnEvent(event) && Array.isArray(args) ? [event, args] : undefined
+    return typeof event === 'string' && !isReservedEvent(event) && Array.isArray(args) ? [event, args] : undefined
   } catch {
     return undefined
   }

@@ -1,8 +1,8 @@
 import { CallError, RemoteError } from '../work/index.js'
-import { type Methods, MethodError, methodCodes } from './methods.js'
+import { type MethodRegistry, MethodError, methodErrorCodes } from './methods.js'
 import { type InvokeCallback, type Method, Reply, type ReplyDeps } from './peer.js'
-import { attempt } from './safely.js'
-import { uid } from './uid.js'
+import { callSafely } from './safely.js'
+import { createUid } from './uid.js'
 
 /** Sends an invocation with `request`, and passes the result to the callback, or else to the returned promise. */
 export async function invoke(
@@ -12,43 +12,43 @@ export async function invoke(
   callback: InvokeCallback | undefined,
   failed: (error: unknown) => void,
 ): Promise<unknown> {
-  const id = uid()
+  const id = createUid()
   try {
     const result = await request(id)
     if (callback === undefined) return result
-    attempt(() => callback(null, result as Record<string, unknown>, id), failed)
+    callSafely(() => callback(null, result as Record<string, unknown>, id), failed)
   } catch (thrown) {
-    const error = errorOf(thrown, method, params)
+    const error = toMethodError(thrown, method, params)
     if (callback === undefined) throw error
-    attempt(() => callback(error, undefined, id), failed)
+    callSafely(() => callback(error, undefined, id), failed)
   }
   return undefined
 }
 
 /** What {@link serveInvocation} needs from its servent. */
-export interface ServedDeps extends Pick<ReplyDeps, 'peer' | 'broadcast'> {
+export interface InvocationDeps extends Pick<ReplyDeps, 'peer' | 'broadcast'> {
   /** Searched in this order. */
-  readonly methods: readonly Methods<Method>[]
+  readonly methods: readonly MethodRegistry<Method>[]
   /** Reports an error that can no longer be sent as the answer. */
   failed(error: unknown): void
 }
 
 /** Runs an invoked method and resolves with its reply. The request comes from the network and is checked first. */
-export function serveInvocation(request: readonly unknown[], deps: ServedDeps): Promise<unknown> {
+export function serveInvocation(request: readonly unknown[], deps: InvocationDeps): Promise<unknown> {
   const [id, name, params] = request
   return new Promise((resolve, reject) => {
-    const refuse = (message: string, code: number): void => reject(Object.assign(new Error(message), { code }))
+    const rejectWith = (message: string, code: number): void => reject(Object.assign(new Error(message), { code }))
     if (typeof id !== 'string' || typeof name !== 'string') {
-      return refuse('Invalid Request', methodCodes.invalidRequest)
+      return rejectWith('Invalid Request', methodErrorCodes.invalidRequest)
     }
-    if (!Array.isArray(params)) return refuse('Invalid params.', methodCodes.invalidParams)
+    if (!Array.isArray(params)) return rejectWith('Invalid params.', methodErrorCodes.invalidParams)
     const method =
       deps.methods.map((each) => each.find(name)).find((found) => found !== undefined) ??
-      (name === 'list' ? listOf(['list', ...deps.methods.flatMap((each) => each.names())]) : undefined)
-    if (method === undefined) return refuse('Method not found.', methodCodes.notFound)
+      (name === 'list' ? createListMethod(['list', ...deps.methods.flatMap((each) => each.names())]) : undefined)
+    if (method === undefined) return rejectWith('Method not found.', methodErrorCodes.notFound)
     const { peer, broadcast } = deps
     const reply = new Reply({ id, method: name, params, peer, broadcast, resolve, reject })
-    attempt(
+    callSafely(
       () => Reflect.apply(method, reply, params),
       (thrown) => {
         if (!reply.fail(thrown)) deps.failed(thrown)
@@ -57,14 +57,14 @@ export function serveInvocation(request: readonly unknown[], deps: ServedDeps): 
   })
 }
 
-function errorOf(thrown: unknown, method: string, params: readonly unknown[]): Error {
+function toMethodError(thrown: unknown, method: string, params: readonly unknown[]): Error {
   if (!(thrown instanceof CallError) || !(thrown.cause instanceof RemoteError)) return thrown as Error
-  const { message, code = methodCodes.internal } = thrown.cause
+  const { message, code = methodErrorCodes.internal } = thrown.cause
   return new MethodError(message, code, method, params, { cause: thrown.cause })
 }
 
 /** Creates the built-in method `list`, which returns the names of all methods. */
-function listOf(names: readonly string[]): Method {
+function createListMethod(names: readonly string[]): Method {
   return function list() {
     for (const name of names) this.set(name, 'function')
     this.set('Array', names).send()

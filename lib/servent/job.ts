@@ -1,11 +1,11 @@
 import { EventEmitter } from 'node:events'
 import { toError } from '../common/thrown.js'
 import { TelepathineError } from '../common/errors.js'
-import { tolerateDuration } from '../common/time/times.js'
+import { checkDurationLeniently } from '../common/time/times.js'
 import { CallError, type GatherOutcome, type Missing } from '../work/index.js'
-import { warnUnheard } from '../common/warnings.js'
+import { warnUnhandledError } from '../common/warnings.js'
 import { emitSafely } from './safely.js'
-import { uid } from './uid.js'
+import { createUid } from './uid.js'
 
 /** The events emitted by a {@link Job}. */
 export interface JobEvents<T = unknown> {
@@ -24,11 +24,15 @@ export interface JobEvents<T = unknown> {
 }
 
 /** The result at one node: its data in an array, which is empty if the node has no such worker. */
-export type Outcome = GatherOutcome<readonly unknown[]>
+export type NodeOutcome = GatherOutcome<readonly unknown[]>
 
 /** What a job needs from its worker. */
 export interface JobDeps {
-  ask(params: readonly unknown[], ttlMs: number, onOutcome: (outcome: Outcome) => void): Promise<readonly Missing[]>
+  runOnAllNodes(
+    params: readonly unknown[],
+    ttlMs: number,
+    onOutcome: (outcome: NodeOutcome) => void,
+  ): Promise<readonly Missing[]>
   /** Reports an exception in a listener. */
   failed(error: unknown): void
 }
@@ -36,10 +40,10 @@ export interface JobDeps {
 /** A task that runs on all nodes, including this one. Create one with {@link Worker.distribute}. */
 export class Job<A extends readonly unknown[] = unknown[], T = unknown> extends EventEmitter<JobEvents<T>> {
   /** The job's unique ID, made up of 24 uppercase hexadecimal digits. */
-  readonly id: string = uid()
+  readonly id: string = createUid()
   readonly #deps: JobDeps
   #ttlMs = Infinity
-  #isRun = false
+  #hasRun = false
   #missing: readonly Missing[] = []
 
   /** @internal */
@@ -61,7 +65,7 @@ export class Job<A extends readonly unknown[] = unknown[], T = unknown> extends 
    * @throws A `TelepathineError` with code `ERR_OPTION` if the duration is invalid or `run` has already been called.
    */
   setTTL(ms: number): this {
-    tolerateDuration('ms', ms)
+    checkDurationLeniently('ms', ms)
     this.#checkNotRun('setTTL')
     this.#ttlMs = ms === 0 ? Infinity : ms
     return this
@@ -77,7 +81,7 @@ export class Job<A extends readonly unknown[] = unknown[], T = unknown> extends 
    */
   run(...params: A): this {
     this.#checkNotRun('run')
-    this.#isRun = true
+    this.#hasRun = true
     this.#emit('start')
     void this.#run(params)
     return this
@@ -90,7 +94,7 @@ export class Job<A extends readonly unknown[] = unknown[], T = unknown> extends 
 
   async #run(params: readonly unknown[]): Promise<void> {
     try {
-      this.#missing = await this.#deps.ask(params, this.#ttlMs, ({ error, value }) => {
+      this.#missing = await this.#deps.runOnAllNodes(params, this.#ttlMs, ({ error, value }) => {
         if (error !== undefined) this.#emitError(error)
         else if (value.length > 0) this.#emit('data', value[0])
       })
@@ -103,7 +107,7 @@ export class Job<A extends readonly unknown[] = unknown[], T = unknown> extends 
   #emitError(error: Error): void {
     const isFromWorker = error instanceof CallError && error.code === 'ERR_HANDLER'
     const own = isFromWorker ? toError(error.cause) : error
-    if (!this.#emit('error', own)) warnUnheard(own)
+    if (!this.#emit('error', own)) warnUnhandledError(own)
   }
 
   #emit(event: keyof JobEvents, ...values: readonly unknown[]): boolean {
@@ -111,6 +115,6 @@ export class Job<A extends readonly unknown[] = unknown[], T = unknown> extends 
   }
 
   #checkNotRun(what: string): void {
-    if (this.#isRun) throw new TelepathineError('ERR_OPTION', `${what}: this job has already run; distribute another`)
+    if (this.#hasRun) throw new TelepathineError('ERR_OPTION', `${what}: this job has already run; distribute another`)
   }
 }

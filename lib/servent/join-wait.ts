@@ -2,8 +2,8 @@ import type { PeerPort } from '../peer/port.js'
 import type { Missing } from '../work/index.js'
 
 /** How long jobs wait for a servent that is still joining others. */
-const joinMs = 2_000
-const checkMs = 5
+const joinTimeoutMs = 2_000
+const pollIntervalMs = 5
 
 interface WaitingJob {
   readonly until: number
@@ -11,16 +11,16 @@ interface WaitingJob {
 }
 
 /** Holds jobs back after `listen` and `connect`, until the servent knows the nodes behind its seeds. */
-export class JoinWait {
+export class JoinGate {
   readonly #port: PeerPort
   readonly #isDiscovering: () => boolean
   /**
    * Addresses from which no answer is known. A peer can have another name than its address, so any new peer counts as
    * the answer.
    */
-  readonly #unanswered = new Set<string>()
+  readonly #unresponsiveSeeds = new Set<string>()
   readonly #jobs = new Set<WaitingJob>()
-  #until = -Infinity
+  #deadline = -Infinity
   #cancelCheck: (() => void) | undefined
 
   /** @param isDiscovering whether a live peer has published its id, and its service is still unknown */
@@ -31,24 +31,24 @@ export class JoinWait {
 
   /** Whether a job has to wait. */
   get isActive(): boolean {
-    if (this.#port.clock.now() >= this.#until) return false
-    return this.#unanswered.size > 0 || !this.#port.hasJoined || this.#isDiscovering()
+    if (this.#port.clock.now() >= this.#deadline) return false
+    return this.#unresponsiveSeeds.size > 0 || !this.#port.hasJoined || this.#isDiscovering()
   }
 
   /** The addresses that have not answered, for a job that runs alone. */
-  get unanswered(): readonly Missing[] {
-    return [...this.#unanswered].map((peer) => ({ peer, reason: 'ERR_TIMEOUT' }))
+  get unresponsiveSeeds(): readonly Missing[] {
+    return [...this.#unresponsiveSeeds].map((peer) => ({ peer, reason: 'ERR_TIMEOUT' }))
   }
 
   /** The servent begins to join. `addresses` belong to no live peer. */
-  begin(addresses: readonly string[]): void {
-    for (const address of addresses) this.#unanswered.add(address)
-    this.#until = this.#port.clock.now() + joinMs
+  start(addresses: readonly string[]): void {
+    for (const address of addresses) this.#unresponsiveSeeds.add(address)
+    this.#deadline = this.#port.clock.now() + joinTimeoutMs
   }
 
   /** A peer has become alive. */
-  answered(): void {
-    this.#unanswered.clear()
+  markResponded(): void {
+    this.#unresponsiveSeeds.clear()
   }
 
   /** Resolves when the servent has joined, after `ms` at most, with the addresses that have not answered. */
@@ -61,23 +61,23 @@ export class JoinWait {
 
   /** Lets all jobs go on. */
   stop(): void {
-    this.#until = -Infinity
+    this.#deadline = -Infinity
     this.#cancelCheck?.()
     this.#check()
   }
 
   #checkLater(): void {
-    this.#cancelCheck ??= this.#port.clock.after(checkMs, () => this.#check())
+    this.#cancelCheck ??= this.#port.clock.after(pollIntervalMs, () => this.#check())
   }
 
   #check(): void {
     this.#cancelCheck = undefined
-    const { isActive, unanswered } = this
+    const { isActive, unresponsiveSeeds } = this
     const now = this.#port.clock.now()
     for (const job of this.#jobs) {
       if (isActive && now < job.until) continue
       this.#jobs.delete(job)
-      job.resolve(unanswered)
+      job.resolve(unresponsiveSeeds)
     }
     if (this.#jobs.size > 0) this.#checkLater()
   }

@@ -1,4 +1,4 @@
-import { refuse } from '../common/arguments.js'
+import { invalidArgument } from '../common/arguments.js'
 
 /** An object that maps names to {@link Method} functions or nested method tables. Other values are ignored. */
 export interface MethodTable {
@@ -6,7 +6,12 @@ export interface MethodTable {
 }
 
 /** Error codes of invocations, as in partition.io: those of JSON-RPC without the minus sign. */
-export const methodCodes = { invalidRequest: 32600, notFound: 32601, invalidParams: 32602, internal: 32603 } as const
+export const methodErrorCodes = {
+  invalidRequest: 32600,
+  notFound: 32601,
+  invalidParams: 32602,
+  internal: 32603,
+} as const
 
 /** Indicates that a remote method responded with an error, or doesn't exist (code 32601, `Method not found.`). */
 export class MethodError extends Error {
@@ -33,17 +38,17 @@ export class MethodError extends Error {
 }
 
 /** Exposed methods, by full name. */
-export class Methods<Method extends (...params: never[]) => unknown> {
+export class MethodRegistry<Method extends (...params: never[]) => unknown> {
   readonly #methods = new Map<string, Method>()
 
   /** @throws TelepathineError `ERR_KEY` for an invalid name, `ERR_OPTION` for a value that cannot be invoked */
-  expose(name: string, what: Method | MethodTable): void {
+  expose(name: string, value: Method | MethodTable): void {
     if (typeof name !== 'string' || name === '') {
-      throw refuse('name', name, 'a non-empty string', 'ERR_KEY')
+      throw invalidArgument('name', name, 'a non-empty string', 'ERR_KEY')
     }
-    if (typeof what === 'function') this.#methods.set(name, what)
-    else if (typeof what === 'object' && what !== null) this.#exposeTable(name, what, [])
-    else throw refuse(name, what, 'a function or an object')
+    if (typeof value === 'function') this.#methods.set(name, value)
+    else if (typeof value === 'object' && value !== null) this.#exposeTable(name, value, [])
+    else throw invalidArgument(name, value, 'a function or an object')
   }
 
   find(name: string): Method | undefined {
@@ -57,10 +62,10 @@ export class Methods<Method extends (...params: never[]) => unknown> {
   /** @param parents the tables around this one: a table that contains itself is exposed once */
   #exposeTable(prefix: string, table: MethodTable, parents: readonly MethodTable[]): void {
     if (parents.includes(table)) return
-    for (const [name, what] of Object.entries(table)) {
-      if (typeof what === 'function') this.#methods.set(`${prefix}.${name}`, what as Method)
-      else if (typeof what === 'object' && what !== null) {
-        this.#exposeTable(`${prefix}.${name}`, what as MethodTable, [...parents, table])
+    for (const [name, value] of Object.entries(table)) {
+      if (typeof value === 'function') this.#methods.set(`${prefix}.${name}`, value as Method)
+      else if (typeof value === 'object' && value !== null) {
+        this.#exposeTable(`${prefix}.${name}`, value as MethodTable, [...parents, table])
       }
     }
   }

@@ -1,6 +1,6 @@
 /** Defines `Peer`, a remote servent, and `Reply`, the response to its method invocation. They reference each other. */
 import { EventEmitter } from 'node:events'
-import { methodCodes, Methods, type MethodTable } from './methods.js'
+import { methodErrorCodes, MethodRegistry, type MethodTable } from './methods.js'
 import { snapshot } from './snapshot.js'
 
 /** A method that other servents can invoke. It responds through `this`, as in `this.set('key', value).send()`. */
@@ -47,7 +47,7 @@ export class Peer extends EventEmitter {
   /** The port that the remote servent listens on. */
   readonly port: number
   /** @internal Methods exposed to this peer alone. */
-  readonly methods = new Methods<Method>()
+  readonly methods = new MethodRegistry<Method>()
   readonly #deps: PeerDeps
 
   /** @internal */
@@ -193,7 +193,7 @@ export class Reply {
   fail(thrown: unknown): boolean {
     if (this.#isSent) return false
     const code = (thrown as { code?: unknown } | null)?.code
-    const known = typeof code === 'string' || typeof code === 'number' ? code : methodCodes.internal
+    const known = typeof code === 'string' || typeof code === 'number' ? code : methodErrorCodes.internal
     this.error(thrown instanceof Error ? thrown.message : String(thrown), known)
     return true
   }

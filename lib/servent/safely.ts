@@ -9,19 +9,19 @@ export function emitSafely(
   emitter: Pick<EventEmitter, 'rawListeners'>,
   event: string,
   values: readonly unknown[],
-  failed: (error: unknown) => void,
+  onError: (error: unknown) => void,
 ): boolean {
   const listeners = emitter.rawListeners(event)
-  for (const listener of listeners) attempt(() => listener.apply(emitter, values), failed)
+  for (const listener of listeners) callSafely(() => listener.apply(emitter, values), onError)
   return listeners.length > 0
 }
 
 /** Calls user code, and passes its exception or rejected promise to `failed`. */
-export function attempt(run: () => unknown, failed: (error: unknown) => void): void {
+export function callSafely(run: () => unknown, onError: (error: unknown) => void): void {
   try {
     const result = run()
-    if (isThenable(result)) result.then(undefined, failed)
+    if (isThenable(result)) result.then(undefined, onError)
   } catch (error) {
-    failed(error)
+    onError(error)
   }
 }

@@ -2,29 +2,29 @@ import { EventEmitter } from 'node:events'
 import { outsideRequest } from '../common/async/context.js'
 import { toError } from '../common/thrown.js'
 import { createDebug } from '../common/debug.js'
-import { describe, redactedError } from '../common/arguments.js'
+import { describeValue, redactedError } from '../common/arguments.js'
 import { systemClock } from '../common/time/clock.js'
 import { TelepathineError } from '../common/errors.js'
 import { parseSeed } from '../host/seed-addresses.js'
 import { parseAddress, parsePort } from '../net/address/address.js'
 import { checkOptions } from '../peer/option-checks.js'
 import type { TelepathineOptions } from '../peer/options.js'
-import { portOf } from '../peer/port.js'
+import { getPeerPort } from '../peer/port.js'
 import { Telepathine } from '../index.js'
 import type { Missing } from '../work/index.js'
-import { warnUnheard } from '../common/warnings.js'
+import { warnUnhandledError } from '../common/warnings.js'
 import { encodeEvent } from './event.js'
 import { invoke, serveInvocation } from './invoking.js'
-import type { Outcome } from './job.js'
+import type { NodeOutcome } from './job.js'
 import { type MeshHandlers, ServentMesh } from './mesh.js'
-import { Methods, type MethodTable } from './methods.js'
+import { MethodRegistry, type MethodTable } from './methods.js'
 import type { InvokeCallback, Method, Peer, PeerDeps, Reply } from './peer.js'
-import { attempt, emitSafely } from './safely.js'
+import { callSafely, emitSafely } from './safely.js'
 import { localSnapshot, snapshot } from './snapshot.js'
 import type { ServentAddress, ServentEvents, ServentOptions } from './types.js'
-import { uid } from './uid.js'
-import { askLocally, Worker, type WorkerFunction } from './worker.js'
-import { givenOptions } from '../common/options.js'
+import { createUid } from './uid.js'
+import { runLocally, Worker, type WorkerFunction } from './worker.js'
+import { omitUndefined } from '../common/options.js'
 
 const log = createDebug('telepathine:servent')
 
@@ -45,11 +45,11 @@ const log = createDebug('telepathine:servent')
  */
 export class Servent extends EventEmitter {
   /** The servent's unique ID, made up of 24 uppercase hexadecimal digits. */
-  readonly id: string = uid()
+  readonly id: string = createUid()
   readonly #options: TelepathineOptions
   readonly #givenPeer: Telepathine | undefined
   readonly #workers = new Map<string, Worker>()
-  readonly #methods = new Methods<Method>()
+  readonly #methods = new MethodRegistry<Method>()
   /** Addresses to join through. */
   readonly #seeds = new Set<string>()
   readonly #meshHandlers: MeshHandlers
@@ -67,7 +67,7 @@ export class Servent extends EventEmitter {
    */
   constructor({ peer, ...rest }: ServentOptions = {}) {
     super()
-    const options = givenOptions(rest)
+    const options = omitUndefined(rest)
     if (peer !== undefined && Object.keys(options).length > 0) {
       const others = Object.keys(options).join(', ')
       throw redactedError('ERR_OPTION', `peer must be the only option, got ${others} as well`)
@@ -184,7 +184,7 @@ export class Servent extends EventEmitter {
   close(callback?: () => unknown): Promise<void> {
     this.#starting = undefined
     if (this.#mesh !== undefined) this.#closing = this.#close(this.#mesh)
-    if (callback !== undefined) void this.#closing.then(() => this.#attempt(callback))
+    if (callback !== undefined) void this.#closing.then(() => this.#callSafely(callback))
     return this.#closing
   }
 
@@ -227,12 +227,15 @@ export class Servent extends EventEmitter {
   createWorker<A extends readonly unknown[] = unknown[], T = unknown>(name: string): Worker<A, T>
   createWorker<A extends readonly unknown[], T>(name: string, work?: WorkerFunction<A, T>): Worker<A, T> {
     const worker = new Worker<A, T>(name, work, {
-      ask: (asked, params, ttlMs, onOutcome) => this.#ask(asked, params, ttlMs, onOutcome),
+      runOnAllNodes: (jobWorker, params, ttlMs, onOutcome) => this.#runJob(jobWorker, params, ttlMs, onOutcome),
       failed: (error) => this.#report(error),
     })
     if (work === undefined) return worker
     if (this.#workers.has(name)) {
-      throw new TelepathineError('ERR_BUSY', `name must be unique, got ${describe(name)}, which already has a worker`)
+      throw new TelepathineError(
+        'ERR_BUSY',
+        `name must be unique, got ${describeValue(name)}, which already has a worker`,
+      )
     }
     this.#workers.set(name, worker as unknown as Worker)
     return worker
@@ -286,7 +289,7 @@ export class Servent extends EventEmitter {
     const due: Promise<void> = Promise.resolve().then(() => {
       if (this.#starting !== due) return
       this.#starting = undefined
-      this.#attempt(() => this.listen())
+      this.#callSafely(() => this.listen())
     })
     return due
   }
@@ -313,7 +316,7 @@ export class Servent extends EventEmitter {
     this.#mesh = undefined
     this.#isListening = false
     // Jobs that wait for the recovery from a stall go out first, or no other node would receive them.
-    const stopped = mesh.recovered()?.then(() => mesh.stop()) ?? mesh.stop()
+    const stopped = mesh.waitForStallRecovery()?.then(() => mesh.stop()) ?? mesh.stop()
     await Promise.all([this.#closing, stopped])
     if (this.#givenPeer === undefined) await mesh.telepathine.stop()
     this.#emit('close')
@@ -323,48 +326,49 @@ export class Servent extends EventEmitter {
   get #isJoining(): boolean {
     const mesh = this.#mesh
     if (this.#starting !== undefined) return true
-    return mesh?.joinWait.isActive === true && (this.#seeds.size > 0 || mesh.peers.length === 0)
+    return mesh?.joinGate.isActive === true && (this.#seeds.size > 0 || mesh.peers.length === 0)
   }
 
   /** Runs a worker at all nodes, after this one has joined them or recovered from a stall. */
-  async #ask(
+  async #runJob(
     worker: Worker,
     params: readonly unknown[],
     ttlMs: number,
-    onOutcome: (outcome: Outcome) => void,
+    onOutcome: (outcome: NodeOutcome) => void,
   ): Promise<readonly Missing[]> {
     const mesh = this.#mesh
     if (this.#isJoining || mesh?.stalls.recovery() !== undefined) {
-      return this.#askLater(worker, params, ttlMs, onOutcome)
+      return this.#runJobWhenReady(worker, params, ttlMs, onOutcome)
     }
-    if (mesh === undefined) return askLocally(worker, params, ttlMs, onOutcome)
-    const unanswered = mesh.peers.length === 0 ? mesh.joinWait.unanswered : []
-    return [...(await mesh.ask(worker.name, params, ttlMs, onOutcome)), ...unanswered]
+    if (mesh === undefined) return runLocally(worker, params, ttlMs, onOutcome)
+    const unresponsive = mesh.peers.length === 0 ? mesh.joinGate.unresponsiveSeeds : []
+    return [...(await mesh.runOnAllNodes(worker.name, params, ttlMs, onOutcome)), ...unresponsive]
   }
 
-  async #askLater(
+  async #runJobWhenReady(
     worker: Worker,
     params: readonly unknown[],
     ttlMs: number,
-    onOutcome: (outcome: Outcome) => void,
+    onOutcome: (outcome: NodeOutcome) => void,
   ): Promise<readonly Missing[]> {
     // The job may yet run in this process alone, where instances keep their classes.
     const [sent, local] = [snapshot(params), params.map(localSnapshot)]
     const expected = this.#mesh?.peers ?? []
-    const clock = this.#givenPeer === undefined ? (this.#options.clock ?? systemClock) : portOf(this.#givenPeer).clock
-    const sinceMs = clock.now()
+    const clock =
+      this.#givenPeer === undefined ? (this.#options.clock ?? systemClock) : getPeerPort(this.#givenPeer).clock
+    const startedAt = clock.now()
     while (this.#starting !== undefined) await this.#starting
     const mesh = this.#mesh
     await mesh?.stalls.recovery()
     // Half of the time is left for the nodes that are known.
-    const unanswered = mesh?.joinWait.isActive === true ? await mesh.joinWait.wait(ttlMs / 2) : []
-    const leftMs = Math.max(1, ttlMs - (clock.now() - sinceMs))
+    const unresponsive = mesh?.joinGate.isActive === true ? await mesh.joinGate.wait(ttlMs / 2) : []
+    const remainingMs = Math.max(1, ttlMs - (clock.now() - startedAt))
     if (mesh?.isStopped === false) {
-      return [...(await mesh.ask(worker.name, sent, leftMs, onOutcome, expected)), ...unanswered]
+      return [...(await mesh.runOnAllNodes(worker.name, sent, remainingMs, onOutcome, expected)), ...unresponsive]
     }
-    const unasked = new Set([...this.#seeds, ...expected.map(({ name }) => name)])
-    const missing = await askLocally(worker, local, leftMs, onOutcome)
-    return [...missing, ...[...unasked].map((peer) => ({ peer, reason: 'ERR_STOPPED' }))]
+    const unreached = new Set([...this.#seeds, ...expected.map(({ name }) => name)])
+    const missing = await runLocally(worker, local, remainingMs, onOutcome)
+    return [...missing, ...[...unreached].map((peer) => ({ peer, reason: 'ERR_STOPPED' }))]
   }
 
   #createMeshHandlers(): MeshHandlers {
@@ -408,18 +412,18 @@ export class Servent extends EventEmitter {
 
   #emit(event: string, ...values: readonly unknown[]): boolean {
     return emitSafely(this, event, values, (error) => {
-      if (event === 'error') warnUnheard(toError(error))
+      if (event === 'error') warnUnhandledError(toError(error))
       else this.#report(error)
     })
   }
 
-  #attempt(run: () => unknown): void {
-    attempt(run, (error) => this.#report(error))
+  #callSafely(run: () => unknown): void {
+    callSafely(run, (error) => this.#report(error))
   }
 
   #report(thrown: unknown): void {
     const error = toError(thrown)
     log('%s: %O', this.id, error)
-    if (!this.#emit('error', error)) warnUnheard(error)
+    if (!this.#emit('error', error)) warnUnhandledError(error)
   }
 }

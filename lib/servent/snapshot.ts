@@ -2,7 +2,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { decodeValue, encodeValue } from '../common/codec/values.js'
 
 /** Largest value that is copied: the largest that a call can carry. */
-const bytesMax = 64 << 20
+const maxSnapshotBytes = 64 << 20
 
 /**
  * Copies a value that is sent later, so that changes to it have no effect. A value that cannot be sent stays as it is,
@@ -11,7 +11,7 @@ const bytesMax = 64 << 20
 export function snapshot<T>(value: T): T {
   if (typeof value !== 'object' || value === null) return value
   try {
-    return decodeValue(encodeValue(value, bytesMax)) as T
+    return decodeValue(encodeValue(value, maxSnapshotBytes)) as T
   } catch {
     return value
   }

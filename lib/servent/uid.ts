@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto'
 
 /** Creates a unique id of 24 hexadecimal digits in upper case: 8 for the time in seconds, 4 for the process id. */
-export function uid(): string {
+export function createUid(): string {
   const seconds = Math.floor(Date.now() / 1_000)
     .toString(16)
     .padStart(8, '0')

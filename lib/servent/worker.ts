@@ -1,11 +1,11 @@
-import { aliveTimers } from '../common/async/timers.js'
-import { within } from '../common/async/wait.js'
+import { refSystemTimers } from '../common/async/timers.js'
+import { raceTimeout } from '../common/async/wait.js'
 import { toError } from '../common/thrown.js'
-import { describe, isThenable, refuse } from '../common/arguments.js'
+import { describeValue, isThenable, invalidArgument } from '../common/arguments.js'
 import { warnOnce } from '../common/warnings.js'
 import type { Missing } from '../work/index.js'
-import { Job, type Outcome } from './job.js'
-import { attempt } from './safely.js'
+import { Job, type NodeOutcome } from './job.js'
+import { callSafely } from './safely.js'
 import { localSnapshot } from './snapshot.js'
 
 /** The error-first callback passed to a worker function. Call it once, with either an error or `null` and the data. */
@@ -18,16 +18,16 @@ export type WorkerFunction<A extends readonly unknown[] = unknown[], T = unknown
 ) => unknown
 
 /** Runs a worker at all nodes. Resolves at the end with the nodes that did not answer. */
-export type Ask = (
+export type RunOnAllNodes = (
   worker: Worker,
   params: readonly unknown[],
   ttlMs: number,
-  onOutcome: (outcome: Outcome) => void,
+  onOutcome: (outcome: NodeOutcome) => void,
 ) => Promise<readonly Missing[]>
 
 /** What a worker needs from its servent. */
 export interface WorkerDeps {
-  ask: Ask
+  runOnAllNodes: RunOnAllNodes
   /** Reports an exception in user code. */
   failed(error: unknown): void
 }
@@ -45,10 +45,10 @@ export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
   /** @internal */
   constructor(name: string, work: WorkerFunction<A, T> | undefined, deps: WorkerDeps) {
     if (typeof name !== 'string' || name === '') {
-      throw refuse('name', name, 'a non-empty string', 'ERR_KEY')
+      throw invalidArgument('name', name, 'a non-empty string', 'ERR_KEY')
     }
     if (work !== undefined && typeof work !== 'function') {
-      throw refuse('work', work, 'a function')
+      throw invalidArgument('work', work, 'a function')
     }
     this.name = name
     this.#work = work
@@ -61,7 +61,8 @@ export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
    */
   distribute(prepare?: (job: Job<A, T>) => unknown): Job<A, T> {
     const job = new Job<A, T>({
-      ask: (params, ttlMs, onOutcome) => this.#deps.ask(this as unknown as Worker, params, ttlMs, onOutcome),
+      runOnAllNodes: (params, ttlMs, onOutcome) =>
+        this.#deps.runOnAllNodes(this as unknown as Worker, params, ttlMs, onOutcome),
       failed: (error) => this.#deps.failed(error),
     })
     prepare?.(job)
@@ -83,20 +84,20 @@ export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
     const work = this.#work
     if (work === undefined) return []
     return new Promise((resolve, reject) => {
-      let isAnswered = false
+      let hasResponded = false
       const callback: WorkerCallback<T> = (error, data) => {
-        isAnswered = true
+        hasResponded = true
         if (error) reject(error)
         else resolve([copy(data)])
       }
       // After the answer, an exception can only be reported on this node.
-      const failed = (error: unknown): void => (isAnswered ? this.#deps.failed(error) : reject(error))
+      const failed = (error: unknown): void => (hasResponded ? this.#deps.failed(error) : reject(error))
       const returned = (value: unknown, how: 'awaited' | 'direct'): void => {
-        if (isAnswered) return
-        if (isAnswer(work, params.length, value, how === 'awaited')) callback(null, value as T)
+        if (hasResponded) return
+        if (isReturnValueResponse(work, params.length, value, how === 'awaited')) callback(null, value as T)
         else if (how === 'awaited' && value !== undefined) this.#warnIgnored()
       }
-      attempt(() => {
+      callSafely(() => {
         const result: unknown = Reflect.apply(work, this, [...params, callback])
         return isThenable(result) ? result.then((value) => returned(value, 'awaited')) : returned(result, 'direct')
       }, failed)
@@ -104,7 +105,7 @@ export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
   }
 
   #warnIgnored(): void {
-    const worker = `the worker ${describe(this.name)}`
+    const worker = `the worker ${describeValue(this.name)}`
     const remedy = 'call it, or declare no more parameters than the job has'
     warnOnce(`result of ${worker}`, `${worker} returned a value, but its job is waiting for the callback: ${remedy}`)
   }
@@ -117,7 +118,12 @@ export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
  * @param count the number of the job's parameters
  * @param isAwaited whether the result is that of a promise
  */
-function isAnswer(work: (...params: never[]) => unknown, count: number, result: unknown, isAwaited: boolean): boolean {
+function isReturnValueResponse(
+  work: (...params: never[]) => unknown,
+  count: number,
+  result: unknown,
+  isAwaited: boolean,
+): boolean {
   if (work.length > count) return false
   if (result === undefined) return isAwaited && hasExactLength(work)
   return isAwaited || hasExactLength(work)
@@ -131,22 +137,22 @@ function hasExactLength(work: (...params: never[]) => unknown): boolean {
 }
 
 /** Runs a job on this node alone, for a servent that does not listen. Has the contract of {@link Ask}. */
-export async function askLocally(
+export async function runLocally(
   worker: Worker,
   params: readonly unknown[],
   ttlMs: number,
-  onOutcome: (outcome: Outcome) => void,
+  onOutcome: (outcome: NodeOutcome) => void,
 ): Promise<readonly Missing[]> {
   const copies = params.map(localSnapshot)
   // Run the function asynchronously, as for a job in the cluster.
   await Promise.resolve()
   const peer = 'this node'
   const outcome = worker.perform(copies, localSnapshot).then(
-    (value): Outcome => ({ peer, value }),
-    (thrown: unknown): Outcome => ({ peer, error: toError(thrown) }),
+    (value): NodeOutcome => ({ peer, value }),
+    (thrown: unknown): NodeOutcome => ({ peer, error: toError(thrown) }),
   )
   // no socket keeps the process alive
-  const first = await within(aliveTimers, ttlMs, outcome)
+  const first = await raceTimeout(refSystemTimers, ttlMs, outcome)
   if (first === undefined) return [{ peer, reason: 'ERR_TIMEOUT' }]
   onOutcome(first)
   return []

@@ -9,16 +9,16 @@ import {
   MessageType,
   type Session,
 } from 'socket.io-adapter'
-import { warnOnce, warnUnheard } from '../common/warnings.js'
+import { warnOnce, warnUnhandledError } from '../common/warnings.js'
 import type { AdapterHub, LocalServer } from './hub.js'
-import { dataOf, type Payload, toPayload } from './payload.js'
-import { RecoveryChannel, recoveryType } from './recovery/channel.js'
-import { Positions, uncounted } from './recovery/positions.js'
+import { fromPayload, type Payload, toPayload } from './payload.js'
+import { RecoveryChannel, recoveryMessageType } from './recovery/channel.js'
+import { SequenceTracker, untrackedSequence } from './recovery/positions.js'
 import type { SocketsChange } from './recovery/recorder.js'
-import { type ClosedSession, eventType, Recovery, type RecoveryOptions } from './recovery/recovery.js'
-import { failedResponse, Requests, type Response, responseMs } from './requests.js'
-import { sendable, type SocketDetails } from './socket-details.js'
-import { type StoppableServer, stopStepsOf } from './stop-steps.js'
+import { type ClosedSession, eventPacketType, SessionRecovery, type RecoveryOptions } from './recovery/recovery.js'
+import { failedResponseType, RequestTracker, type AdapterResponse, defaultResponseTimeoutMs } from './requests.js'
+import { toSendable, type SocketDetails } from './socket-details.js'
+import { type StoppableServer, createShutdownHooks } from './stop-steps.js'
 
 interface Packet {
   readonly type: number
@@ -28,7 +28,7 @@ interface Packet {
 }
 
 /** A packet without acknowledgement, by far the most frequent message. All others are a type and its data. */
-type Broadcast = [
+type BroadcastMessage = [
   type: number,
   data: readonly unknown[],
   rooms: readonly string[],
@@ -48,7 +48,11 @@ interface MessageData extends SocketsChange {
   readonly opts: WireOptions
 }
 
-const socketsChanges = new Set([MessageType.SOCKETS_JOIN, MessageType.SOCKETS_LEAVE, MessageType.DISCONNECT_SOCKETS])
+const socketsChangeTypes = new Set([
+  MessageType.SOCKETS_JOIN,
+  MessageType.SOCKETS_LEAVE,
+  MessageType.DISCONNECT_SOCKETS,
+])
 
 /** The part of a Socket.IO namespace that the adapter uses. */
 export interface Namespace {
@@ -60,12 +64,12 @@ export interface Namespace {
 export class TelepathineAdapter extends ClusterAdapter {
   readonly #hub: AdapterHub
   readonly #server: LocalServer
-  readonly #requests: Requests
+  readonly #requests: RequestTracker
   /** Whether the server has Socket.IO's default parser. */
   readonly #isJSON: boolean
   /** Undefined without Socket.IO's connection state recovery. */
-  readonly #recovery: Recovery | undefined
-  readonly #positions: Positions
+  readonly #recovery: SessionRecovery | undefined
+  readonly #positions: SequenceTracker
   readonly #channel: RecoveryChannel
   #unregister: (() => void) | undefined
 
@@ -76,36 +80,38 @@ export class TelepathineAdapter extends ClusterAdapter {
     this.#server = {
       uid: this.uid,
       group: `${cluster}\0${namespace.name}`,
-      receive: (from, content) => safely(() => this.#receive(from, content)),
-      receiveResponse: (from, content) => safely(() => this.#receiveResponse(from, content)),
-      lost: (uid) => this.#lost(uid),
-      met: (uid) => this.#recovery && this.#channel.greet(uid),
-      rejoined: () => this.#recovery?.rejoined(),
-      handOver: () => this.#recovery?.beforeStop(),
+      receive: (from, content) => runSafely(() => this.#receive(from, content)),
+      receiveResponse: (from, content) => runSafely(() => this.#receiveResponse(from, content)),
+      onServerLost: (uid) => this.#handleServerLost(uid),
+      onServerFound: (uid) => this.#recovery && this.#channel.exchangeStatus(uid),
+      onRejoin: () => this.#recovery?.handleRejoin(),
+      handOff: () => this.#recovery?.beforeShutdown(),
     }
-    this.#requests = new Requests(hub, this.#server)
+    this.#requests = new RequestTracker(hub, this.#server)
     this.#isJSON = !namespace.server.opts.parser
-    const recovers = Boolean(namespace.server.opts.connectionStateRecovery)
-    this.#positions = new Positions(this.uid, hub.clock, recovers)
+    const isRecoveryEnabled = Boolean(namespace.server.opts.connectionStateRecovery)
+    this.#positions = new SequenceTracker(this.uid, hub.clock, isRecoveryEnabled)
     this.#channel = new RecoveryChannel(hub, this.#server, this.#positions)
-    if (recovers) this.#recovery = new Recovery(this, this.uid, hub.clock, this.#positions, this.#channel)
+    if (isRecoveryEnabled)
+      this.#recovery = new SessionRecovery(this, this.uid, hub.clock, this.#positions, this.#channel)
     if (this.#recovery !== undefined) this.#recovery.recorder.onClosed = (count) => hub.reportGap(count)
   }
 
   override init(): void {
     this.#hub.open(this.#server)
     // Every Socket.IO server has the namespace `/`, so this registers the steps once for each server.
-    if (this.nsp.name === '/') this.#unregister ??= this.#hub.stops.add(stopStepsOf(this.nsp.server as StoppableServer))
+    if (this.nsp.name === '/')
+      this.#unregister ??= this.#hub.stops.add(createShutdownHooks(this.nsp.server as StoppableServer))
   }
 
   /** Resolves when the other servers have the packets and the sessions of this server. */
   override async close(): Promise<void> {
     this.#unregister?.()
-    const handover = this.#recovery?.close()
-    if (handover !== undefined) await handover
+    const handoff = this.#recovery?.close()
+    if (handoff !== undefined) await handoff
     this.#hub.close(this.#server)
     this.#requests.close()
-    return this.#hub.delivered()
+    return this.#hub.waitForDelivery()
   }
 
   override serverCount(): Promise<number> {
@@ -139,9 +145,9 @@ export class TelepathineAdapter extends ClusterAdapter {
     const change = { opts: toWire(opts), ...rest, number }
     if (!flags.local) {
       this.#hub.publish(this.#server, [type, change])
-      this.#positions.sent()
+      this.#positions.markSent()
     }
-    this.#recovery?.recorder.change(this.uid, type, change)
+    this.#recovery?.recorder.recordChange(this.uid, type, change)
   }
 
   override broadcast(packet: Packet, opts: BroadcastOptions): Promise<void> {
@@ -154,24 +160,24 @@ export class TelepathineAdapter extends ClusterAdapter {
     if (!flags.local && id === undefined) {
       if (this.#hub.hasReceivers(this.#server)) {
         const payload = toPayload(data, flags, this.#isJSON)
-        const content: Broadcast = [
+        const content: BroadcastMessage = [
           type,
           payload.data,
           [...rooms],
           [...except],
           payload.flags,
-          isCounted && isForOwnSockets ? uncounted : number,
+          isCounted && isForOwnSockets ? untrackedSequence : number,
         ]
         this.#hub.publish(this.#server, content, flags.volatile, isForOwnSockets)
       }
-      if (number !== undefined) this.#positions.sent()
+      if (number !== undefined) this.#positions.markSent()
     }
-    this.#toClients(this.uid, packet, opts, number)
+    this.#sendToClients(this.uid, packet, opts, number)
     return Promise.resolve()
   }
 
   /** @param number of a packet that can be recovered */
-  #toClients(uid: string, packet: Packet, opts: BroadcastOptions, number: number | undefined): void {
+  #sendToClients(uid: string, packet: Packet, opts: BroadcastOptions, number: number | undefined): void {
     if (this.#recovery === undefined || !isRecoverable(packet, opts.flags)) {
       return Adapter.prototype.broadcast.call(this, packet, opts)
     }
@@ -180,12 +186,12 @@ export class TelepathineAdapter extends ClusterAdapter {
   }
 
   override addAll(id: string, rooms: Set<string>): Promise<void> | void {
-    this.#recovery?.joined(id)
+    this.#recovery?.handleJoin(id)
     return super.addAll(id, rooms)
   }
 
   override delAll(id: string): void {
-    this.#recovery?.removed(id)
+    this.#recovery?.handleRemoved(id)
     super.delAll(id)
   }
 
@@ -210,7 +216,7 @@ export class TelepathineAdapter extends ClusterAdapter {
     // Socket.IO calls `serverCount` next, and waits for as many counts, whichever servers respond
     const others = this.#hub.others(this.#server).length
     let clients = 0
-    const settled = (error: Error | undefined, responses: readonly Response[]): void => {
+    const settled = (error: Error | undefined, responses: readonly AdapterResponse[]): void => {
       if (error !== undefined) return
       for (let i = 0; i < others; i++) counted(0)
       counted(responses.reduce((sum, { clientCount = 0 }) => sum + clientCount, clients))
@@ -221,8 +227,8 @@ export class TelepathineAdapter extends ClusterAdapter {
       this.#requests.send({
         type: MessageType.BROADCAST,
         data: { packet: { ...packet, data: payload.data }, opts: { ...toWire(opts), flags: payload.flags } },
-        timeoutMs: flags.timeout || responseMs,
-        settled: (error, responses) => safely(() => settled(error, responses)),
+        timeoutMs: flags.timeout || defaultResponseTimeoutMs,
+        settled: (error, responses) => runSafely(() => settled(error, responses)),
         acknowledged,
       })
     }
@@ -231,7 +237,7 @@ export class TelepathineAdapter extends ClusterAdapter {
   }
 
   override async fetchSockets(opts: BroadcastOptions): Promise<unknown[]> {
-    const [own, others] = await Promise.all([super.fetchSockets(localOnly(opts)), this.#fetch(opts)])
+    const [own, others] = await Promise.all([super.fetchSockets(localOnly(opts)), this.#fetchRemoteSockets(opts)])
     return [...own, ...others]
   }
 
@@ -245,17 +251,17 @@ export class TelepathineAdapter extends ClusterAdapter {
   async allRooms(): Promise<Set<string>> {
     const own = [...this.rooms.keys()]
     // release 1.1.0 ignores `onlyRooms`, and responds with its sockets
-    const others = await this.#fetch({ rooms: new Set() }, { onlyRooms: true })
+    const others = await this.#fetchRemoteSockets({ rooms: new Set() }, { onlyRooms: true })
     return new Set([...own, ...others.flatMap(({ rooms }) => rooms)])
   }
 
-  #fetch(opts: BroadcastOptions, rest?: object): Promise<NonNullable<Response['sockets']>> {
+  #fetchRemoteSockets(opts: BroadcastOptions, rest?: object): Promise<NonNullable<AdapterResponse['sockets']>> {
     if (this.#isLocal(opts)) return Promise.resolve([])
     return new Promise((resolve, reject) =>
       this.#requests.send({
         type: MessageType.FETCH_SOCKETS,
         data: { opts: toWire(opts), ...rest },
-        timeoutMs: opts.flags?.timeout || responseMs,
+        timeoutMs: opts.flags?.timeout || defaultResponseTimeoutMs,
         settled: (error, responses) =>
           error ? reject(error) : resolve(responses.flatMap(({ sockets }) => sockets ?? [])),
       }),
@@ -266,8 +272,8 @@ export class TelepathineAdapter extends ClusterAdapter {
   override serverSideEmit(packet: unknown[]): Promise<void> {
     const last = packet.at(-1)
     if (typeof last !== 'function') return super.serverSideEmit(packet).catch(warn)
-    const settled = (error: unknown, responses: readonly Response[]): void => {
-      safely(() =>
+    const settled = (error: unknown, responses: readonly AdapterResponse[]): void => {
+      runSafely(() =>
         last(
           error ?? null,
           responses.map((response) => response.packet),
@@ -276,7 +282,7 @@ export class TelepathineAdapter extends ClusterAdapter {
     }
     try {
       const data = { packet: packet.slice(0, -1) }
-      this.#requests.send({ type: MessageType.SERVER_SIDE_EMIT, data, timeoutMs: responseMs, settled })
+      this.#requests.send({ type: MessageType.SERVER_SIDE_EMIT, data, timeoutMs: defaultResponseTimeoutMs, settled })
     } catch (error) {
       queueMicrotask(() => settled(error, []))
     }
@@ -300,21 +306,21 @@ export class TelepathineAdapter extends ClusterAdapter {
         respond(data)
       } catch (error) {
         if (!('sockets' in data)) throw error
-        respond({ ...data, sockets: (data.sockets as SocketDetails[]).map(sendable) })
+        respond({ ...data, sockets: (data.sockets as SocketDetails[]).map(toSendable) })
       }
     } catch (error) {
       const reason = error instanceof Error ? error.message : inspect(error)
       warnOnce(`Socket.IO response ${type}`, `a response to another Socket.IO server was lost: ${reason}`, 'ERR_VALUE')
-      this.#hub.respond(this.#server, to, [failedResponse, { requestId: data.requestId, reason }])
+      this.#hub.respond(this.#server, to, [failedResponseType, { requestId: data.requestId, reason }])
     }
   }
 
   #receive(uid: string, content: unknown): void {
     if (!Array.isArray(content)) return
     if (content.length > 2) {
-      const [type, data, rooms, except, flags, number] = content as Broadcast
+      const [type, data, rooms, except, flags, number] = content as BroadcastMessage
       const opts = { rooms: new Set(rooms), except: new Set(except), flags }
-      this.#toClients(uid, { type, data: dataOf({ data, flags }) }, opts, number)
+      this.#sendToClients(uid, { type, data: fromPayload({ data, flags }) }, opts, number)
     } else if (typeof content[0] === 'number') {
       // the other type is 'closed', with which release 1.1.0 gives a session to all servers
       this.#receiveMessage(uid, ...(content as [MessageType, MessageData]))
@@ -326,20 +332,24 @@ export class TelepathineAdapter extends ClusterAdapter {
       const response = { requestId: data.requestId, sockets: [{ rooms: [...this.rooms.keys()] }] }
       return this.#hub.respond(this.#server, uid, [MessageType.FETCH_SOCKETS_RESPONSE, response])
     }
-    if (socketsChanges.has(type)) this.#recovery?.recorder.change(uid, type, data)
-    if (type === MessageType.BROADCAST) data.packet.data = dataOf({ data: data.packet.data, flags: data.opts.flags })
+    if (socketsChangeTypes.has(type)) this.#recovery?.recorder.recordChange(uid, type, data)
+    if (type === MessageType.BROADCAST)
+      data.packet.data = fromPayload({ data: data.packet.data, flags: data.opts.flags })
     this.onMessage({ uid, nsp: this.nsp.name, type, data } as ClusterMessage)
   }
 
   #receiveResponse(uid: string, content: unknown): void {
-    const [type, data] = content as [MessageType | typeof recoveryType | typeof failedResponse, Response]
-    if (type === recoveryType) void this.#channel.receive(uid, data).catch(warn)
+    const [type, data] = content as [
+      MessageType | typeof recoveryMessageType | typeof failedResponseType,
+      AdapterResponse,
+    ]
+    if (type === recoveryMessageType) void this.#channel.receive(uid, data).catch(warn)
     else this.#requests.receive(uid, type, data)
   }
 
-  #lost(uid: string): void {
-    this.#channel.lost(uid)
-    this.#requests.lost(uid)
+  #handleServerLost(uid: string): void {
+    this.#channel.handleServerLost(uid)
+    this.#requests.handleServerLost(uid)
   }
 }
 
@@ -348,7 +358,7 @@ function toWire({ rooms, except, flags = {} }: BroadcastOptions): WireOptions {
 }
 
 function isRecoverable({ type, id }: Packet, flags: BroadcastFlags | undefined): boolean {
-  return type === eventType && id === undefined && !flags?.volatile
+  return type === eventPacketType && id === undefined && !flags?.volatile
 }
 
 function localOnly(opts: BroadcastOptions): BroadcastOptions {
@@ -356,7 +366,7 @@ function localOnly(opts: BroadcastOptions): BroadcastOptions {
 }
 
 /** An error in a handler of the user, or a malformed message, must not end the process or the connection. */
-function safely(run: () => void): void {
+function runSafely(run: () => void): void {
   try {
     run()
   } catch (error) {
@@ -365,5 +375,5 @@ function safely(run: () => void): void {
 }
 
 function warn(error: unknown): void {
-  warnUnheard(error instanceof Error ? error : new Error(inspect(error)))
+  warnUnhandledError(error instanceof Error ? error : new Error(inspect(error)))
 }

@@ -1,9 +1,9 @@
 import type { PeerPort } from '../peer/port.js'
-import { messageBytesMax } from './message.js'
+import { maxMessageBytes } from './message.js'
 import type { RemotePeer } from './remote-peer.js'
 
 /** How long a message is kept for peers that the join has yet to find. */
-const keepMs = 10_000
+const retentionMs = 10_000
 
 /** A message that was published while the peer joined. */
 export interface EarlyMessage {
@@ -13,21 +13,21 @@ export interface EarlyMessage {
   readonly parts: readonly Uint8Array[]
 }
 
-interface KeptMessage extends EarlyMessage {
+interface BufferedMessage extends EarlyMessage {
   /** When the message was published, on the peer's clock. */
   readonly at: number
   readonly bytes: number
 }
 
 /** Learns of the servers that get a request although they were unknown when it was sent. */
-export interface Searcher {
+export interface SearchListener {
   found(uid: string): void
   /** No further server follows. */
   done(): void
 }
 
-interface Search {
-  readonly searcher: Searcher
+interface ServerSearch {
+  readonly listener: SearchListener
   readonly group: string
   /** Live peers that get the request and have not listed their servers. */
   readonly peers: Set<RemotePeer>
@@ -39,12 +39,12 @@ interface Search {
  * Covers the time in which the servers of other peers are unknown: while this peer joins, and until each of the others
  * has sent its list. A peer that started after a message does not get it.
  */
-export class Discovery {
+export class ServerDiscovery {
   readonly #port: PeerPort
-  readonly #messages = new Set<KeptMessage>()
-  readonly #searches = new Set<Search>()
+  readonly #messages = new Set<BufferedMessage>()
+  readonly #searches = new Set<ServerSearch>()
   #bytes = 0
-  #joined: (() => void) | undefined
+  #resolveJoined: (() => void) | undefined
 
   constructor(port: PeerPort) {
     this.#port = port
@@ -59,50 +59,50 @@ export class Discovery {
     return this.#messages.size > 0
   }
 
-  started(): void {
-    if (this.#port.hasJoined) this.end()
+  handleStart(): void {
+    if (this.#port.hasJoined) this.finishJoin()
   }
 
-  keep(message: EarlyMessage): void {
+  bufferMessage(message: EarlyMessage): void {
     const at = this.#port.clock.now()
     const bytes = message.parts.reduce((sum, { length }) => sum + length, 0)
     this.#messages.add({ ...message, at, bytes })
     this.#bytes += bytes
     for (const oldest of this.#messages) {
-      if (this.#bytes <= messageBytesMax && at - oldest.at <= keepMs) break
+      if (this.#bytes <= maxMessageBytes && at - oldest.at <= retentionMs) break
       this.#messages.delete(oldest)
       this.#bytes -= oldest.bytes
     }
   }
 
   /** If messages are kept: resolves at the end of the join. There is one wait at most. */
-  joined(): Promise<void> | undefined {
-    return this.#messages.size === 0 ? undefined : new Promise((resolve) => (this.#joined = resolve))
+  waitForJoin(): Promise<void> | undefined {
+    return this.#messages.size === 0 ? undefined : new Promise((resolve) => (this.#resolveJoined = resolve))
   }
 
   /** A peer with servers was found. Returns the messages for it. */
-  found(peer: RemotePeer): EarlyMessage[] {
+  handlePeerFound(peer: RemotePeer): EarlyMessage[] {
     const startedAt = this.#port.startOf(peer.name)
     for (const { at, peers } of this.#searches) if (at !== undefined && startedAt <= at) peers.add(peer)
-    const since = Math.max(startedAt, this.#port.clock.now() - keepMs)
+    const since = Math.max(startedAt, this.#port.clock.now() - retentionMs)
     return [...this.#messages].filter(({ at }) => at >= since)
   }
 
   /** A peer has listed its servers, or is gone. */
-  settled(peer: RemotePeer): void {
+  handlePeerSettled(peer: RemotePeer): void {
     for (const search of this.#searches) {
       if (!search.peers.delete(peer)) continue
-      if (peer.isAlive) for (const [uid, group] of peer.servers) if (group === search.group) search.searcher.found(uid)
+      if (peer.isAlive) for (const [uid, group] of peer.servers) if (group === search.group) search.listener.found(uid)
       this.#endIfDone(search)
     }
   }
 
   /** The peer has joined, or stops. */
-  end(): void {
+  finishJoin(): void {
     this.#messages.clear()
     this.#bytes = 0
-    this.#joined?.()
-    this.#joined = undefined
+    this.#resolveJoined?.()
+    this.#resolveJoined = undefined
     for (const search of this.#searches) {
       search.at = undefined
       this.#endIfDone(search)
@@ -110,19 +110,19 @@ export class Discovery {
   }
 
   /** Begins a search, and returns a function that cancels it. Returns undefined if all servers are known. */
-  search(group: string, remotes: Iterable<RemotePeer>, searcher: Searcher): (() => void) | undefined {
-    const peers = new Set([...remotes].filter(({ isAlive, isListed }) => isAlive && !isListed))
+  search(group: string, remotes: Iterable<RemotePeer>, listener: SearchListener): (() => void) | undefined {
+    const peers = new Set([...remotes].filter(({ isAlive, hasServerList }) => isAlive && !hasServerList))
     const { isStarting, isRunning, clock } = this.#port
     const at = isStarting || (isRunning && this.isJoining) ? clock.now() : undefined
     if (peers.size === 0 && at === undefined) return undefined
-    const search = { searcher, group, peers, at }
+    const search = { listener, group, peers, at }
     this.#searches.add(search)
     return () => void this.#searches.delete(search)
   }
 
-  #endIfDone(search: Search): void {
+  #endIfDone(search: ServerSearch): void {
     if (search.peers.size > 0 || search.at !== undefined) return
     this.#searches.delete(search)
-    search.searcher.done()
+    search.listener.done()
   }
 }

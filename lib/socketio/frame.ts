@@ -11,21 +11,21 @@
  */
 
 /** The first byte of a frame. Other protocols begin with others. */
-export const magic = 0x69
+export const frameMagic = 0x69
 export const version = 1
 
-export const frameHeadBytes = 26
-export const partHeadBytes = 4
+export const frameHeaderBytes = 26
+export const partHeaderBytes = 4
 
 /** Largest frame. A connection takes it as one unit, so frames stay in order. */
-export const frameBytesMax = 64 * 1024
-const partBytesMax = 48 * 1024
+export const maxFrameBytes = 64 * 1024
+const maxPartBytes = 48 * 1024
 
 const lastBit = 0x8000_0000
 const startBit = 0x4000_0000
 const lengthMask = 0x3fff_ffff
 
-export interface FrameHead {
+export interface FrameHeader {
   /** Incarnation of the sending peer. */
   readonly sender: number
   /** Incarnation of the receiving peer; 0 while it is unknown. */
@@ -36,20 +36,20 @@ export interface FrameHead {
   readonly first: number
 }
 
-export function writeHead({ sender, receiver, acknowledged, first }: FrameHead): Buffer {
-  const head = Buffer.allocUnsafe(frameHeadBytes)
-  head[0] = magic
-  head[1] = version
-  head.writeUIntBE(sender, 2, 6)
-  head.writeUIntBE(receiver, 8, 6)
-  head.writeUIntBE(acknowledged, 14, 6)
-  head.writeUIntBE(first, 20, 6)
-  return head
+export function writeHeader({ sender, receiver, acknowledged, first }: FrameHeader): Buffer {
+  const header = Buffer.allocUnsafe(frameHeaderBytes)
+  header[0] = frameMagic
+  header[1] = version
+  header.writeUIntBE(sender, 2, 6)
+  header.writeUIntBE(receiver, 8, 6)
+  header.writeUIntBE(acknowledged, 14, 6)
+  header.writeUIntBE(first, 20, 6)
+  return header
 }
 
 /** The head of a frame; undefined when the bytes are no frame of this protocol. */
-export function readHead(frame: Buffer): FrameHead | undefined {
-  if (frame.length < frameHeadBytes || frame[0] !== magic || frame[1] !== version) return undefined
+export function readHeader(frame: Buffer): FrameHeader | undefined {
+  if (frame.length < frameHeaderBytes || frame[0] !== frameMagic || frame[1] !== version) return undefined
   return {
     sender: frame.readUIntBE(2, 6),
     receiver: frame.readUIntBE(8, 6),
@@ -62,41 +62,41 @@ export function readHead(frame: Buffer): FrameHead | undefined {
  * Cuts a message into parts with their heads. The message begins with {@link partHeadBytes} free bytes, so that a small
  * one is not copied.
  */
-export function toParts(message: Uint8Array, kind?: 'start'): Buffer[] {
+export function splitIntoParts(message: Uint8Array, kind?: 'start'): Buffer[] {
   const start = kind === 'start' ? startBit : 0
   const bytes = Buffer.from(message.buffer, message.byteOffset, message.length)
-  if (message.length <= partBytesMax) {
-    bytes.writeUInt32BE(lastBit + start + message.length - partHeadBytes)
+  if (message.length <= maxPartBytes) {
+    bytes.writeUInt32BE(lastBit + start + message.length - partHeaderBytes)
     return [bytes]
   }
   const parts: Buffer[] = []
-  const step = partBytesMax - partHeadBytes
-  for (let at = partHeadBytes; at < bytes.length; at += step) {
+  const step = maxPartBytes - partHeaderBytes
+  for (let at = partHeaderBytes; at < bytes.length; at += step) {
     const content = bytes.subarray(at, at + step)
-    const part = Buffer.allocUnsafe(partHeadBytes + content.length)
+    const part = Buffer.allocUnsafe(partHeaderBytes + content.length)
     const isLast = at + step >= bytes.length
-    part.writeUInt32BE((isLast ? lastBit : 0) + (at === partHeadBytes ? start : 0) + content.length)
-    part.set(content, partHeadBytes)
+    part.writeUInt32BE((isLast ? lastBit : 0) + (at === partHeaderBytes ? start : 0) + content.length)
+    part.set(content, partHeaderBytes)
     parts.push(part)
   }
   return parts
 }
 
 /** Whether the first part of a frame begins a stream. */
-export function beginsStream(frame: Buffer): boolean {
-  return frame.length >= frameHeadBytes + partHeadBytes && (frame.readUInt32BE(frameHeadBytes) & startBit) !== 0
+export function startsStream(frame: Buffer): boolean {
+  return frame.length >= frameHeaderBytes + partHeaderBytes && (frame.readUInt32BE(frameHeaderBytes) & startBit) !== 0
 }
 
 /** Calls `take` for each part of a frame. Returns false when the rest is malformed. */
-export function readParts(frame: Buffer, take: (bytes: Buffer, isLast: boolean, isStart: boolean) => void): boolean {
-  let at = frameHeadBytes
+export function readParts(frame: Buffer, onPart: (bytes: Buffer, isLast: boolean, isStart: boolean) => void): boolean {
+  let at = frameHeaderBytes
   while (at < frame.length) {
-    if (frame.length - at < partHeadBytes) return false
-    const head = frame.readUInt32BE(at)
-    at += partHeadBytes
-    const end = at + (head & lengthMask)
+    if (frame.length - at < partHeaderBytes) return false
+    const header = frame.readUInt32BE(at)
+    at += partHeaderBytes
+    const end = at + (header & lengthMask)
     if (end > frame.length) return false
-    take(frame.subarray(at, end), head >= lastBit, (head & startBit) !== 0)
+    onPart(frame.subarray(at, end), header >= lastBit, (header & startBit) !== 0)
     at = end
   }
   return true

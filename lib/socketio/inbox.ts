@@ -1,20 +1,20 @@
 import { readParts } from './frame.js'
 
 /** A part counts as at least this much, so that many tiny ones cannot fill the memory. Peers send larger ones. */
-const pieceBytesMin = 32 * 1024
+const minCountedPartBytes = 32 * 1024
 
 /** Joins the parts from one other peer to messages. Each message is delivered once, in order. */
-export class Inbox {
-  readonly #bytesMax: number
+export class MessageAssembler {
+  readonly #maxBytes: number
   readonly #deliver: (message: Buffer) => void
   /** Number of the latest part that arrived in order; 0 before a start. */
   #received = 0
   /** The parts so far of a message that is not complete. */
-  #pieces: Buffer[] = []
+  #parts: Buffer[] = []
   #bytes = 0
 
-  constructor(bytesMax: number, deliver: (message: Buffer) => void) {
-    this.#bytesMax = bytesMax
+  constructor(maxBytes: number, deliver: (message: Buffer) => void) {
+    this.#maxBytes = maxBytes
     this.#deliver = deliver
   }
 
@@ -23,7 +23,7 @@ export class Inbox {
   }
 
   /** Takes the parts of a frame. Returns false when it is malformed or a message is too large. */
-  take(first: number, frame: Buffer): boolean {
+  addFrame(first: number, frame: Buffer): boolean {
     let number = first
     let isTooLarge = false
     const isWellFormed = readParts(frame, (bytes, isLast, isStart) => {
@@ -37,20 +37,20 @@ export class Inbox {
   #add(number: number, bytes: Buffer, isLast: boolean, isStart: boolean): boolean {
     if (isStart) this.#clear()
     this.#received = number
-    this.#bytes += isLast ? bytes.length : Math.max(bytes.length, pieceBytesMin)
-    const fits = this.#bytes <= this.#bytesMax
+    this.#bytes += isLast ? bytes.length : Math.max(bytes.length, minCountedPartBytes)
+    const fits = this.#bytes <= this.#maxBytes
     // the rest of a message that is too large is skipped
-    if (!fits) this.#pieces = []
-    else if (!isLast) this.#pieces.push(bytes)
+    if (!fits) this.#parts = []
+    else if (!isLast) this.#parts.push(bytes)
     if (!isLast) return fits
-    const message = this.#pieces.length === 0 ? bytes : Buffer.concat([...this.#pieces, bytes])
+    const message = this.#parts.length === 0 ? bytes : Buffer.concat([...this.#parts, bytes])
     this.#clear()
     if (fits) this.#deliver(message)
     return fits
   }
 
   #clear(): void {
-    this.#pieces = []
+    this.#parts = []
     this.#bytes = 0
   }
 }

@@ -4,10 +4,10 @@
  * @packageDocumentation
  */
 import type { Adapter } from 'socket.io-adapter'
-import { describe, refuse } from '../common/arguments.js'
+import { describeValue, invalidArgument } from '../common/arguments.js'
 import { OptionReader } from '../common/options.js'
 import { warnOnce } from '../common/warnings.js'
-import { portOf } from '../peer/port.js'
+import { getPeerPort } from '../peer/port.js'
 import type { Telepathine } from '../telepathine.js'
 import { type Namespace, TelepathineAdapter } from './adapter.js'
 import { AdapterHub } from './hub.js'
@@ -30,8 +30,10 @@ export interface SocketIOAdapterOptions {
   readonly channelPrefix?: string | undefined
 }
 
-const otherNames = ['key', 'streamName', 'channelPrefix'] as const
-const adapterOptions = new OptionReader<SocketIOAdapterOptions>(['name', ...otherNames], { warnsIn: 'createAdapter()' })
+const nameAliases = ['key', 'streamName', 'channelPrefix'] as const
+const adapterOptions = new OptionReader<SocketIOAdapterOptions>(['name', ...nameAliases], {
+  warnsIn: 'createAdapter()',
+})
 
 /**
  * Creates an adapter to pass as Socket.IO's `adapter` option.
@@ -44,24 +46,27 @@ const adapterOptions = new OptionReader<SocketIOAdapterOptions>(['name', ...othe
  * @throws A `TelepathineError` with code `ERR_OPTION`.
  */
 export function createAdapter(peer: Telepathine, options: SocketIOAdapterOptions = {}): (namespace: object) => Adapter {
-  const name = nameOf(adapterOptions.read(options))
-  const hub = AdapterHub.of(portOf(peer))
+  const name = resolveClusterName(adapterOptions.read(options))
+  const hub = AdapterHub.of(getPeerPort(peer))
   // Socket.IO calls it with `new`, so it must not be an arrow function
   return function adapter(namespace: object): Adapter {
     return new TelepathineAdapter(namespace as Namespace, hub, name)
   }
 }
 
-function nameOf(options: SocketIOAdapterOptions): string {
+function resolveClusterName(options: SocketIOAdapterOptions): string {
   const { name } = options
   if (typeof name === 'string') return name
-  if (name !== undefined) throw refuse('option name', name, 'a string')
-  const names = otherNames.flatMap((option) => {
+  if (name !== undefined) throw invalidArgument('option name', name, 'a string')
+  const names = nameAliases.flatMap((option) => {
     const value: unknown = options[option]
     if (!value || value === 'socket.io') return []
     if (typeof value === 'string' || typeof value === 'number') return [String(value)]
     // release 1.1.0 took any value
-    warnOnce(`createAdapter() ${option}`, `option ${option} must be a string, got ${describe(value)}; it is ignored`)
+    warnOnce(
+      `createAdapter() ${option}`,
+      `option ${option} must be a string, got ${describeValue(value)}; it is ignored`,
+    )
     return []
   })
   return [...new Set(names)].join(' ')

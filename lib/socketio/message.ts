@@ -1,13 +1,13 @@
 import { TelepathineError } from '../common/errors.js'
-import { decodeValue, encodeValue, ownBytes } from '../common/codec/values.js'
-import { partHeadBytes } from './frame.js'
-import { throughJSON } from './payload.js'
+import { decodeValue, encodeValue, toOwnedBytes } from '../common/codec/values.js'
+import { partHeaderBytes } from './frame.js'
+import { roundTripJSON } from './payload.js'
 
 /** Largest message, encoded. */
-export const messageBytesMax = 64 << 20
+export const maxMessageBytes = 64 << 20
 
 /** The first field of a message. The numbers are on the wire. */
-export const Kind = {
+export const HubMessageKind = {
   /** All servers of the peer, as pairs of uid and group. Begins a stream. */
   servers: 0,
   /** A server has opened: uid, group. */
@@ -28,10 +28,10 @@ export const Kind = {
  */
 export function encodeMessage(fields: readonly unknown[]): Uint8Array {
   try {
-    return ownBytes(encodeValue(fields, messageBytesMax, partHeadBytes))
+    return toOwnedBytes(encodeValue(fields, maxMessageBytes, partHeaderBytes))
   } catch (error) {
     if (!(error instanceof TelepathineError) || error.code !== 'ERR_VALUE') throw error
-    return ownBytes(encodeValue(throughJSON(fields), messageBytesMax, partHeadBytes))
+    return toOwnedBytes(encodeValue(roundTripJSON(fields), maxMessageBytes, partHeaderBytes))
   }
 }
 

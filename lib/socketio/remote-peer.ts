@@ -1,14 +1,21 @@
 import { SendBuffer } from '../common/send-buffer.js'
 import { defaultLimits } from '../net/limits.js'
 import { highWaterBytes, type PeerPort } from '../peer/port.js'
-import { beginsStream, frameBytesMax, frameHeadBytes, type FrameHead, toParts, writeHead } from './frame.js'
-import { Inbox } from './inbox.js'
-import { messageBytesMax } from './message.js'
+import {
+  startsStream,
+  maxFrameBytes,
+  frameHeaderBytes,
+  type FrameHeader,
+  splitIntoParts,
+  writeHeader,
+} from './frame.js'
+import { MessageAssembler } from './inbox.js'
+import { maxMessageBytes } from './message.js'
 
 /** Unacknowledged bytes of a peer. Beyond this, all are dropped. Peers share the memory of equal messages. */
-const heldBytesMax = 2 * messageBytesMax
+const maxUnackedBytes = 2 * maxMessageBytes
 /** Backlog of a connection up to which a stopping peer writes to it. The rest of its limit is for the last gossip. */
-const lastBacklogBytes = defaultLimits.linkBytesMax - (2 << 20)
+const finalFlushBacklogBytes = defaultLimits.maxLinkBytes - (2 << 20)
 
 /**
  * Decides how a shutdown treats an unacknowledged message:
@@ -17,7 +24,7 @@ const lastBacklogBytes = defaultLimits.linkBytesMax - (2 << 20)
  * - `optional`: It waits, but doesn't warn, because no client misses a packet without it.
  * - `control`: It does neither. The message changes the list of servers.
  */
-export type Importance = 'packet' | 'optional' | 'control'
+export type MessageImportance = 'packet' | 'optional' | 'control'
 
 /**
  * Another peer with Socket.IO servers, and the messages from and to it. A message is kept until the peer acknowledges
@@ -35,38 +42,38 @@ export class RemotePeer {
   /** How many of them each Socket.IO cluster has. */
   readonly clusters = new Map<string, number>()
   /** The uids of closed servers of this peer that the other lists for now. */
-  readonly relisted = new Set<string>()
+  readonly reannouncedUids = new Set<string>()
   /** Whether the list of its servers has arrived. */
-  isListed = false
+  hasServerList = false
   readonly #port: PeerPort
   readonly #deliver: (message: Buffer) => void
   readonly #outbox: SendBuffer
-  #inbox: Inbox
+  #assembler: MessageAssembler
   /** Whether messages are kept. */
   #isOpen = false
   /** Whether the peer has acknowledged parts since its stream began. */
-  #isStarted = false
+  #isStreamAcked = false
   /** Whether parts have arrived that are not acknowledged. */
-  #owesAcknowledgement = false
+  #needsAck = false
   /** Whether the connection takes no more for now. */
   #isCongested = false
   /** The oldest part at the latest check. It is overdue if the next check finds it again. */
-  #checked = 0
+  #oldestAtLastCheck = 0
   /** The numbers of the last part that carries a packet, and of the last part that a shutdown waits for. */
-  #lastPacket = 0
-  #lastAwaited = 0
+  #lastPacketSequence = 0
+  #lastAwaitedSequence = 0
 
   /** @param firstNumber of the parts for this peer; above all that it may have received */
-  constructor(name: string, port: PeerPort, firstNumber: number, deliver: (message: Buffer) => void) {
+  constructor(name: string, port: PeerPort, firstSequence: number, deliver: (message: Buffer) => void) {
     this.name = name
     this.#port = port
     this.#deliver = deliver
-    this.#outbox = new SendBuffer({ bytesMax: heldBytesMax, first: firstNumber })
-    this.#inbox = new Inbox(messageBytesMax, deliver)
+    this.#outbox = new SendBuffer({ maxBytes: maxUnackedBytes, first: firstSequence })
+    this.#assembler = new MessageAssembler(maxMessageBytes, deliver)
   }
 
   /** Number of the next part for this peer. */
-  get nextNumber(): number {
+  get nextSequence(): number {
     return this.#outbox.end
   }
 
@@ -81,45 +88,45 @@ export class RemotePeer {
   }
 
   /** Whether packets are not acknowledged. */
-  get hasPackets(): boolean {
-    return this.#lastPacket >= this.#outbox.first
+  get hasUnackedPackets(): boolean {
+    return this.#lastPacketSequence >= this.#outbox.first
   }
 
   /** Whether a shutdown has to wait for an acknowledgment. */
-  get isAwaited(): boolean {
-    return this.isAlive && this.#lastAwaited >= this.#outbox.first
+  get blocksShutdown(): boolean {
+    return this.isAlive && this.#lastAwaitedSequence >= this.#outbox.first
   }
 
   /**
    * Whether the peer gets the messages of a Socket.IO cluster. It gets those of all namespaces, because the notice of a
    * new one may still be on its way.
    */
-  isIn(cluster: string): boolean {
-    return this.isListed ? this.clusters.has(cluster) : this.isAlive
+  isInCluster(cluster: string): boolean {
+    return this.hasServerList ? this.clusters.has(cluster) : this.isAlive
   }
 
   /** Begins anew with this message. Earlier ones that have not arrived are dropped. */
   start(message: Uint8Array): void {
     this.close()
-    this.#outbox.share(toParts(message, 'start'))
+    this.#outbox.addShared(splitIntoParts(message, 'start'))
     this.#isOpen = true
-    this.#isStarted = false
+    this.#isStreamAcked = false
   }
 
   /** Drops the messages, and takes none until the next start. */
   close(): void {
     this.#outbox.takeAll()
-    this.relisted.clear()
+    this.reannouncedUids.clear()
     this.#isCongested = false
     this.#isOpen = false
   }
 
   /** Adds a message, to be sent by {@link RemotePeer.flush}. Returns false when too many are not acknowledged. */
-  add(parts: readonly Uint8Array[], importance: Importance = 'packet'): boolean {
+  add(parts: readonly Uint8Array[], importance: MessageImportance = 'packet'): boolean {
     if (!this.#isOpen) return true
-    if (!this.#outbox.share(parts)) return false
-    if (importance === 'packet') this.#lastPacket = this.#outbox.end - 1
-    if (importance !== 'control') this.#lastAwaited = this.#outbox.end - 1
+    if (!this.#outbox.addShared(parts)) return false
+    if (importance === 'packet') this.#lastPacketSequence = this.#outbox.end - 1
+    if (importance !== 'control') this.#lastAwaitedSequence = this.#outbox.end - 1
     return true
   }
 
@@ -129,28 +136,28 @@ export class RemotePeer {
   }
 
   /** Sends the waiting parts without back pressure, before a stop. Returns false if packets may not get out. */
-  flushLast(): boolean {
+  flushFinal(): boolean {
     this.#isCongested = false
-    this.#write(lastBacklogBytes)
-    this.acknowledge()
+    this.#write(finalFlushBacklogBytes)
+    this.sendAck()
     // A stopped peer gives its connections a second, and does not learn whether that was enough.
-    return !this.hasPackets || (this.isAlive && this.#port.backlog(this.name) <= highWaterBytes)
+    return !this.hasUnackedPackets || (this.isAlive && this.#port.backlog(this.name) <= highWaterBytes)
   }
 
   /** Resolves when the peer has acknowledged the present packets or has failed, after `ms` at most. */
-  async delivered(ms: number): Promise<void> {
-    if (this.isAwaited) await this.#outbox.flushed(this.#port.clock, ms)
+  async waitForDelivery(ms: number): Promise<void> {
+    if (this.blocksShutdown) await this.#outbox.flushed(this.#port.clock, ms)
   }
 
   /** The peer has failed or left. */
-  stopped(): void {
+  markStopped(): void {
     this.isAlive = false
     this.failedAt = this.#port.clock.now()
-    this.#outbox.endWaits()
+    this.#outbox.releaseWaiters()
   }
 
   /** The connection has room again. */
-  drained(): void {
+  handleDrain(): void {
     this.#isCongested = false
     this.flush()
   }
@@ -158,23 +165,23 @@ export class RemotePeer {
   /** The connection was lost or replaced. */
   resend(): void {
     this.#outbox.rewind()
-    this.drained()
+    this.handleDrain()
   }
 
   /** Sends again what should have arrived long ago. Returns whether parts are not acknowledged. */
-  check(): boolean {
+  resendIfOverdue(): boolean {
     const { first, isEmpty } = this.#outbox
-    const isOverdue = !isEmpty && this.#checked === first
-    this.#checked = isEmpty ? 0 : first
+    const isOverdue = !isEmpty && this.#oldestAtLastCheck === first
+    this.#oldestAtLastCheck = isEmpty ? 0 : first
     if (isOverdue && this.#port.backlog(this.name) === 0) this.resend()
     return !isEmpty
   }
 
   /** A later incarnation knows nothing of the earlier one's messages. */
-  renew(incarnation: number): void {
+  resetForIncarnation(incarnation: number): void {
     this.incarnation = incarnation
-    this.isListed = false
-    this.#inbox = new Inbox(messageBytesMax, this.#deliver)
+    this.hasServerList = false
+    this.#assembler = new MessageAssembler(maxMessageBytes, this.#deliver)
     this.close()
   }
 
@@ -182,38 +189,38 @@ export class RemotePeer {
    * Takes the acknowledgement of a frame, before its parts. Closes if the peer has forgotten this one: then it begins a
    * new stream, and acknowledges nothing. Late frames of a replaced connection acknowledge nothing either.
    */
-  acknowledged({ acknowledged, first }: FrameHead, frame: Buffer): void {
-    const isNewStream = beginsStream(frame) && first > this.#inbox.received
+  acknowledged({ acknowledged, first }: FrameHeader, frame: Buffer): void {
+    const isNewStream = startsStream(frame) && first > this.#assembler.received
     if (acknowledged > 0) {
       this.#outbox.acknowledgeThrough(acknowledged)
-      this.#isStarted ||= isNewStream || this.#inbox.received > 0
-    } else if (isNewStream && this.#isStarted) {
+      this.#isStreamAcked ||= isNewStream || this.#assembler.received > 0
+    } else if (isNewStream && this.#isStreamAcked) {
       this.close()
     }
   }
 
   /** Takes the parts of a frame. Returns false when it is malformed. */
-  receive(head: FrameHead, frame: Buffer): boolean {
-    this.#owesAcknowledgement ||= frame.length > frameHeadBytes
-    return this.#inbox.take(head.first, frame)
+  receive(header: FrameHeader, frame: Buffer): boolean {
+    this.#needsAck ||= frame.length > frameHeaderBytes
+    return this.#assembler.addFrame(header.first, frame)
   }
 
   /** Acknowledges what has arrived, unless a frame has done so. */
-  acknowledge(): void {
-    if (this.#owesAcknowledgement && this.isAlive) this.#send(0, [])
+  sendAck(): void {
+    if (this.#needsAck && this.isAlive) this.#send(0, [])
   }
 
-  #write(backlogBytesMax: number): void {
+  #write(maxBacklogBytes: number): void {
     while (this.isAlive && this.#outbox.hasUnsent && !this.#isCongested) {
       const first = this.#outbox.firstUnsent
-      this.#isCongested = this.#send(first, this.#outbox.nextBatch(frameBytesMax - frameHeadBytes)) > backlogBytesMax
+      this.#isCongested = this.#send(first, this.#outbox.nextBatch(maxFrameBytes - frameHeaderBytes)) > maxBacklogBytes
     }
   }
 
   #send(first: number, parts: readonly Uint8Array[]): number {
-    this.#owesAcknowledgement = false
+    this.#needsAck = false
     const { incarnation: sender } = this.#port
-    const head = writeHead({ sender, receiver: this.incarnation, acknowledged: this.#inbox.received, first })
-    return this.#port.send(this.name, [head, ...parts])
+    const header = writeHeader({ sender, receiver: this.incarnation, acknowledged: this.#assembler.received, first })
+    return this.#port.send(this.name, [header, ...parts])
   }
 }

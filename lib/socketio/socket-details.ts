@@ -8,17 +8,17 @@ export interface SocketDetails {
 }
 
 /** Leaves out the fields that cannot be sent, with a warning. One client must not fail the request for all. */
-export function sendable(socket: SocketDetails): SocketDetails {
-  if (faultOf(socket) === undefined) return socket
+export function toSendable(socket: SocketDetails): SocketDetails {
+  if (getEncodingError(socket) === undefined) return socket
   const { handshake, data } = socket
-  return { ...socket, handshake: sendableFields('handshake', handshake), data: sendableFields('data', data) }
+  return { ...socket, handshake: pickSendableFields('handshake', handshake), data: pickSendableFields('data', data) }
 }
 
-function sendableFields(name: string, value: unknown): unknown {
+function pickSendableFields(name: string, value: unknown): unknown {
   const isSendable = (path: string, part: unknown): boolean => {
-    const fault = faultOf({ [name]: { part } })
-    if (fault === undefined) return true
-    const message = `fetchSockets() on other servers omits socket.${path}, which cannot be sent: ${fault}`
+    const issue = getEncodingError({ [name]: { part } })
+    if (issue === undefined) return true
+    const message = `fetchSockets() on other servers omits socket.${path}, which cannot be sent: ${issue}`
     warnOnce(`socket.${path}`, message, 'ERR_VALUE')
     return false
   }
@@ -27,7 +27,7 @@ function sendableFields(name: string, value: unknown): unknown {
 }
 
 /** Why the details cannot be encoded at their depth in a response; undefined if they can. */
-function faultOf(details: object): string | undefined {
+function getEncodingError(details: object): string | undefined {
   try {
     encodeMessage([[{ sockets: [details] }]])
     return undefined

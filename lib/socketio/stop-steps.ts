@@ -1,7 +1,7 @@
-import type { StopSteps } from '../peer/stop-registry.js'
+import type { ShutdownHooks } from '../peer/stop-registry.js'
 
 /** A connection of Engine.IO. */
-interface Connection {
+interface EngineConnection {
   readonly transport: { readonly name: string }
   close(discard?: boolean): void
 }
@@ -10,8 +10,8 @@ interface Connection {
 export interface StoppableServer {
   /** Undefined for a server that only emits. */
   readonly engine?: {
-    readonly clients: Readonly<Record<string, Connection>>
-    on(event: 'connection', listener: (connection: Connection) => void): unknown
+    readonly clients: Readonly<Record<string, EngineConnection>>
+    on(event: 'connection', listener: (connection: EngineConnection) => void): unknown
   }
   close(): unknown
 }
@@ -20,15 +20,15 @@ export interface StoppableServer {
  * The steps of a Socket.IO server for a stop of its peer. The clients go first: they reconnect to other servers, and
  * the listeners for `disconnect` can still make calls.
  */
-export function stopStepsOf(io: StoppableServer): StopSteps {
-  const connections = (): Connection[] => Object.values(io.engine?.clients ?? {})
+export function createShutdownHooks(io: StoppableServer): ShutdownHooks {
+  const connections = (): EngineConnection[] => Object.values(io.engine?.clients ?? {})
   return {
-    refuse: () => {
+    stopAcceptingWork: () => {
       io.engine?.on('connection', (connection) => connection.close(true))
       // without `discard`, a polling connection would wait for a request that the server no longer takes
       for (const connection of connections()) connection.close(connection.transport.name === 'polling')
     },
-    abort: () => {
+    abortWork: () => {
       for (const connection of connections()) connection.close(true)
     },
     // `io.close()` is not awaited, because it would wait for the requests of a web server on another port.

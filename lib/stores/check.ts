@@ -1,9 +1,9 @@
-import { refuse } from '../common/arguments.js'
+import { invalidArgument } from '../common/arguments.js'
 import type { Store } from '../queue/stores/store.js'
 
 /** Refuses a queue or a shared map, which would fail only at the first request, or lose writes. */
 export function checkStore<V>(adapter: string, store: unknown): Store<V> {
   const given = store as Partial<Store> | null | undefined
   if (typeof given?.update === 'function' && typeof given.keys === 'function') return store as Store<V>
-  throw refuse(`the store of ${adapter}`, store, 'the result of queue.store(name)')
+  throw invalidArgument(`the store of ${adapter}`, store, 'the result of queue.store(name)')
 }

@@ -1,8 +1,8 @@
-import { describe } from '../common/arguments.js'
+import { describeValue } from '../common/arguments.js'
 import { encodeValue } from '../common/codec/values.js'
-import { codeOf } from '../common/thrown.js'
+import { errorCodeOf } from '../common/thrown.js'
 import { reportToAll } from '../common/warnings.js'
-import { valueBytesMax } from '../queue/stores/limits.js'
+import { maxValueBytes } from '../queue/stores/limits.js'
 import type { Store } from '../queue/stores/store.js'
 import { checkStore } from './check.js'
 
@@ -44,7 +44,7 @@ export function keyvStore(store: Store): KeyvStore {
 }
 
 /** Values that the iterator reads together. */
-const readsMax = 100
+const readBatchSize = 100
 
 /** Keyv 6 leaves the namespace to an adapter only if the adapter has all these methods, and each is `async`. */
 class KeyvAdapter implements KeyvStore {
@@ -78,12 +78,12 @@ class KeyvAdapter implements KeyvStore {
   async set(key: string, value: unknown, ttl?: number): Promise<boolean> {
     try {
       // A deletion after the store's own rejection would come too late: it could remove the next value of the key.
-      encodeValue(value, valueBytesMax)
+      encodeValue(value, maxValueBytes)
     } catch (error) {
-      if (codeOf(error) === 'ERR_TOO_LARGE') await this.#dropOutdated(key)
+      if (errorCodeOf(error) === 'ERR_TOO_LARGE') await this.#dropOutdated(key)
       throw error
     }
-    await this.#store.set(this.#prefix + key, value, expiryOf(ttl))
+    await this.#store.set(this.#prefix + key, value, toExpiresAt(ttl))
     return true
   }
 
@@ -129,7 +129,7 @@ class KeyvAdapter implements KeyvStore {
       })
       return (await Promise.all(entries)).filter(([, value]) => value !== undefined)
     }
-    for await (const key of this.#store.keys(prefix)) if (keys.push(key) === readsMax) yield* await read()
+    for await (const key of this.#store.keys(prefix)) if (keys.push(key) === readBatchSize) yield* await read()
     yield* await read()
   }
 
@@ -142,8 +142,8 @@ class KeyvAdapter implements KeyvStore {
     reportToAll({
       code: 'ERR_TOO_LARGE',
       subject: `large value in ${this.#store.name}`,
-      cause: `a value for the cache ${describe(this.#store.name)} is larger than 1 MiB, so its key is deleted`,
-      detail: describe(key),
+      cause: `a value for the cache ${describeValue(this.#store.name)} is larger than 1 MiB, so its key is deleted`,
+      detail: describeValue(key),
       remedy: 'split or compress the value',
     })
     await this.delete(key)
@@ -151,7 +151,7 @@ class KeyvAdapter implements KeyvStore {
 }
 
 /** A `ttl` from an environment variable can be a string, or NaN for none. Redis accepts both. */
-function expiryOf(ttl: unknown): number | undefined {
+function toExpiresAt(ttl: unknown): number | undefined {
   const ttlMs = typeof ttl === 'string' ? Number(ttl) || undefined : ttl
   return typeof ttlMs === 'number' && !Number.isNaN(ttlMs) ? Date.now() + ttlMs : undefined
 }

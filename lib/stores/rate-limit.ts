@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
-import { describe } from '../common/arguments.js'
-import { messageOf } from '../common/thrown.js'
+import { describeValue } from '../common/arguments.js'
+import { errorMessage } from '../common/thrown.js'
 import { reportToAll } from '../common/warnings.js'
 import type { Store } from '../queue/stores/store.js'
 import { checkStore } from './check.js'
@@ -48,43 +48,43 @@ export function rateLimitStore(store: Store): RateLimitStore {
     prefix: `${counts.name}:`,
     // A window from an environment variable is a string, which rate-limit-redis accepts.
     init: (options: { windowMs: unknown }) => void (windowMs = Number(options.windowMs)),
-    get: async (key) => ifCurrent(await counts.get(keyOf(key))),
+    get: async (key) => unlessExpired(await counts.get(toStoreKey(key))),
     increment: (key) => {
-      const windowEnd = (): number => Math.min(Date.now() + windowMs, dateMax)
+      const windowEnd = (): number => Math.min(Date.now() + windowMs, maxDateMs)
       const count = (old: RateLimitCount | undefined): RateLimitCount => {
-        const { totalHits, resetTime } = ifCurrent(old) ?? { totalHits: 0, resetTime: new Date(windowEnd()) }
+        const { totalHits, resetTime } = unlessExpired(old) ?? { totalHits: 0, resetTime: new Date(windowEnd()) }
         return { totalHits: totalHits + 1, resetTime }
       }
-      return counts.update(keyOf(key), count, windowEnd() + lingerMs)
+      return counts.update(toStoreKey(key), count, windowEnd() + expiryMarginMs)
     },
     decrement: async (key) => {
       try {
-        await counts.update(keyOf(key), (old) => old && { ...old, totalHits: Math.max(0, old.totalHits - 1) })
+        await counts.update(toStoreKey(key), (old) => old && { ...old, totalHits: Math.max(0, old.totalHits - 1) })
       } catch (error) {
         // express-rate-limit 7 leaves a rejection unhandled, which ends the process.
         reportToAll({
           code: 'ERR_QUEUE',
           subject: `decrement in ${counts.name}`,
-          cause: `the rate limit ${describe(counts.name)} could not refund a request, so it may stay counted`,
-          detail: messageOf(error),
+          cause: `the rate limit ${describeValue(counts.name)} could not refund a request, so it may stay counted`,
+          detail: errorMessage(error),
         })
       }
     },
-    resetKey: async (key) => void (await counts.delete(keyOf(key))),
+    resetKey: async (key) => void (await counts.delete(toStoreKey(key))),
     resetAll: () => counts.clear(),
   }
 }
 
-const dateMax = 8.64e15
+const maxDateMs = 8.64e15
 /** A count stays this much longer, so that neither a late request nor the database's clock ends its window early. */
-const lingerMs = 60_000
+const expiryMarginMs = 60_000
 
-function ifCurrent(count: RateLimitCount | undefined): RateLimitCount | undefined {
+function unlessExpired(count: RateLimitCount | undefined): RateLimitCount | undefined {
   return count !== undefined && count.resetTime.getTime() > Date.now() ? count : undefined
 }
 
 /** Hashes keys that a store might refuse: a `keyGenerator` may return anything, such as a header of any length. */
-function keyOf(given: unknown): string {
+function toStoreKey(given: unknown): string {
   const key = String(given)
   return /^[!-~]{1,200}$/.test(key) ? key : `sha256 ${createHash('sha256').update(key, 'utf16le').digest('base64')}`
 }

@@ -1,7 +1,7 @@
 /** Decides whether the renewal of a session is worth a write. */
 
 /** The cookie of a session, and when the session ends. */
-export interface SessionTerm {
+export interface SessionExpiry {
   /** Unix milliseconds; NaN if unknown. */
   readonly endsAt: number
   /** The cookie's `originalMaxAge`; 0 without one. */
@@ -10,29 +10,29 @@ export interface SessionTerm {
   readonly attributes: string
 }
 
-const skippedShare = 0.01
-const skippedMaxMs = 60_000
+const maxSkippedRatio = 0.01
+const maxSkippedMs = 60_000
 /** express-session derives `originalMaxAge` anew from two readings of the clock, so the value drifts by itself. */
-const driftMs = 100
+const maxAgeToleranceMs = 100
 
-export function termOf(cookie: unknown, endsAt: number): SessionTerm {
+export function toSessionExpiry(cookie: unknown, endsAt: number): SessionExpiry {
   const { expires, originalMaxAge, ...others } = JSON.parse(JSON.stringify(cookie ?? {})) as Record<string, unknown>
   return { endsAt, maxAgeMs: Number(originalMaxAge) || 0, attributes: JSON.stringify([Boolean(expires), others]) }
 }
 
 /** Whether `next` only extends `present` by a little. An earlier end always counts, so no session ends late. */
-export function isSlight(present: SessionTerm, next: SessionTerm): boolean {
-  if (!hasSameCookie(present, next)) return false
-  if (next.endsAt <= present.endsAt) return next.endsAt === present.endsAt
-  return next.endsAt - present.endsAt < Math.min((next.endsAt - Date.now()) * skippedShare, skippedMaxMs)
+export function isNegligibleRenewal(stored: SessionExpiry, next: SessionExpiry): boolean {
+  if (!hasSameCookie(stored, next)) return false
+  if (next.endsAt <= stored.endsAt) return next.endsAt === stored.endsAt
+  return next.endsAt - stored.endsAt < Math.min((next.endsAt - Date.now()) * maxSkippedRatio, maxSkippedMs)
 }
 
 /** Whether a request that left its cookie as loaded would undo a later end or a new cookie of another request. */
-export function isOutdated(loaded: SessionTerm, present: SessionTerm, next: SessionTerm): boolean {
-  if (present.endsAt === loaded.endsAt || !hasSameCookie(loaded, next)) return false
-  return present.endsAt > next.endsAt || !hasSameCookie(present, next)
+export function isStaleRenewal(loaded: SessionExpiry, stored: SessionExpiry, next: SessionExpiry): boolean {
+  if (stored.endsAt === loaded.endsAt || !hasSameCookie(loaded, next)) return false
+  return stored.endsAt > next.endsAt || !hasSameCookie(stored, next)
 }
 
-function hasSameCookie(one: SessionTerm, other: SessionTerm): boolean {
-  return one.attributes === other.attributes && Math.abs(one.maxAgeMs - other.maxAgeMs) < driftMs
+function hasSameCookie(one: SessionExpiry, other: SessionExpiry): boolean {
+  return one.attributes === other.attributes && Math.abs(one.maxAgeMs - other.maxAgeMs) < maxAgeToleranceMs
 }

@@ -1,9 +1,9 @@
-import { refuse } from '../common/arguments.js'
+import { invalidArgument } from '../common/arguments.js'
 import { OptionReader } from '../common/options.js'
 import { checkDuration } from '../common/time/times.js'
 import type { Store } from '../queue/stores/store.js'
 import { checkStore } from './check.js'
-import { holdDuring } from './held-response.js'
+import { corkDuring } from './held-response.js'
 import { SessionTable, type WebSession } from './session-table.js'
 
 /** Options for {@link sessionStore}. */
@@ -36,51 +36,51 @@ export function sessionStore<Base>(
   options: SessionStoreOptions = {},
 ): Base {
   if (typeof session?.Store !== 'function') {
-    throw refuse('the first argument of sessionStore', session, 'the express-session package')
+    throw invalidArgument('the first argument of sessionStore', session, 'the express-session package')
   }
   const texts = checkStore<string>('sessionStore', store)
   const { lifetimeMS = 86_400_000 } = sessionOptions.read(options)
-  if (checkDuration('lifetimeMS', lifetimeMS, 'ERR_OPTION') === 0) throw refuse('lifetimeMS', 0, 'above 0')
+  if (checkDuration('lifetimeMS', lifetimeMS, 'ERR_OPTION') === 0) throw invalidArgument('lifetimeMS', 0, 'above 0')
   const sessions = new SessionTable(texts, lifetimeMS)
 
   class TelepathineSessionStore extends (session.Store as unknown as BaseStore) {
     override createSession(request: { readonly sessionID?: string }, data: WebSession): WebSession {
       const created = super.createSession(request, data)
-      sessions.loaded(request.sessionID, data, created)
+      sessions.recordLoaded(request.sessionID, data, created)
       return created
     }
 
     get(id: string, done?: Callback<WebSession | null>) {
-      return answer(done, () => sessions.get(id))
+      return withCallback(done, () => sessions.get(id))
     }
 
     set(id: string, data: WebSession, done?: Callback<void>) {
-      return answer(done, async () => holdDuring(data.req?.res, sessions.set(id, data)))
+      return withCallback(done, async () => corkDuring(data.req?.res, sessions.set(id, data)))
     }
 
     touch(id: string, data: WebSession, done?: Callback<void>) {
-      return answer(done, () => sessions.touch(id, data))
+      return withCallback(done, () => sessions.touch(id, data))
     }
 
     destroy(id: string, done?: Callback<void>) {
-      return answer(done, () => sessions.destroy(id))
+      return withCallback(done, () => sessions.destroy(id))
     }
 
     clear(done?: Callback<void>) {
-      return answer(done, () => texts.clear())
+      return withCallback(done, () => texts.clear())
     }
 
     ids(done?: Callback<string[]>) {
-      return answer(done, () => sessions.ids())
+      return withCallback(done, () => sessions.ids())
     }
 
     length(done?: Callback<number>) {
-      return answer(done, async () => (await sessions.ids()).length)
+      return withCallback(done, async () => (await sessions.ids()).length)
     }
 
     /** By id, as the `MemoryStore` of express-session returns them. */
     all(done?: Callback<Record<string, WebSession | null>>) {
-      return answer(done, async () => {
+      return withCallback(done, async () => {
         const ids = await sessions.ids()
         const entries = await Promise.all(ids.map(async (id) => [id, await sessions.get(id)] as const))
         return Object.fromEntries(entries.filter(([, data]) => data !== null))
@@ -94,11 +94,11 @@ export function sessionStore<Base>(
  * The callback runs outside the promise, so that an error in it is not taken for a failure of the store. A call without
  * a callback gets the promise, as from connect-redis. Its rejection counts as handled.
  */
-function answer<T>(done: Callback<T> | undefined, act: () => Promise<T>): Promise<T> | undefined {
-  const acting = act()
-  acting.then(
+function withCallback<T>(done: Callback<T> | undefined, operation: () => Promise<T>): Promise<T> | undefined {
+  const promise = operation()
+  promise.then(
     (result) => done && process.nextTick(done, null, result),
     (error: unknown) => done && process.nextTick(done, error),
   )
-  return done ? undefined : acting
+  return done ? undefined : promise
 }

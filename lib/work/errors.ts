@@ -1,6 +1,6 @@
 import { TelepathineError, type ErrorCode } from '../common/errors.js'
 import { redactError } from '../common/secrets.js'
-import { Refusal } from './wire/frame.js'
+import { RejectionReason } from './wire/frame.js'
 import type { ErrorRecord } from './wire/error-record.js'
 
 /** Additional details about a failed call. */
@@ -60,49 +60,49 @@ export class RemoteError extends Error {
 }
 
 /** The code of the error that a refused caller gets. */
-export function refusalCode(why: Refusal): ErrorCode {
-  return refusalCodes[why]
+export function rejectionCode(why: RejectionReason): ErrorCode {
+  return rejectionCodes[why]
 }
 
-const refusalCodes: Readonly<Record<Refusal, ErrorCode>> = {
-  [Refusal.busy]: 'ERR_BUSY',
-  [Refusal.draining]: 'ERR_DRAINING',
-  [Refusal.unknown]: 'ERR_NO_WORKER',
-  [Refusal.denied]: 'ERR_DENIED',
-  [Refusal.keyReused]: 'ERR_KEY_REUSED',
-  [Refusal.tooLarge]: 'ERR_TOO_LARGE',
-  [Refusal.malformed]: 'ERR_VALUE',
-  [Refusal.expired]: 'ERR_TIMEOUT',
-  [Refusal.lost]: 'ERR_PEER_LOST',
+const rejectionCodes: Readonly<Record<RejectionReason, ErrorCode>> = {
+  [RejectionReason.busy]: 'ERR_BUSY',
+  [RejectionReason.draining]: 'ERR_DRAINING',
+  [RejectionReason.unknown]: 'ERR_NO_WORKER',
+  [RejectionReason.denied]: 'ERR_DENIED',
+  [RejectionReason.keyReused]: 'ERR_KEY_REUSED',
+  [RejectionReason.tooLarge]: 'ERR_TOO_LARGE',
+  [RejectionReason.malformed]: 'ERR_VALUE',
+  [RejectionReason.expired]: 'ERR_TIMEOUT',
+  [RejectionReason.lost]: 'ERR_PEER_LOST',
 }
 
 /** The error that a refused caller gets. */
-export function refusalError(why: Refusal, service: string, peer: string, retryAfterMs: number): CallError {
-  const refused = `${peer} rejected the call to ${JSON.stringify(service)}`
+export function rejectionError(why: RejectionReason, service: string, peer: string, retryAfterMs: number): CallError {
+  const prefix = `${peer} rejected the call to ${JSON.stringify(service)}`
   switch (why) {
-    case Refusal.busy:
-      return new CallError('ERR_BUSY', `${refused}: busy, try again in ${retryAfterMs} ms`, { peer, retryAfterMs })
-    case Refusal.draining:
-      return new CallError('ERR_DRAINING', `${refused}: the service is being withdrawn`, { peer })
-    case Refusal.denied:
-      return new CallError('ERR_DENIED', `${refused}: this caller is denied`, { peer })
-    case Refusal.keyReused:
-      return new CallError('ERR_KEY_REUSED', `${refused}: the key was used with a different input`, { peer })
-    case Refusal.tooLarge:
-      return new CallError('ERR_TOO_LARGE', `${refused}: the input exceeds its maxPayloadBytes`, { peer })
-    case Refusal.malformed:
-      return new CallError('ERR_VALUE', `${refused}: the input cannot be decoded`, { peer })
-    case Refusal.expired:
-      return new CallError('ERR_TIMEOUT', `${refused}: it waited too long to meet its deadline, and was not started`, {
+    case RejectionReason.busy:
+      return new CallError('ERR_BUSY', `${prefix}: busy, try again in ${retryAfterMs} ms`, { peer, retryAfterMs })
+    case RejectionReason.draining:
+      return new CallError('ERR_DRAINING', `${prefix}: the service is being withdrawn`, { peer })
+    case RejectionReason.denied:
+      return new CallError('ERR_DENIED', `${prefix}: this caller is denied`, { peer })
+    case RejectionReason.keyReused:
+      return new CallError('ERR_KEY_REUSED', `${prefix}: the key was used with a different input`, { peer })
+    case RejectionReason.tooLarge:
+      return new CallError('ERR_TOO_LARGE', `${prefix}: the input exceeds its maxPayloadBytes`, { peer })
+    case RejectionReason.malformed:
+      return new CallError('ERR_VALUE', `${prefix}: the input cannot be decoded`, { peer })
+    case RejectionReason.expired:
+      return new CallError('ERR_TIMEOUT', `${prefix}: it waited too long to meet its deadline, and was not started`, {
         peer,
       })
     default:
-      return noWorker(service)
+      return noWorkerError(service)
   }
 }
 
 /** The error of a call that no live peer can serve. */
-export function noWorker(
+export function noWorkerError(
   service: string,
   { target, tags }: { readonly target?: string | undefined; readonly tags?: unknown } = {},
 ): CallError {

@@ -1,6 +1,6 @@
 import type { JobSettings } from './jobs/job.js'
-import { describe, refuse } from '../common/arguments.js'
-import { warnOfIgnored } from '../common/ignored-option.js'
+import { describeValue, invalidArgument } from '../common/arguments.js'
+import { warnIgnoredOption } from '../common/ignored-option.js'
 import { TelepathineError } from '../common/errors.js'
 import { Queue } from '../queue/queue.js'
 import {
@@ -9,10 +9,10 @@ import {
   checkInteger,
   checkNumber,
   checkSignal,
-  checkTexts,
+  checkStringArray,
   OptionReader,
 } from '../common/options.js'
-import { readMoment, tolerateDuration, tolerateMoment } from '../common/time/times.js'
+import { parseTimestamp, checkDurationLeniently, checkTimestampLeniently } from '../common/time/times.js'
 import { missedChoices, overlapChoices } from './schedules/schedule.js'
 import type { TagFilter } from './routing/selection.js'
 import type { ServiceSettings } from './server/service.js'
@@ -40,14 +40,14 @@ import { isStandardSchema } from '../common/standard-schema.js'
  */
 
 /** Default timeout of requests and gatherings. */
-export const timeoutMsDefault = 30_000
+export const defaultCallTimeoutMs = 30_000
 
 /** Longest name of a service, and longest key. */
-export const nameBytesMax = 200
-const slotsMax = 1_000_000
-const probesMax = 8
+export const maxNameBytes = 200
+const maxSlots = 1_000_000
+const maxProbes = 8
 /** Most attempts of a job. */
-const attemptsMax = 1_000
+const maxAttempts = 1_000
 const yearMs = 365 * 86_400_000
 
 const dispatcherOptions = new OptionReader<DispatcherOptions>([
@@ -116,7 +116,7 @@ const callOptions = new OptionReader<CallOptions>([
   'detached',
 ])
 const tagOptions = new OptionReader<{ any?: unknown; all?: unknown }>(['any', 'all'], { path: 'tags' })
-const beginOptions = new OptionReader<{ isPaused?: unknown; perSecond?: unknown }>(['isPaused', 'perSecond'])
+const jobControlOptions = new OptionReader<{ isPaused?: unknown; perSecond?: unknown }>(['isPaused', 'perSecond'])
 
 export interface ServerLimits {
   readonly maxPayloadBytes: number
@@ -132,7 +132,8 @@ export interface DispatcherSettings extends ServerLimits {
 export function dispatcherSettings(given: DispatcherOptions): DispatcherSettings {
   const options = dispatcherOptions.read(given)
   const { queue } = options
-  if (queue !== undefined && !(queue instanceof Queue)) throw refuse('queue', queue, 'the result of openQueue()')
+  if (queue !== undefined && !(queue instanceof Queue))
+    throw invalidArgument('queue', queue, 'the result of openQueue()')
   return {
     maxPending: checkInteger('maxPending', options.maxPending ?? 10_000, 1, 10_000_000),
     maxPayloadBytes: checkInteger('maxPayloadBytes', options.maxPayloadBytes ?? 64 << 20, 1_024, 2 ** 30),
@@ -144,17 +145,17 @@ export function dispatcherSettings(given: DispatcherOptions): DispatcherSettings
 export function serviceSettings(given: ServeOptions): ServiceSettings {
   const options = serveOptions.read(given)
   const { version, onCallerLost = 'cancel', durable = false, input } = options
-  if (version !== undefined && typeof version !== 'string') throw refuse('version', version, 'a string')
+  if (version !== undefined && typeof version !== 'string') throw invalidArgument('version', version, 'a string')
   if (onCallerLost !== 'cancel' && onCallerLost !== 'finish') {
-    throw refuse('onCallerLost', onCallerLost, 'cancel or finish')
+    throw invalidArgument('onCallerLost', onCallerLost, 'cancel or finish')
   }
   if (input !== undefined && !isStandardSchema(input)) {
-    throw refuse('option input', input, 'a Standard Schema, such as z.object({ … }) from zod 3.24 or later')
+    throw invalidArgument('option input', input, 'a Standard Schema, such as z.object({ … }) from zod 3.24 or later')
   }
   return {
-    concurrency: checkInteger('concurrency', options.concurrency ?? 256, 1, slotsMax),
-    queue: checkInteger('queue', options.queue ?? 1_024, 0, slotsMax),
-    tags: checkTexts('tags', options.tags ?? []),
+    concurrency: checkInteger('concurrency', options.concurrency ?? 256, 1, maxSlots),
+    queue: checkInteger('queue', options.queue ?? 1_024, 0, maxSlots),
+    tags: checkStringArray('tags', options.tags ?? []),
     version,
     onCallerLost,
     durable: checkFlag('durable', durable),
@@ -163,16 +164,16 @@ export function serviceSettings(given: ServeOptions): ServiceSettings {
 }
 
 /** The option `grace`, if the caller has named it. */
-export function namedGrace(given: WithdrawOptions = {}): number | undefined {
+export function readExplicitGrace(given: WithdrawOptions = {}): number | undefined {
   const grace = withdrawOptions.read(given).grace ?? undefined
-  return grace === undefined ? undefined : tolerateDuration('grace', grace)
+  return grace === undefined ? undefined : checkDurationLeniently('grace', grace)
 }
 
 export function waitSettings(given: WaitOptions) {
-  const { count = 1, timeout = timeoutMsDefault, signal } = waitOptions.read(given)
+  const { count = 1, timeout = defaultCallTimeoutMs, signal } = waitOptions.read(given)
   checkSignal(signal)
-  const timeoutMs = tolerateDuration('timeout', timeout) || Infinity
-  return { count: checkInteger('count', count, 1, slotsMax), timeoutMs, signal }
+  const timeoutMs = checkDurationLeniently('timeout', timeout) || Infinity
+  return { count: checkInteger('count', count, 1, maxSlots), timeoutMs, signal }
 }
 
 /** The checked options of a call. */
@@ -185,7 +186,7 @@ export interface CallSettings {
   readonly signal: AbortSignal | undefined
   readonly idempotent: boolean
   readonly key: Uint8Array | undefined
-  readonly keyText: string | undefined
+  readonly keyString: string | undefined
   /** Number of workers to probe; 0 for none. */
   readonly probe: number
   readonly wait: boolean
@@ -200,7 +201,7 @@ const defaultCallSettings: CallSettings = {
   signal: undefined,
   idempotent: false,
   key: undefined,
-  keyText: undefined,
+  keyString: undefined,
   probe: 0,
   wait: false,
   detached: false,
@@ -223,32 +224,32 @@ export function callSettings(options: CallOptions | undefined): CallSettings {
   if (probe !== undefined && (target ?? key ?? (select === 'p2c' ? undefined : select)) !== undefined) {
     throw new TelepathineError('ERR_OPTION', 'probe cannot be combined with target, key, or a select other than p2c')
   }
-  if (target !== undefined && typeof target !== 'string') throw refuse('target', target, 'the name of a peer')
-  if (target !== undefined && typeof select === 'string' && select !== 'all') warnOfIgnored('select', 'with target')
+  if (target !== undefined && typeof target !== 'string') throw invalidArgument('target', target, 'the name of a peer')
+  if (target !== undefined && typeof select === 'string' && select !== 'all') warnIgnoredOption('select', 'with target')
   checkSignal(signal)
   return {
     select: select === undefined ? undefined : checkSelect(select),
     target,
     tags: tags === undefined ? undefined : tagFilter(tags),
-    timeoutMs: timeout === undefined ? undefined : tolerateDuration('timeout', timeout) || Infinity,
+    timeoutMs: timeout === undefined ? undefined : checkDurationLeniently('timeout', timeout) || Infinity,
     signal,
     idempotent: checkFlag('idempotent', idempotent),
-    key: key === undefined ? undefined : nameBytes('key', key, 'ERR_OPTION'),
-    keyText: key,
-    probe: probe === undefined ? 0 : checkInteger('probe', probe, 2, probesMax),
+    key: key === undefined ? undefined : encodeName('key', key, 'ERR_OPTION'),
+    keyString: key,
+    probe: probe === undefined ? 0 : checkInteger('probe', probe, 2, maxProbes),
     wait: checkFlag('wait', wait),
     detached: checkFlag('detached', detached),
   }
 }
 
 export function gatherSettings(given: GatherOptions): CallSettings & { need: number; allowEmpty: boolean } {
-  const { ttl = timeoutMsDefault, need, allowEmpty = false, ...rest } = gatherOptions.read(given)
+  const { ttl = defaultCallTimeoutMs, need, allowEmpty = false, ...rest } = gatherOptions.read(given)
   if (rest.select !== undefined && rest.select !== 'all' && typeof rest.select !== 'function') {
-    warnOfIgnored('select', 'in gather() unless it is a function', 'use request() to call one worker')
+    warnIgnoredOption('select', 'in gather() unless it is a function', 'use request() to call one worker')
   }
   return {
     ...callSettings(rest),
-    timeoutMs: tolerateDuration('ttl', ttl) || Infinity,
+    timeoutMs: checkDurationLeniently('ttl', ttl) || Infinity,
     need: need === undefined ? Infinity : checkInteger('need', need, 1, Number.MAX_SAFE_INTEGER),
     allowEmpty: checkFlag('allowEmpty', allowEmpty),
   }
@@ -258,36 +259,36 @@ export function gatherSettings(given: GatherOptions): CallSettings & { need: num
  * @param priorityMax the highest priority of the engine; 0 when it has none
  * @param wall the time now, Unix time in milliseconds
  */
-export function enqueueSettings(given: EnqueueOptions, priorityMax: number, wall: number) {
+export function enqueueSettings(given: EnqueueOptions, maxPriority: number, wall: number) {
   const options = enqueueOptions.read(given)
   const { key, delay = 0, priority = 0, expiresAt = Infinity } = options
-  if (priority !== 0 && priorityMax === 0) {
-    throw refuse(
+  if (priority !== 0 && maxPriority === 0) {
+    throw invalidArgument(
       'priority',
       priority,
       '0, because only a queue in a directory (file:) or on PostgreSQL supports priorities',
     )
   }
-  if (key !== undefined) nameBytes('key', key, 'ERR_OPTION')
-  const after = options.after === undefined || options.after.length === 0 ? undefined : tokens(options.after)
+  if (key !== undefined) encodeName('key', key, 'ERR_OPTION')
+  const after = options.after === undefined || options.after.length === 0 ? undefined : checkPredecessors(options.after)
   const { dedupe } = options
   const replaces = checkFlag('replace', options.replace ?? false)
   if (dedupe !== undefined) {
-    nameBytes('dedupe', dedupe, 'ERR_OPTION')
+    encodeName('dedupe', dedupe, 'ERR_OPTION')
     if (key !== undefined)
-      throw refuse('key', key, 'omitted with dedupe, because a key stays in use after its job finishes')
-    if (after !== undefined) throw refuse('after', after, 'omitted with dedupe')
+      throw invalidArgument('key', key, 'omitted with dedupe, because a key stays in use after its job finishes')
+    if (after !== undefined) throw invalidArgument('after', after, 'omitted with dedupe')
   } else if (replaces) {
-    throw refuse('replace', replaces, 'omitted unless dedupe is set, which identifies the job to replace')
+    throw invalidArgument('replace', replaces, 'omitted unless dedupe is set, which identifies the job to replace')
   }
   return {
     key,
     dedupe,
     replaces,
-    delayMs: Math.min(Math.round(tolerateDuration('delay', delay)), yearMs),
+    delayMs: Math.min(Math.round(checkDurationLeniently('delay', delay)), yearMs),
     job: jobSettings(options),
-    priority: checkInteger('priority', priority, 0, priorityMax),
-    expiresAt: tolerateMoment('expiresAt', expiresAt, wall, 'ERR_OPTION'),
+    priority: checkInteger('priority', priority, 0, maxPriority),
+    expiresAt: checkTimestampLeniently('expiresAt', expiresAt, wall, 'ERR_OPTION'),
     after,
     client: options.client,
   }
@@ -295,45 +296,45 @@ export function enqueueSettings(given: EnqueueOptions, priorityMax: number, wall
 
 function jobSettings(options: EnqueueOptions): JobSettings {
   const { attempts = 5, backoff = 1_000, timeout } = options
-  if (attempts === 1 && options.backoff !== undefined) warnOfIgnored('backoff', 'if a job has only one attempt')
-  const timeoutMs = tolerateDuration('timeout', timeout ?? Infinity) || Infinity
+  if (attempts === 1 && options.backoff !== undefined) warnIgnoredOption('backoff', 'if a job has only one attempt')
+  const timeoutMs = checkDurationLeniently('timeout', timeout ?? Infinity) || Infinity
   return {
-    attempts: checkInteger('attempts', attempts, 1, attemptsMax),
-    backoffMs: Math.min(Math.round(tolerateDuration('backoff', backoff)), yearMs),
+    attempts: checkInteger('attempts', attempts, 1, maxAttempts),
+    backoffMs: Math.min(Math.round(checkDurationLeniently('backoff', backoff)), yearMs),
     timeoutMs: timeoutMs === Infinity ? undefined : Math.ceil(timeoutMs),
   }
 }
 
-export function scheduleSettings(given: ScheduleOptions, priorityMax: number) {
+export function scheduleSettings(given: ScheduleOptions, maxPriority: number) {
   const options = scheduleOptions.read(given)
   const { id, timeZone, missed = 'last', overlap = 'allow', expiresAfter = Infinity, ...rest } = options
-  if (id !== undefined) nameBytes('id', id, 'ERR_OPTION')
-  if (id?.startsWith('\0') === true) throw refuse('id', id, 'a string that does not start with NUL')
+  if (id !== undefined) encodeName('id', id, 'ERR_OPTION')
+  if (id?.startsWith('\0') === true) throw invalidArgument('id', id, 'a string that does not start with NUL')
   checkChoice('missed', missed, missedChoices)
   checkChoice('overlap', overlap, overlapChoices)
   const expiresAfterMs =
     expiresAfter === Infinity ? undefined : Math.ceil(checkNumber('expiresAfter', expiresAfter, 1_000, yearMs))
-  const { job, priority } = enqueueSettings(rest, priorityMax, 0)
+  const { job, priority } = enqueueSettings(rest, maxPriority, 0)
   return { id, timeZone, missed, overlap, expiresAfterMs, job, priority }
 }
 
 /** Most jobs that another one can wait for. */
-const afterMax = 1_000
+const maxPredecessors = 1_000
 
-function tokens(after: unknown): readonly string[] {
-  const given = checkTexts('after', after)
-  if (given.length > afterMax) throw refuse('after', given.length, `at most ${afterMax} tokens`)
+function checkPredecessors(after: unknown): readonly string[] {
+  const given = checkStringArray('after', after)
+  if (given.length > maxPredecessors) throw invalidArgument('after', given.length, `at most ${maxPredecessors} tokens`)
   return given.map(checkToken)
 }
 
 export function checkRate(perSecond: unknown): number {
   if (typeof perSecond === 'number' && perSecond >= 0.001) return perSecond
-  throw refuse('perSecond', perSecond, 'a number of at least 0.001, or Infinity')
+  throw invalidArgument('perSecond', perSecond, 'a number of at least 0.001, or Infinity')
 }
 
 /** Checks how the jobs of a name are to begin, as it comes over HTTP. JSON has no Infinity, so null is no limit. */
-export function beginSettings(change: { readonly isPaused?: unknown; readonly perSecond?: unknown }) {
-  const { isPaused, perSecond } = beginOptions.read(change)
+export function jobControlSettings(change: { readonly isPaused?: unknown; readonly perSecond?: unknown }) {
+  const { isPaused, perSecond } = jobControlOptions.read(change)
   return {
     isPaused: isPaused === undefined ? undefined : checkFlag('isPaused', isPaused),
     perSecond: perSecond === undefined ? undefined : checkRate(perSecond ?? Infinity),
@@ -343,15 +344,16 @@ export function beginSettings(change: { readonly isPaused?: unknown; readonly pe
 export function outcomeSettings(given: OutcomeOptions) {
   const { timeout = Infinity, signal } = outcomeOptions.read(given)
   checkSignal(signal)
-  return { timeoutMs: tolerateDuration('timeout', timeout) || Infinity, signal }
+  return { timeoutMs: checkDurationLeniently('timeout', timeout) || Infinity, signal }
 }
 
 export function jobsSettings(given: JobsOptions) {
   const { state = 'waiting', limit, from, details = false, order, bounded = false } = jobsOptions.read(given)
   checkChoice('state', state, ['waiting', 'delayed', 'running', 'dead'])
-  const manner = { isNewestFirst: isNewestFirst(order), isBounded: checkFlag('bounded', bounded) }
-  if (manner.isNewestFirst && state !== 'dead') throw refuse('order', order, 'oldest, unless the state is dead')
-  return { state, ...pageSettings(state, { limit, from }), details: checkFlag('details', details), manner }
+  const listOptions = { isNewestFirst: isNewestFirst(order), isBounded: checkFlag('bounded', bounded) }
+  if (listOptions.isNewestFirst && state !== 'dead')
+    throw invalidArgument('order', order, 'oldest, unless the state is dead')
+  return { state, ...pageSettings(state, { limit, from }), details: checkFlag('details', details), listOptions }
 }
 
 export function finishedSettings(given: FinishedOptions) {
@@ -361,7 +363,7 @@ export function finishedSettings(given: FinishedOptions) {
 function pageSettings(state: string, { limit = 100, from }: FinishedOptions) {
   const next = state === 'running' ? /^[\w-]{24}$/ : /^\d{1,16}(-\d{1,16})?$/
   const isPage = from === undefined || (typeof from === 'string' && next.test(from))
-  if (!isPage) throw refuse('from', from, `the next cursor from a previous page of ${state} jobs`)
+  if (!isPage) throw invalidArgument('from', from, `the next cursor from a previous page of ${state} jobs`)
   return { limit: checkInteger('limit', limit, 1, 1_000), from }
 }
 
@@ -381,11 +383,11 @@ export function deadSettings(given: DeadOptions) {
 /** A mistake must not discard everything: a Date in place of the options is refused, and so is an undefined time. */
 export function discardSettings(given: DiscardOptions, wall: number) {
   if (Object.prototype.toString.call(given) !== '[object Object]') {
-    throw refuse('options', given, 'an object such as { before: time }')
+    throw invalidArgument('options', given, 'an object such as { before: time }')
   }
   const { before, dryRun = false } = discardOptions.read(given)
   return {
-    before: 'before' in given ? readMoment('before', before, wall) : undefined,
+    before: 'before' in given ? parseTimestamp('before', before, wall) : undefined,
     isDryRun: checkFlag('dryRun', dryRun),
   }
 }
@@ -393,17 +395,17 @@ export function discardSettings(given: DiscardOptions, wall: number) {
 /** Checks the token of a job. */
 export function checkToken(token: unknown): string {
   if (typeof token === 'string' && /^[\w-]{24}$/.test(token)) return token
-  throw refuse('token', token, 'the result of enqueue()')
+  throw invalidArgument('token', token, 'the result of enqueue()')
 }
 
 /** Checks and encodes the name of a service or a key. @throws TelepathineError with `code` */
-export function nameBytes(what: string, text: unknown, code: 'ERR_KEY' | 'ERR_OPTION'): Uint8Array {
-  const rule = `${what} must be a well-formed string of 1 to ${nameBytesMax} bytes`
-  if (typeof text !== 'string' || text === '' || text.length > nameBytesMax || /\p{Surrogate}/u.test(text)) {
-    throw new TelepathineError(code, `${rule}, got ${describe(text)}`)
+export function encodeName(what: string, value: unknown, code: 'ERR_KEY' | 'ERR_OPTION'): Uint8Array {
+  const rule = `${what} must be a well-formed string of 1 to ${maxNameBytes} bytes`
+  if (typeof value !== 'string' || value === '' || value.length > maxNameBytes || /\p{Surrogate}/u.test(value)) {
+    throw new TelepathineError(code, `${rule}, got ${describeValue(value)}`)
   }
-  const bytes = Buffer.from(text)
-  if (bytes.length > nameBytesMax) throw new TelepathineError(code, `${rule}, got ${bytes.length} bytes`)
+  const bytes = Buffer.from(value)
+  if (bytes.length > maxNameBytes) throw new TelepathineError(code, `${rule}, got ${bytes.length} bytes`)
   return bytes
 }
 
@@ -414,12 +416,13 @@ function checkSelect(select: unknown): Select {
   if (typeof select === 'object' && select !== null && typeof (select as { key?: unknown }).key === 'string') {
     return select as Select
   }
-  throw refuse('select', select, `${policies.join(', ')}, { key: string } or a function`)
+  throw invalidArgument('select', select, `${policies.join(', ')}, { key: string } or a function`)
 }
 
 function tagFilter(tags: unknown): TagFilter {
-  if (Array.isArray(tags)) return { any: checkTexts('tags', tags), all: [] }
-  if (typeof tags !== 'object' || tags === null) throw refuse('tags', tags, 'an array of strings or { any, all }')
+  if (Array.isArray(tags)) return { any: checkStringArray('tags', tags), all: [] }
+  if (typeof tags !== 'object' || tags === null)
+    throw invalidArgument('tags', tags, 'an array of strings or { any, all }')
   const { any = [], all = [] } = tagOptions.read(tags)
-  return { any: checkTexts('tags.any', any), all: checkTexts('tags.all', all) }
+  return { any: checkStringArray('tags.any', any), all: checkStringArray('tags.all', all) }
 }

@@ -1,5 +1,5 @@
 import { Distribution } from '../common/pure/distribution.js'
-import { isSystems } from '../peer/names.js'
+import { isSystemName } from '../peer/names.js'
 
 /** Recent statistics of a service, as its worker advertises them. Rates are per second. */
 export interface ServiceStats {
@@ -61,8 +61,8 @@ export class StatsWindow {
   }
 
   /** The upper bound of the quantile's bucket, at most 19 % above the quantile. */
-  #quantile(share: number): number | undefined {
-    let left = Math.ceil(this.#calls * share)
+  #quantile(fraction: number): number | undefined {
+    let left = Math.ceil(this.#calls * fraction)
     if (left === 0) return undefined
     const bucket = this.#durations.findIndex((count) => (left -= count) <= 0)
     return Number((shortestMs * 2 ** (bucket / bucketsPerDoubling)).toPrecision(3))
@@ -73,14 +73,14 @@ export class StatsWindow {
 export type AdvertisedStats = readonly (readonly [name: string, ...numbers: (number | null)[]])[]
 
 /** Bounds of an advert: services, and the length of all their names. */
-const advertisedMax = 32
-const namesLengthMax = 8_192
+const maxAdvertised = 32
+const maxNamesLength = 8_192
 
 export function statsToAdvert(stats: ReadonlyMap<string, ServiceStats>): AdvertisedStats {
   let length = 0
-  return [...stats].slice(0, advertisedMax).flatMap(([name, each]) => {
+  return [...stats].slice(0, maxAdvertised).flatMap(([name, each]) => {
     length += name.length
-    if (length > namesLengthMax) return []
+    if (length > maxNamesLength) return []
     const { running, waiting, calls, errors, refused, p50, p99 } = each
     return [[name, running, waiting, calls, errors, refused, p50 ?? null, p99 ?? null] as const]
   })
@@ -89,24 +89,26 @@ export function statsToAdvert(stats: ReadonlyMap<string, ServiceStats>): Adverti
 /** Reads what another peer advertised. Ignores malformed entries. */
 export function statsFromAdvert(advertised: unknown): ReadonlyMap<string, ServiceStats> {
   const stats = new Map<string, ServiceStats>()
-  for (const each of Array.isArray(advertised) ? advertised.slice(0, advertisedMax) : []) {
+  for (const each of Array.isArray(advertised) ? advertised.slice(0, maxAdvertised) : []) {
     if (!Array.isArray(each) || typeof each[0] !== 'string') continue
-    const [running = 0, waiting = 0, calls = 0, errors = 0, refused = 0, p50, p99] = each.slice(1).map(amount)
+    const [running = 0, waiting = 0, calls = 0, errors = 0, refused = 0, p50, p99] = each
+      .slice(1)
+      .map(toNonNegativeNumber)
     stats.set(each[0], { running, waiting, calls, errors, refused, p50, p99 })
   }
   return stats
 }
 
-function amount(value: unknown): number | undefined {
+function toNonNegativeNumber(value: unknown): number | undefined {
   return typeof value === 'number' && value >= 0 && value < Infinity ? value : undefined
 }
 
 /** Services with counters of their own; the others share those of {@link otherService}. */
-const servicesMax = 64
+const maxServices = 64
 export const otherService = '_other'
 
 /** Upper bounds of the histogram of durations, in seconds. */
-const secondsBounds = [
+const durationBucketsSeconds = [
   0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30,
 ]
 
@@ -127,18 +129,22 @@ export class OutcomeCounts {
    * @param tookMs undefined when the duration is unknown
    */
   add(service: string, code: string | undefined, tookMs?: number): void {
-    if (isSystems(service)) return
-    const outcomes = this.#of(service)
+    if (isSystemName(service)) return
+    const outcomes = this.#getOrCreate(service)
     if (code === undefined) outcomes.ok++
     else outcomes.failed.set(code, (outcomes.failed.get(code) ?? 0) + 1)
     if (tookMs !== undefined) outcomes.seconds.add(tookMs / 1_000)
   }
 
-  #of(service: string): ServiceOutcomes {
+  #getOrCreate(service: string): ServiceOutcomes {
     const known = this.services.get(service)
     if (known !== undefined) return known
-    const name = this.services.size < servicesMax ? service : otherService
-    const outcomes = this.services.get(name) ?? { ok: 0, failed: new Map(), seconds: new Distribution(secondsBounds) }
+    const name = this.services.size < maxServices ? service : otherService
+    const outcomes = this.services.get(name) ?? {
+      ok: 0,
+      failed: new Map(),
+      seconds: new Distribution(durationBucketsSeconds),
+    }
     this.services.set(name, outcomes)
     return outcomes
   }

@@ -8,13 +8,13 @@ import {
   type TraceContext,
 } from '../diagnostics.js'
 import { TelepathineError } from '../common/errors.js'
-import { isSystems } from '../peer/names.js'
-import { isTraced, spanOfCall, spanOfServing, type CallSpan } from '../peer/health/opentelemetry.js'
-import { CallFlag, traceBytesMax } from './wire/call-message.js'
-import { Refusal } from './wire/frame.js'
+import { isSystemName } from '../peer/names.js'
+import { isTraced, startCallSpan, startHandlerSpan, type CallSpan } from '../peer/health/opentelemetry.js'
+import { CallFlag, maxTraceBytes } from './wire/call-message.js'
+import { RejectionReason } from './wire/frame.js'
 
-const { 'telepathine:call': calls, 'telepathine:serve': servings } = traces
-const { 'telepathine:call:attempt': attempts, 'telepathine:serve:refused': refusals } = channels
+const { 'telepathine:call': calls, 'telepathine:serve': serveChannel } = traces
+const { 'telepathine:call:attempt': attempts, 'telepathine:serve:refused': rejections } = channels
 
 export function callKind(flags: number): CallKind {
   if ((flags & CallFlag.push) !== 0) return 'push'
@@ -25,28 +25,28 @@ export function publishAttempt(self: string, service: string, worker: string, at
   if (attempts.hasSubscribers) attempts.publish({ self, service, worker, attempt })
 }
 
-export function publishRefusal(self: string, from: string, service: string, why: Refusal): void {
-  if (!refusals.hasSubscribers) return
-  const reason = Object.entries(Refusal).find(([, number]) => number === why)?.[0] ?? 'unknown'
-  refusals.publish({ self, from, service, reason })
+export function publishRejection(self: string, from: string, service: string, why: RejectionReason): void {
+  if (!rejections.hasSubscribers) return
+  const reason = Object.entries(RejectionReason).find(([, number]) => number === why)?.[0] ?? 'unknown'
+  rejections.publish({ self, from, service, reason })
 }
 
 /** The reasons of calls that ended because their results were no longer needed. */
-const abandonments = new WeakSet<Error>()
+const abandonReasons = new WeakSet<Error>()
 /** How many causes of an error are examined; they may form a cycle. */
-const causesMax = 8
+const maxCauses = 8
 
 /** Returns a reason for ending a call. Neither it nor an error that it causes makes a span fail. */
-export function abandonment(why: string): TelepathineError {
+export function createAbandonReason(why: string): TelepathineError {
   const reason = new TelepathineError('ERR_ABORTED', why)
-  abandonments.add(reason)
+  abandonReasons.add(reason)
   return reason
 }
 
-function isAbandonment(error: unknown): boolean {
+function isAbandonReason(error: unknown): boolean {
   try {
-    for (let depth = 0, each = error; depth < causesMax && each instanceof Error; depth++, each = each.cause) {
-      if (abandonments.has(each)) return true
+    for (let depth = 0, each = error; depth < maxCauses && each instanceof Error; depth++, each = each.cause) {
+      if (abandonReasons.has(each)) return true
     }
   } catch {
     // a proxy or a getter may throw when it is read
@@ -56,8 +56,8 @@ function isAbandonment(error: unknown): boolean {
 
 function endSpan(span: CallSpan | undefined, error: unknown): void {
   if (span === undefined) return
-  if (isAbandonment(error)) span.abandoned()
-  else span.ended(error)
+  if (isAbandonReason(error)) span.endCancelled()
+  else span.end(error)
 }
 
 /** What the client uses of a trace. */
@@ -65,7 +65,7 @@ export type RequestTrace = Pick<CallTrace, 'bytes' | 'run' | 'attempted' | 'sett
 
 /** Whether a call or a handler may get a trace. Callers that must build a name for it ask first. */
 export function mayTrace(): boolean {
-  return calls.hasSubscribers || servings.hasSubscribers || isTraced()
+  return calls.hasSubscribers || serveChannel.hasSubscribers || isTraced()
 }
 
 /** Traces a call at its caller: as a span of OpenTelemetry, on the diagnostics channel, or both. */
@@ -75,7 +75,7 @@ export class CallTrace {
 
   /** Starts to trace a call; undefined when there is neither a tracer nor a subscriber. */
   static of(self: string, service: string, kind: CallKind): CallTrace | undefined {
-    if ((!calls.hasSubscribers && !isTraced()) || isSystems(service)) return undefined
+    if ((!calls.hasSubscribers && !isTraced()) || isSystemName(service)) return undefined
     const message: CallMessage = {
       self,
       service,
@@ -84,7 +84,7 @@ export class CallTrace {
       worker: undefined,
       attempts: 0,
     }
-    const span = spanOfCall(message)
+    const span = startCallSpan(message)
     return span === undefined && !calls.hasSubscribers ? undefined : new CallTrace(message, span)
   }
 
@@ -101,9 +101,9 @@ export class CallTrace {
   }
 
   /** Runs the code that makes the call. The call has failed when it throws. */
-  run<R>(begin: () => R): R {
+  run<R>(action: () => R): R {
     try {
-      return calls.start.runStores(this.#message, begin)
+      return calls.start.runStores(this.#message, action)
     } catch (error) {
       this.settled({ error }, () => undefined)
       throw error
@@ -113,10 +113,10 @@ export class CallTrace {
   }
 
   /** Like {@link CallTrace.run}, and settles the call with the promise. The result of an `enqueue` is its token. */
-  async follow<R>(begin: () => Promise<R>): Promise<R> {
+  async runAsync<R>(action: () => Promise<R>): Promise<R> {
     try {
-      const result = await this.run(begin)
-      if (this.#message.kind === 'enqueue') this.#span?.identified(String(result))
+      const result = await this.run(action)
+      if (this.#message.kind === 'enqueue') this.#span?.setJobToken(String(result))
       this.settled({ result }, () => undefined)
       return result
     } catch (error) {
@@ -129,7 +129,7 @@ export class CallTrace {
   forRequest(): RequestTrace {
     return {
       bytes: this.bytes,
-      run: (begin) => begin(),
+      run: (action) => action(),
       attempted: (worker) => this.attempted(worker),
       settled: (_, notify) => notify(),
     }
@@ -138,7 +138,7 @@ export class CallTrace {
   attempted(worker: string): void {
     this.#message.worker = worker
     this.#message.attempts++
-    this.#span?.attempted(worker, this.#message.attempts)
+    this.#span?.recordAttempt(worker, this.#message.attempts)
   }
 
   /** The call is settled. `notify` passes the outcome to the caller. */
@@ -168,11 +168,11 @@ export class ServeTrace {
     attempt: number,
     bytes: Uint8Array | undefined,
   ): ServeTrace | undefined {
-    if ((!servings.hasSubscribers && !isTraced()) || isSystems(service)) return undefined
+    if ((!serveChannel.hasSubscribers && !isTraced()) || isSystemName(service)) return undefined
     const trace = bytes === undefined ? undefined : decodeTrace(bytes)
     const message: ServeMessage = { self, service, from, kind, attempt, trace }
-    const span = spanOfServing(message)
-    return span === undefined && !servings.hasSubscribers ? undefined : new ServeTrace(message, span)
+    const span = startHandlerSpan(message)
+    return span === undefined && !serveChannel.hasSubscribers ? undefined : new ServeTrace(message, span)
   }
 
   private constructor(message: ServeMessage, span: CallSpan | undefined) {
@@ -182,21 +182,21 @@ export class ServeTrace {
 
   /** The handler runs the job with this token. */
   identified(token: string): void {
-    this.#span?.identified(token)
+    this.#span?.setJobToken(token)
   }
 
   /** Runs the handler. */
-  run<R>(begin: () => R): R {
+  run<R>(action: () => R): R {
     const span = this.#span
-    if (!servings.hasSubscribers && span !== undefined) return span.run(begin)
+    if (!serveChannel.hasSubscribers && span !== undefined) return span.run(action)
     const keepContext = (): R => {
       this.#context = new AsyncResource('TelepathineServe')
-      return begin()
+      return action()
     }
     try {
-      return servings.start.runStores(this.#message, span === undefined ? keepContext : () => span.run(keepContext))
+      return serveChannel.start.runStores(this.#message, span === undefined ? keepContext : () => span.run(keepContext))
     } finally {
-      servings.end.publish(this.#message)
+      serveChannel.end.publish(this.#message)
     }
   }
 
@@ -210,7 +210,7 @@ export class ServeTrace {
   ended(error: unknown): void {
     endSpan(this.#span, error)
     if (error !== undefined) this.#message.error = error
-    publishOutcome(servings, this.#message, () => undefined)
+    publishOutcome(serveChannel, this.#message, () => undefined)
   }
 }
 
@@ -234,7 +234,7 @@ function publishOutcome<M extends { error?: unknown }>(
 const traceFixedBytes = 25
 
 /** Longest trace state that is sent, the minimum that W3C requires. A longer one is left out. */
-export const stateBytesMax = traceBytesMax - traceFixedBytes
+export const maxTraceStateBytes = maxTraceBytes - traceFixedBytes
 
 const parentFormat = /^00-(?!0{32})([\da-f]{32})-(?!0{16})([\da-f]{16})-([\da-f]{2})$/
 /** Printable ASCII, as in HTTP headers. */
@@ -244,7 +244,7 @@ const stateFormat = /^[\x20-\x7e]*$/
 export function encodeTrace({ traceparent, tracestate }: TraceContext): Buffer | undefined {
   const [, traceId, spanId, flags] = parentFormat.exec(traceparent) ?? []
   if (traceId === undefined || spanId === undefined || flags === undefined) return undefined
-  const isSent = tracestate.length <= stateBytesMax && stateFormat.test(tracestate)
+  const isSent = tracestate.length <= maxTraceStateBytes && stateFormat.test(tracestate)
   const state = isSent ? tracestate : ''
   const bytes = Buffer.allocUnsafe(traceFixedBytes + state.length)
   bytes.write(traceId + spanId + flags, 'hex')
@@ -254,7 +254,7 @@ export function encodeTrace({ traceparent, tracestate }: TraceContext): Buffer |
 
 /** Decodes a trace context; undefined when it is invalid. */
 export function decodeTrace(bytes: Uint8Array): TraceContext | undefined {
-  if (bytes.length < traceFixedBytes || bytes.length > traceBytesMax) return undefined
+  if (bytes.length < traceFixedBytes || bytes.length > maxTraceBytes) return undefined
   const buffer = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
   const traceId = buffer.toString('hex', 0, 16)
   const spanId = buffer.toString('hex', 16, 24)

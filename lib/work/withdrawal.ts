@@ -1,23 +1,23 @@
 import { TimeLimit } from '../common/async/time-limit.js'
 import { awaited, hasFakeTimers } from '../common/time/clock.js'
-import type { PendingStop } from '../peer/stop-registry.js'
+import type { PendingShutdown } from '../peer/stop-registry.js'
 import type { LocalService } from './server/incoming.js'
 import type { MessageRouter } from './wire/message-router.js'
 
 /** The end of one service: it refuses new work, and its calls and jobs have a grace to finish. */
-export class Withdrawal implements PendingStop {
+export class Withdrawal implements PendingShutdown {
   readonly ended: Promise<void>
   readonly #router: MessageRouter
   readonly #service: LocalService
   readonly #grace: TimeLimit
 
   /** `awaitsAnswers` is false if the stop of the dispatcher waits for all callers afterwards. */
-  constructor(router: MessageRouter, service: LocalService, graceMs: number, { awaitsAnswers = false }) {
+  constructor(router: MessageRouter, service: LocalService, graceMs: number, { awaitsResponses = false }) {
     this.#router = router
     this.#service = service
     this.#grace = new TimeLimit(router.port.clock)
     this.#grace.shorten(graceMs)
-    this.ended = this.#run(awaitsAnswers)
+    this.ended = this.#run(awaitsResponses)
   }
 
   hasWork(): boolean {
@@ -37,7 +37,7 @@ export class Withdrawal implements PendingStop {
     this.#router.server.abort(service)
   }
 
-  async #run(awaitsAnswers: boolean): Promise<void> {
+  async #run(awaitsResponses: boolean): Promise<void> {
     const [router, service, grace] = [this.#router, this.#service, this.#grace]
     const callers = new Set(service.calls.values().flatMap(({ isAwaited, session }) => (isAwaited ? session.name : [])))
     const cancel = grace.onEnd(() => this.abort())
@@ -48,7 +48,7 @@ export class Withdrawal implements PendingStop {
     ])
     cancel()
     // The program may exit as soon as the withdrawal resolves.
-    const sent = awaitsAnswers ? router.sendAnswers(callers) : undefined
+    const sent = awaitsResponses ? router.flushResponses(callers) : undefined
     const { clock } = router.port
     if (sent !== undefined && !hasFakeTimers(clock)) await awaited(clock, grace.wait([sent]))
   }

@@ -2,19 +2,19 @@ import type { Notice } from '../../lib/gossip/effects.js'
 import type { CheckContext, Check, ObservedPeer } from './checker.js'
 import type { Write } from './ground-truth.js'
 import { fingerprint } from '../report/trace.js'
-import { areSame } from './convergence.js'
+import { bytesEqual } from './convergence.js'
 
 type KeyNotice = Extract<Notice, { kind: 'set' | 'delete' | 'expired' }>
 
 /** A value read after a notice matches the notice, unless the same batch has later changes of the key. */
-export class Callbacks implements Check {
+export class CallbacksCheck implements Check {
   readonly #context: CheckContext
 
   constructor(context: CheckContext) {
     this.#context = context
   }
 
-  noticed(observer: ObservedPeer, notice: Notice, batch: readonly Notice[], at: number): void {
+  onNotice(observer: ObservedPeer, notice: Notice, batch: readonly Notice[], at: number): void {
     if (notice.kind !== 'set' && notice.kind !== 'delete' && notice.kind !== 'expired') return
     const { peer, key } = notice
     // for its own keys a peer only gets notices of expiry, and it may have set them again since
@@ -25,7 +25,7 @@ export class Callbacks implements Check {
     }
     const reading = observer.read(peer, key)
     const value = notice.kind === 'set' ? notice.value : undefined
-    if (areSame(value, reading?.value)) return
+    if (bytesEqual(value, reading?.value)) return
     if (this.#isReplaced(observer, notice, reading)) return
     const found = reading === undefined ? 'nothing' : `version ${reading.version}, another value`
     const expected = `to read what "${notice.kind}" of ${key} said`
@@ -53,8 +53,8 @@ export class Callbacks implements Check {
       const index = reading?.version === undefined ? writes.findIndex(isAnnounced) : writes.findLastIndex(isAnnounced)
       const last = isNext ? -1 : index
       if (last < 0 && !isNext) return false
-      const isOver = (deadlineMs: number): boolean => hash === undefined && deadlineMs <= this.#context.nowMs()
-      return writes.slice(last + 1).some((write) => write.hash === hash || isOver(write.deadlineMs))
+      const hasExpired = (deadlineMs: number): boolean => hash === undefined && deadlineMs <= this.#context.nowMs()
+      return writes.slice(last + 1).some((write) => write.hash === hash || hasExpired(write.deadlineMs))
     })
   }
 }

@@ -4,7 +4,7 @@ import type { ObservedPeer } from './checker.js'
  * Describes at most `max` differences between running peers; none: they have converged. Each must consider exactly the
  * others alive, and have the same incarnation, keys and values for each owner as the owner itself.
  */
-export function differences(up: readonly ObservedPeer[], max = 5): string[] {
+export function findDifferences(up: readonly ObservedPeer[], max = 5): string[] {
   const found: string[] = []
   for (const observer of up) {
     const live = new Set(observer.live())
@@ -20,7 +20,7 @@ export function differences(up: readonly ObservedPeer[], max = 5): string[] {
 }
 
 /** Whether the observer considers the owner alive and has all its keys and values. */
-export function agrees(observer: ObservedPeer, owner: ObservedPeer): boolean {
+export function isInSync(observer: ObservedPeer, owner: ObservedPeer): boolean {
   return observer.live().includes(owner.name) && keyDifferences(observer, owner).length === 0
 }
 
@@ -36,7 +36,7 @@ function keyDifferences(observer: ObservedPeer, owner: ObservedPeer): string[] {
     if (own === undefined) continue
     if (known === undefined) found.push(`${key} ${about} is missing`)
     else if (known.version !== own.version) found.push(`${key} ${about} is ${known.version}, not ${own.version}`)
-    else if (!areSame(own.value, known.value)) found.push(`${key} ${about} has another value`)
+    else if (!bytesEqual(own.value, known.value)) found.push(`${key} ${about} has another value`)
   }
   const own = new Set(keys)
   for (const key of observer.keys(owner.name)) if (!own.has(key)) found.push(`${key} ${about} is still there`)
@@ -44,7 +44,7 @@ function keyDifferences(observer: ObservedPeer, owner: ObservedPeer): string[] {
 }
 
 /** Whether both have the same bytes, or both are undefined. */
-export function areSame(a: Uint8Array | undefined, b: Uint8Array | undefined): boolean {
+export function bytesEqual(a: Uint8Array | undefined, b: Uint8Array | undefined): boolean {
   if (a === undefined || b === undefined) return a === b
   return a.length === b.length && Buffer.compare(a, b) === 0
 }

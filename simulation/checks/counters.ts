@@ -1,6 +1,6 @@
 import type { Check, CheckContext, ObservedPeer } from './checker.js'
-import type { Knowledge } from './agreement.js'
-import { Pairs } from './pairs.js'
+import type { FindMissing } from './agreement.js'
+import { PeerPairMap } from './pairs.js'
 
 /** What each incarnation of a peer has added to a counter, by its name. */
 export type Shares = ReadonlyMap<string, number>
@@ -12,12 +12,12 @@ export type ReadCounter = (observer: ObservedPeer) => Shares | undefined
  * Checks a counter to which all peers add, never less than nothing: no share exceeds what was added, and none falls at
  * a peer that knew it.
  */
-export class Counters implements Check {
+export class CountersCheck implements Check {
   readonly #context: CheckContext
   readonly #read: ReadCounter
   readonly #added = new Map<string, number>()
   /** The shares that each peer has read. */
-  readonly #seen = new Pairs<number>()
+  readonly #seen = new PeerPairMap<number>()
 
   constructor(context: CheckContext, read: ReadCounter) {
     this.#context = context
@@ -29,10 +29,10 @@ export class Counters implements Check {
     const sum = (this.#added.get(share) ?? 0) + amount
     this.#added.set(share, sum)
     this.#seen.set(writer, share, sum)
-    this.stepped(writer)
+    this.onStep(writer)
   }
 
-  stepped(observer: ObservedPeer): void {
+  onStep(observer: ObservedPeer): void {
     const shares = this.#read(observer)
     if (shares === undefined) return
     for (const [share, added] of this.#added) {
@@ -48,7 +48,7 @@ export class Counters implements Check {
   }
 
   /** Other peers must reach the shares that a peer has now. */
-  knowledgeOf(peer: ObservedPeer): Knowledge {
+  snapshot(peer: ObservedPeer): FindMissing {
     const shares = this.#read(peer) ?? []
     return (observer) => {
       for (const [share, value] of shares) {

@@ -1,16 +1,16 @@
 import type { Notice } from '../../lib/gossip/effects.js'
 import type { CheckContext, Check, ObservedPeer } from './checker.js'
 
-interface Death {
+interface Crash {
   readonly peer: string
   readonly incarnation: number
   readonly atMs: number
   /** Observers that have not noticed yet, by index, with the total duration of their own stalls at the crash. */
   readonly waiting: Map<number, number>
   /** Detection time of each observer, in order, without the observer's own stalls. */
-  readonly tookMs: number[]
+  readonly detectionTimesMs: number[]
   /** Detection time of the last observer, including its own stalls. */
-  tookWithStallsMs: number
+  lastDetectionWithStallsMs: number
   isLate: boolean
 }
 
@@ -18,11 +18,11 @@ interface Death {
  * Every peer that considered a crashed peer alive detects the crash within a time limit. The check also measures
  * detection times and counts false deaths.
  */
-export class Detection implements Check {
+export class DetectionCheck implements Check {
   readonly #context: CheckContext
   readonly #boundMs: number
-  readonly #open: Death[] = []
-  readonly deaths: Death[] = []
+  readonly #undetected: Crash[] = []
+  readonly deaths: Crash[] = []
   /** Number of times that an observer declared a running peer dead. */
   falseVerdicts = 0
   /** Like {@link falseVerdicts}, but counts a peer only once until all its observers consider it alive again. */
@@ -39,8 +39,8 @@ export class Detection implements Check {
   }
 
   /** A peer crashes. Peers in `up` must notice if they know its current incarnation and consider it alive. */
-  crashed(peer: ObservedPeer, up: readonly ObservedPeer[]): void {
-    const incarnation = this.#context.truth.current(peer.name)?.numbers.at(-1) ?? 0
+  recordCrash(peer: ObservedPeer, up: readonly ObservedPeer[]): void {
+    const incarnation = this.#context.truth.current(peer.name)?.incarnations.at(-1) ?? 0
     const waiting = new Map<number, number>()
     for (const observer of up) {
       if (observer === peer) continue
@@ -48,33 +48,33 @@ export class Detection implements Check {
       const isAlive = view?.state === 'alive' || view?.state === 'suspect'
       if (isAlive && view.incarnation === incarnation) waiting.set(observer.index, this.#stalledMs(observer))
     }
-    const death: Death = {
+    const death: Crash = {
       peer: peer.name,
       incarnation,
       atMs: this.#context.nowMs(),
       waiting,
-      tookMs: [],
-      tookWithStallsMs: 0,
+      detectionTimesMs: [],
+      lastDetectionWithStallsMs: 0,
       isLate: false,
     }
-    this.#open.push(death)
+    this.#undetected.push(death)
     this.deaths.push(death)
   }
 
-  ended(peer: ObservedPeer): void {
-    for (const death of this.#open) death.waiting.delete(peer.index)
+  onEnd(peer: ObservedPeer): void {
+    for (const death of this.#undetected) death.waiting.delete(peer.index)
     this.#falselyDead.delete(peer.name)
     for (const observers of this.#falselyDead.values()) observers.delete(peer.index)
   }
 
-  noticed(observer: ObservedPeer, notice: Notice): void {
+  onNotice(observer: ObservedPeer, notice: Notice): void {
     if (notice.kind === 'peer:start') this.#falselyDead.get(notice.peer)?.delete(observer.index)
-    if (notice.kind === 'peer:new') this.#noticed(observer, notice.peer, notice.incarnation - 1)
+    if (notice.kind === 'peer:new') this.#recordDetection(observer, notice.peer, notice.incarnation - 1)
     if (notice.kind !== 'peer:stop' || notice.reason !== 'failed') return
     const record = this.#context.truth.current(notice.peer)
     const incarnation = this.#context.reportedIncarnation(observer, notice.peer) ?? 0
-    this.#noticed(observer, notice.peer, incarnation)
-    if (record?.ended !== undefined || record?.numbers.at(-1) !== incarnation) return
+    this.#recordDetection(observer, notice.peer, incarnation)
+    if (record?.ended !== undefined || record?.incarnations.at(-1) !== incarnation) return
     this.falseVerdicts++
     const observers = this.#falselyDead.get(notice.peer)
     if (observers === undefined) this.#falselyDead.set(notice.peer, new Set([observer.index]))
@@ -82,10 +82,10 @@ export class Detection implements Check {
     observers?.add(observer.index)
   }
 
-  swept(): void {
-    for (let i = this.#open.length - 1; i >= 0; i--) {
-      const death = this.#open[i] as Death
-      if (death.waiting.size === 0) this.#open.splice(i, 1)
+  onSweep(): void {
+    for (let i = this.#undetected.length - 1; i >= 0; i--) {
+      const death = this.#undetected[i] as Crash
+      if (death.waiting.size === 0) this.#undetected.splice(i, 1)
       else if (!death.isLate && this.#context.nowMs() > death.atMs + this.#boundMs) {
         death.isLate = true
         const expected = `all to notice within ${this.#boundMs} ms`
@@ -94,13 +94,13 @@ export class Detection implements Check {
     }
   }
 
-  #noticed(observer: ObservedPeer, peer: string, incarnationMax: number): void {
-    for (const death of this.#open) {
+  #recordDetection(observer: ObservedPeer, peer: string, maxIncarnation: number): void {
+    for (const death of this.#undetected) {
       const stalledMs = death.waiting.get(observer.index)
-      if (death.peer !== peer || death.incarnation > incarnationMax || stalledMs === undefined) continue
+      if (death.peer !== peer || death.incarnation > maxIncarnation || stalledMs === undefined) continue
       death.waiting.delete(observer.index)
-      death.tookWithStallsMs = this.#context.nowMs() - death.atMs
-      death.tookMs.push(death.tookWithStallsMs - (this.#stalledMs(observer) - stalledMs))
+      death.lastDetectionWithStallsMs = this.#context.nowMs() - death.atMs
+      death.detectionTimesMs.push(death.lastDetectionWithStallsMs - (this.#stalledMs(observer) - stalledMs))
     }
   }
 }

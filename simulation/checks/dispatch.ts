@@ -1,12 +1,12 @@
-import type { Report } from './checker.js'
+import type { ReportViolation } from './checker.js'
 
 /** Tolerance after the deadline of a call. Stalls of the caller come on top. */
 const slackMs = 20
 /** Most executions of an idempotent call. */
-const attemptsMax = 3
+const maxAttempts = 3
 
 /** A call, as its caller sees it. */
-export interface CallMade {
+export interface CallInfo {
   readonly id: number
   readonly caller: string
   readonly idempotent: boolean
@@ -15,79 +15,79 @@ export interface CallMade {
 }
 
 /** Outcome of a call: the id that the worker returned, or an error. */
-export type CallSettled = { readonly value: unknown } | { readonly code: string; readonly maybeExecuted: boolean }
+export type CallOutcome = { readonly value: unknown } | { readonly code: string; readonly maybeExecuted: boolean }
 
 /** Gauges of a dispatcher, with their limits. */
 export interface Gauges {
   readonly pending: number
   /** Calls in the admission queue. */
   readonly waiting: number
-  readonly pendingMax: number
+  readonly maxPending: number
   readonly inflight: number
-  readonly inflightMax: number
+  readonly maxInflight: number
   readonly heldBytes: number
-  readonly heldBytesMax: number
+  readonly maxHeldBytes: number
 }
 
 interface CallRecord {
-  readonly made: CallMade
+  readonly made: CallInfo
   dueMs: number
   executions: number
-  settled: CallSettled | undefined
+  settled: CallOutcome | undefined
 }
 
 /**
  * Checks calls between peers. Each call has exactly one outcome, which is correct and in time. Only idempotent calls
  * run more than once. Queues stay within their limits.
  */
-export class Dispatch {
-  readonly #report: Report
+export class DispatchCheck {
+  readonly #report: ReportViolation
   readonly #nowMs: () => number
   readonly #calls = new Map<number, CallRecord>()
   /** Calls without an outcome, by caller. */
-  readonly #open = new Map<string, Set<CallRecord>>()
+  readonly #pending = new Map<string, Set<CallRecord>>()
   /** End of the last stall of each caller, virtual milliseconds. */
-  readonly #stalled = new Map<string, number>()
+  readonly #stalledUntilMs = new Map<string, number>()
   settled = 0
 
-  constructor({ report, nowMs }: { readonly report: Report; readonly nowMs: () => number }) {
+  constructor({ report, nowMs }: { readonly report: ReportViolation; readonly nowMs: () => number }) {
     this.#report = report
     this.#nowMs = nowMs
   }
 
   /** Number of calls without an outcome, of one caller or of all. */
   open(caller?: string): number {
-    if (caller !== undefined) return this.#open.get(caller)?.size ?? 0
-    return [...this.#open.values()].reduce((sum, { size }) => sum + size, 0)
+    if (caller !== undefined) return this.#pending.get(caller)?.size ?? 0
+    return [...this.#pending.values()].reduce((sum, { size }) => sum + size, 0)
   }
 
   /** A caller made a call. */
-  made(made: CallMade): void {
-    const dueMs = Math.max(made.dueMs, this.#stalled.get(made.caller) ?? 0)
+  made(made: CallInfo): void {
+    const dueMs = Math.max(made.dueMs, this.#stalledUntilMs.get(made.caller) ?? 0)
     const record = { made, dueMs, executions: 0, settled: undefined }
     this.#calls.set(made.id, record)
-    let open = this.#open.get(made.caller)
-    if (open === undefined) this.#open.set(made.caller, (open = new Set()))
+    let open = this.#pending.get(made.caller)
+    if (open === undefined) this.#pending.set(made.caller, (open = new Set()))
     open.add(record)
   }
 
   /** A worker started to execute a call. */
-  executed(id: number, worker: string): void {
+  recordExecution(id: number, worker: string): void {
     const record = this.#calls.get(id)
     if (record === undefined) return this.#report('nothing made up', [worker], 'a call that was made', `call ${id}`)
     record.executions++
     const { idempotent, caller } = record.made
-    const most = idempotent ? attemptsMax : 1
-    if (record.executions > most) {
+    const limit = idempotent ? maxAttempts : 1
+    if (record.executions > limit) {
       const found = `call ${id} begun ${record.executions} times`
-      this.#report('begun once unless idempotent', [worker, caller], `begun ${most} times at most`, found)
+      this.#report('begun once unless idempotent', [worker, caller], `begun ${limit} times at most`, found)
     }
     const { settled } = record
     if (settled !== undefined && 'code' in settled) this.#checkError(record, settled)
   }
 
   /** A caller received an outcome. */
-  settles(id: number, settled: CallSettled): void {
+  recordOutcome(id: number, settled: CallOutcome): void {
     const record = this.#calls.get(id)
     if (record === undefined) return
     const { caller } = record.made
@@ -96,8 +96,8 @@ export class Dispatch {
     }
     record.settled = settled
     this.settled++
-    this.#open.get(caller)?.delete(record)
-    if (this.#nowMs() > record.dueMs + slackMs) this.#tardy(record)
+    this.#pending.get(caller)?.delete(record)
+    if (this.#nowMs() > record.dueMs + slackMs) this.#reportOverdue(record)
     if ('code' in settled) return this.#checkError(record, settled)
     if (settled.value !== id) {
       this.#report('results are true', [caller], `${id}`, JSON.stringify(settled.value))
@@ -107,32 +107,32 @@ export class Dispatch {
   }
 
   /** A caller is gone. Its calls will have no outcome. */
-  abandoned(caller: string): void {
-    this.#open.delete(caller)
+  abandonCalls(caller: string): void {
+    this.#pending.delete(caller)
   }
 
   /** A caller stalls until `untilMs`. Its calls get no outcome before that. */
-  stalls(caller: string, untilMs: number): void {
-    for (const record of this.#open.get(caller) ?? []) record.dueMs = Math.max(record.dueMs, untilMs)
-    this.#stalled.set(caller, Math.max(untilMs, this.#stalled.get(caller) ?? 0))
+  recordStall(caller: string, untilMs: number): void {
+    for (const record of this.#pending.get(caller) ?? []) record.dueMs = Math.max(record.dueMs, untilMs)
+    this.#stalledUntilMs.set(caller, Math.max(untilMs, this.#stalledUntilMs.get(caller) ?? 0))
   }
 
   /** Checks a dispatcher for overdue calls, and its gauges against their limits. */
-  swept(peer: string, gauges: Gauges): void {
-    for (const record of this.#open.get(peer) ?? []) {
+  checkDispatcher(peer: string, gauges: Gauges): void {
+    for (const record of this.#pending.get(peer) ?? []) {
       if (this.#nowMs() <= record.dueMs + slackMs) continue
-      this.#tardy(record)
-      this.#open.get(peer)?.delete(record)
+      this.#reportOverdue(record)
+      this.#pending.get(peer)?.delete(record)
     }
     const { pending, waiting, inflight, heldBytes } = gauges
-    const within = (what: string, value: number, most: number): void => {
-      if (value >= 0 && value <= most) return
-      this.#report('queues are bounded', [peer], `${what} in 0 .. ${most}`, String(value))
+    const within = (what: string, value: number, limit: number): void => {
+      if (value >= 0 && value <= limit) return
+      this.#report('queues are bounded', [peer], `${what} in 0 .. ${limit}`, String(value))
     }
-    within('pending', pending, gauges.pendingMax)
-    within('waiting', waiting, gauges.pendingMax)
-    within('inflight', inflight, gauges.inflightMax)
-    within('heldBytes', heldBytes, gauges.heldBytesMax)
+    within('pending', pending, gauges.maxPending)
+    within('waiting', waiting, gauges.maxPending)
+    within('inflight', inflight, gauges.maxInflight)
+    within('heldBytes', heldBytes, gauges.maxHeldBytes)
     // finds calls with two outcomes: the dispatcher would subtract them twice
     if (pending + waiting !== this.open(peer)) {
       this.#report('one outcome', [peer], `${this.open(peer)} calls under way`, `${pending}, and ${waiting} in line`)
@@ -140,13 +140,13 @@ export class Dispatch {
   }
 
   /** All calls are over: the dispatcher must hold nothing. */
-  quiet(peer: string, { pending, waiting, inflight, heldBytes }: Gauges): void {
+  checkIdle(peer: string, { pending, waiting, inflight, heldBytes }: Gauges): void {
     if (pending === 0 && waiting === 0 && inflight === 0 && heldBytes === 0) return
     const found = `${pending} pending, ${waiting} waiting, ${inflight} inflight, ${heldBytes} bytes held`
     this.#report('nothing is left', [peer], 'nothing', found)
   }
 
-  #tardy({ made, dueMs }: CallRecord): void {
+  #reportOverdue({ made, dueMs }: CallRecord): void {
     const found = `call ${made.id} at ${this.#nowMs()}`
     this.#report('settled by its deadline', [made.caller], `by ${dueMs}`, found)
   }

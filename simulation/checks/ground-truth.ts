@@ -12,7 +12,7 @@ export interface Write {
 }
 
 /** An event that a peer has published. */
-export interface SaidEvent {
+export interface PublishedEvent {
   readonly event: string
   readonly hash: number
   readonly atMs: number
@@ -26,12 +26,12 @@ export interface IncarnationRecord {
    * Incarnation numbers. Usually one; empty until the first is known. A peer takes a higher number when it learns that
    * an earlier incarnation had the same or a higher one.
    */
-  readonly numbers: number[]
+  readonly incarnations: number[]
   readonly startedAtMs: number
   endedAtMs: number
   ended: 'crashed' | 'left' | undefined
   readonly keys: Map<string, Write[]>
-  readonly events: SaidEvent[]
+  readonly events: PublishedEvent[]
   writes: number
   /** Whether it calls `believe`, and so may adopt values of other peers. */
   canAdopt: boolean
@@ -52,11 +52,11 @@ export class GroundTruth {
   }
 
   /** A peer starts. Its incarnation can follow later, by {@link addIncarnation}. */
-  started(peer: string, incarnation?: number): void {
+  recordStart(peer: string, incarnation?: number): void {
     let records = this.#records.get(peer)
     if (records === undefined) this.#records.set(peer, (records = []))
     records.push({
-      numbers: incarnation === undefined ? [] : [incarnation],
+      incarnations: incarnation === undefined ? [] : [incarnation],
       startedAtMs: this.#nowMs(),
       endedAtMs: Infinity,
       ended: undefined,
@@ -69,7 +69,7 @@ export class GroundTruth {
 
   /** A running peer has this incarnation number. */
   addIncarnation(peer: string, incarnation: number): void {
-    this.current(peer)?.numbers.push(incarnation)
+    this.current(peer)?.incarnations.push(incarnation)
   }
 
   /** A peer ends. */
@@ -81,7 +81,7 @@ export class GroundTruth {
   }
 
   /** A peer sets one of its keys, or deletes it if `value` is undefined. */
-  wrote(peer: string, key: string, value: Uint8Array | undefined, deadlineMs: number): void {
+  recordWrite(peer: string, key: string, value: Uint8Array | undefined, deadlineMs: number): void {
     const record = this.current(peer)
     if (record === undefined) return
     let writes = record.keys.get(key)
@@ -90,7 +90,7 @@ export class GroundTruth {
   }
 
   /** A peer publishes an event. */
-  said(peer: string, event: string, value: Uint8Array, untilMs: number): void {
+  recordEvent(peer: string, event: string, value: Uint8Array, untilMs: number): void {
     this.current(peer)?.events.push({ event, hash: fingerprint(value), atMs: this.#nowMs(), untilMs })
   }
 
@@ -101,7 +101,7 @@ export class GroundTruth {
 
   /** Record of an incarnation. Undefined: there never was one with this number. */
   record(peer: string, incarnation: number): IncarnationRecord | undefined {
-    return this.#records.get(peer)?.findLast((record) => record.numbers.includes(incarnation))
+    return this.#records.get(peer)?.findLast((record) => record.incarnations.includes(incarnation))
   }
 
   /** A record and all later ones of its peer. Without `first`, only the latest. */

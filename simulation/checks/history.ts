@@ -2,11 +2,11 @@ import type { Notice } from '../../lib/gossip/effects.js'
 import type { IncarnationRecord, Write } from './ground-truth.js'
 import type { CheckContext, Check, ObservedPeer } from './checker.js'
 import { fingerprint } from '../report/trace.js'
-import { areSame } from './convergence.js'
-import { Pairs } from './pairs.js'
+import { bytesEqual } from './convergence.js'
+import { PeerPairMap } from './pairs.js'
 
 /** What an observer has reported about the keys of a peer. */
-interface Seen {
+interface ReportedKeys {
   incarnation: number
   /**
    * Order of the last reported write of each key; see {@link Write.order}. If several writes have the reported value,
@@ -35,24 +35,24 @@ const lateExpiryMs = 20_000
 const earlyExpiryMs = 10
 
 /** The notice of a new incarnation or a forgotten peer follows those of its removed keys. It has this much time. */
-const explanationMs = 5_000
+const explanationTimeoutMs = 5_000
 
 /**
  * Notices about a key match the changes by its owner, in the same order. Changes can be skipped, but not repeated or
  * invented. Values of old incarnations, and deleted or expired keys, do not return.
  */
-export class History implements Check {
+export class KeyHistoryCheck implements Check {
   readonly #context: CheckContext
-  readonly #seen = new Pairs<Seen>()
+  readonly #seen = new PeerPairMap<ReportedKeys>()
   /** Removals that only a later notice can explain, in order of time. */
   #unexplained: Removal[] = []
-  #turn = 0
+  #rotation = 0
 
   constructor(context: CheckContext) {
     this.#context = context
   }
 
-  noticed(observer: ObservedPeer, notice: Notice): void {
+  onNotice(observer: ObservedPeer, notice: Notice): void {
     switch (notice.kind) {
       case 'peer:new': {
         const known = this.#seen.get(observer, notice.peer)
@@ -61,40 +61,40 @@ export class History implements Check {
           this.#report('old incarnations stay away', observer, notice.peer, expected, `${notice.incarnation}`)
         }
         if (known?.incarnation === notice.incarnation) break
-        this.#forget(observer, notice.peer, notice.incarnation)
-        this.#explained(observer, notice.peer)
+        this.#reset(observer, notice.peer, notice.incarnation)
+        this.#clearUnexplained(observer, notice.peer)
         break
       }
       case 'peer:forgotten':
         this.#seen.delete(observer, notice.peer)
-        this.#explained(observer, notice.peer)
+        this.#clearUnexplained(observer, notice.peer)
         break
       case 'set':
-        this.#set(observer, notice)
+        this.#checkSet(observer, notice)
         break
       case 'delete':
       case 'expired':
-        this.#removed(observer, notice.peer, notice.key)
+        this.#checkRemoval(observer, notice.peer, notice.key)
     }
   }
 
   /** The keys of a peer were removed because its incarnation is over, or because it was forgotten. */
-  #explained(observer: ObservedPeer, peer: string): void {
+  #clearUnexplained(observer: ObservedPeer, peer: string): void {
     this.#unexplained = this.#unexplained.filter((one) => one.observer !== observer || one.peer !== peer)
   }
 
-  swept(up: readonly ObservedPeer[], watched: readonly ObservedPeer[]): void {
-    this.#turn++
+  onSweep(up: readonly ObservedPeer[], watched: readonly ObservedPeer[]): void {
+    this.#rotation++
     this.#reportUnexplained()
     for (const observer of watched) {
-      const owner = up[(observer.index + this.#turn) % up.length] as ObservedPeer
+      const owner = up[(observer.index + this.#rotation) % up.length] as ObservedPeer
       if (owner !== observer) this.#checkReadable(observer, owner)
     }
   }
 
-  #set(observer: ObservedPeer, { peer, key, value }: Extract<Notice, { kind: 'set' }>): void {
+  #checkSet(observer: ObservedPeer, { peer, key, value }: Extract<Notice, { kind: 'set' }>): void {
     const seen = this.#seen.get(observer, peer)
-    const record = seen && this.#recordOf(observer, peer, seen)
+    const record = seen && this.#getRecord(observer, peer, seen)
     if (seen === undefined || record === undefined) return
     const writes = record.keys.get(key) ?? []
     const hash = fingerprint(value)
@@ -103,12 +103,12 @@ export class History implements Check {
     seen.arrivalsMs.set(key, this.#context.nowMs())
     if (write === undefined) {
       if (record.canAdopt && this.#context.truth.wasSet(key, hash)) return
-      this.#explain(observer, peer, key, writes, hash, last)
+      this.#reportUnexpectedValue(observer, peer, key, writes, hash, last)
     } else seen.orders.set(key, write.order)
     const reading = observer.read(peer, key)
     const version = reading?.version
     // a later change of the same batch may already have replaced the value, also with an equal one
-    if (version === undefined || !areSame(reading?.value, value)) return
+    if (version === undefined || !bytesEqual(reading?.value, value)) return
     if (write !== undefined && writes.some((later) => later.order > write.order && later.hash === hash)) return
     if (version <= seen.version) {
       const expected = `a version after ${seen.version}`
@@ -117,7 +117,14 @@ export class History implements Check {
     seen.version = version
   }
 
-  #explain(o: ObservedPeer, peer: string, key: string, writes: Write[], hash: number, last: number): void {
+  #reportUnexpectedValue(
+    o: ObservedPeer,
+    peer: string,
+    key: string,
+    writes: Write[],
+    hash: number,
+    last: number,
+  ): void {
     const earlier = writes.findLast((write) => write.hash === hash)
     if (earlier === undefined) {
       return this.#report('nothing made up', o, peer, `a value that was set for ${key}`, `hash ${hash}`)
@@ -128,9 +135,9 @@ export class History implements Check {
     this.#report(invariant, o, peer, `what came after write ${last} of ${key}`, `write ${earlier.order}`)
   }
 
-  #removed(observer: ObservedPeer, peer: string, key: string): void {
+  #checkRemoval(observer: ObservedPeer, peer: string, key: string): void {
     const seen = this.#seen.get(observer, peer)
-    const record = seen && this.#recordOf(observer, peer, seen)
+    const record = seen && this.#getRecord(observer, peer, seen)
     const writes = record?.keys.get(key)
     if (seen === undefined || writes === undefined) return
     // a newer incarnation removes the keys of the old one
@@ -147,7 +154,7 @@ export class History implements Check {
 
   /** Reports removals that no notice has explained in time. */
   #reportUnexplained(): void {
-    const untilMs = this.#context.nowMs() - explanationMs
+    const untilMs = this.#context.nowMs() - explanationTimeoutMs
     const recent = this.#unexplained.findIndex(({ atMs }) => atMs >= untilMs)
     for (const removal of this.#unexplained.splice(0, recent < 0 ? this.#unexplained.length : recent)) {
       const { observer, peer, key, atMs } = removal
@@ -172,7 +179,9 @@ export class History implements Check {
       )
       if (writes.length === 0) {
         this.#report('deleted stays deleted', observer, owner.name, `${key} as after write ${last}`, `hash ${hash}`)
-      } else if (writes.every((write) => this.#endOf(write, arrivalMs) + lateExpiryMs < this.#context.nowMs())) {
+      } else if (
+        writes.every((write) => this.#latestExpiryMs(write, arrivalMs) + lateExpiryMs < this.#context.nowMs())
+      ) {
         const endMs = writes.reduce((latest, { deadlineMs }) => Math.max(latest, deadlineMs), -Infinity)
         const expected = `${key} to be gone at ${endMs} ms`
         this.#report('deleted stays deleted', observer, owner.name, expected, 'it can be read')
@@ -181,15 +190,15 @@ export class History implements Check {
   }
 
   /** When a copy must expire. A replay can deliver a write at any time, with up to its whole lifetime left. */
-  #endOf({ atMs, deadlineMs }: Write, arrivalMs = atMs): number {
+  #latestExpiryMs({ atMs, deadlineMs }: Write, arrivalMs = atMs): number {
     return this.#context.truth.replayedAtMs < atMs ? deadlineMs : deadlineMs + arrivalMs - atMs
   }
 
-  #forget(observer: ObservedPeer, peer: string, incarnation: number): void {
+  #reset(observer: ObservedPeer, peer: string, incarnation: number): void {
     this.#seen.set(observer, peer, { incarnation, orders: new Map(), arrivalsMs: new Map(), version: 0 })
   }
 
-  #recordOf(observer: ObservedPeer, peer: string, seen: Seen): IncarnationRecord | undefined {
+  #getRecord(observer: ObservedPeer, peer: string, seen: ReportedKeys): IncarnationRecord | undefined {
     const record = this.#context.truth.record(peer, seen.incarnation)
     if (record === undefined) {
       this.#report('nothing made up', observer, peer, 'an incarnation that was', `incarnation ${seen.incarnation}`)

@@ -1,9 +1,14 @@
 import type { VirtualClock } from '../world/clock.js'
-import type { Report } from './checker.js'
+import type { ReportViolation } from './checker.js'
 import type { VirtualTransport } from '../world/transport.js'
 
 /** Checks that a stopped peer has no timers and no sockets. */
-export function checkLeftovers(peer: string, clock: VirtualClock, transport: VirtualTransport, report: Report): void {
+export function checkLeftovers(
+  peer: string,
+  clock: VirtualClock,
+  transport: VirtualTransport,
+  report: ReportViolation,
+): void {
   if (clock.pending > 0) report('nothing left after stop', [peer], 'no timer', `${clock.pending}`)
   if (!transport.isClosed) report('nothing left after stop', [peer], 'a closed transport', 'it is open')
   if (transport.links > 0) report('nothing left after stop', [peer], 'no connection', `${transport.links}`)

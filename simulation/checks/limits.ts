@@ -19,7 +19,7 @@ export const windowMs = 10_000
 const standardBudgets: Budgets = { datagramBytes: 1_400, bytesPerSecond: { liveness: 8 * 2 * 1_400 } }
 
 /** Datagrams stay within their size limit, and each peer's traffic within its budget. */
-export class Limits implements Check {
+export class TrafficLimitsCheck implements Check {
   readonly #context: CheckContext
   readonly #budgets: Budgets
   #windowEndsMs = 0
@@ -31,7 +31,7 @@ export class Limits implements Check {
     this.#budgets = { ...standardBudgets, ...budgets }
   }
 
-  sent(from: number, via: 'datagram' | 'stream', kind: TrafficClass, bytes: number): void {
+  onSend(from: number, via: 'datagram' | 'stream', kind: TrafficClass, bytes: number): void {
     const { datagramBytes, bytesPerSecond } = this.#budgets
     if (via === 'datagram' && bytes > datagramBytes) {
       this.#context.report('datagrams fit', [String(from)], `at most ${datagramBytes} bytes`, `${bytes}`)
@@ -40,7 +40,7 @@ export class Limits implements Check {
     if (budget !== undefined) this.#count(from, kind, bytes, (budget * windowMs) / 1_000)
   }
 
-  #count(from: number, kind: TrafficClass, bytes: number, most: number): void {
+  #count(from: number, kind: TrafficClass, bytes: number, maxBytes: number): void {
     const nowMs = this.#context.nowMs()
     if (nowMs >= this.#windowEndsMs) {
       this.#windowEndsMs = nowMs + windowMs
@@ -49,8 +49,8 @@ export class Limits implements Check {
     const sent = this.#sent[kind]
     const before = sent[from] ?? 0
     sent[from] = before + bytes
-    if (before > most || before + bytes <= most) return
-    const expected = `at most ${most} bytes of ${kind} in ${windowMs} ms`
+    if (before > maxBytes || before + bytes <= maxBytes) return
+    const expected = `at most ${maxBytes} bytes of ${kind} in ${windowMs} ms`
     this.#context.report('traffic within its budget', [String(from)], expected, `${before + bytes}`)
   }
 }

@@ -1,6 +1,6 @@
 import type { Notice } from '../../lib/gossip/effects.js'
 import type { CheckContext, Check, ObservedPeer } from './checker.js'
-import { Pairs } from './pairs.js'
+import { PeerPairMap } from './pairs.js'
 
 /** Time after a crash, or after a replay, in which delayed messages can still make the peer look alive. */
 const lateMessagesMs = 60_000
@@ -20,31 +20,31 @@ interface Membership {
  * - A dead peer returns only with a newer heartbeat or a new incarnation.
  * - A crashed peer does not return with its old incarnation once delayed messages have arrived.
  */
-export class Liveness implements Check {
+export class LivenessCheck implements Check {
   readonly #context: CheckContext
-  readonly #members = new Pairs<Membership>()
+  readonly #members = new PeerPairMap<Membership>()
 
   constructor(context: CheckContext) {
     this.#context = context
   }
 
-  noticed(observer: ObservedPeer, notice: Notice, batch: readonly Notice[], at: number): void {
+  onNotice(observer: ObservedPeer, notice: Notice, batch: readonly Notice[], at: number): void {
     switch (notice.kind) {
       case 'peer:new':
-        this.#incarnation(observer, notice.peer, notice.incarnation)
+        this.#recordIncarnation(observer, notice.peer, notice.incarnation)
         break
       case 'peer:start':
-        this.#start(observer, notice.peer)
+        this.#checkStart(observer, notice.peer)
         break
       case 'peer:stop':
-        this.#stop(observer, notice, batch.slice(at + 1))
+        this.#checkStop(observer, notice, batch.slice(at + 1))
         break
       case 'peer:forgotten':
         this.#members.delete(observer, notice.peer)
     }
   }
 
-  #incarnation(observer: ObservedPeer, peer: string, incarnation: number): void {
+  #recordIncarnation(observer: ObservedPeer, peer: string, incarnation: number): void {
     const member = this.#members.get(observer, peer)
     if (member === undefined) this.#members.set(observer, peer, { incarnation, state: 'failed' })
     else if (member.incarnation !== incarnation) {
@@ -52,13 +52,13 @@ export class Liveness implements Check {
     }
   }
 
-  #start(observer: ObservedPeer, peer: string): void {
+  #checkStart(observer: ObservedPeer, peer: string): void {
     const known = this.#members.get(observer, peer)
     const incarnation = known?.incarnation ?? 0
     if (known !== undefined && known.incarnation === incarnation) {
       if (known.state === 'left') this.#report('left stays left', observer, peer, 'a newer incarnation', 'it returned')
       if (known.state === 'alive') this.#report('starts and stops alternate', observer, peer, 'a stop', 'a start')
-      this.#beat(observer, peer, known)
+      this.#checkHeartbeat(observer, peer, known)
     }
     const record = this.#context.truth.record(peer, incarnation)
     const sentUntilMs = Math.max(record?.endedAtMs ?? 0, this.#context.truth.replayedAtMs)
@@ -69,13 +69,13 @@ export class Liveness implements Check {
     this.#members.set(observer, peer, { incarnation, state: 'alive' })
   }
 
-  #beat(observer: ObservedPeer, peer: string, { incarnation, beat }: Membership): void {
+  #checkHeartbeat(observer: ObservedPeer, peer: string, { incarnation, beat }: Membership): void {
     const view = observer.view(peer)
     if (beat === undefined || view === undefined || view.incarnation !== incarnation || view.beat > beat) return
     this.#report('the dead stay dead', observer, peer, `a heartbeat after ${beat}`, `it returned at ${view.beat}`)
   }
 
-  #stop(observer: ObservedPeer, notice: Extract<Notice, { kind: 'peer:stop' }>, rest: readonly Notice[]): void {
+  #checkStop(observer: ObservedPeer, notice: Extract<Notice, { kind: 'peer:stop' }>, rest: readonly Notice[]): void {
     const { peer, reason } = notice
     const known = this.#members.get(observer, peer)
     if (known?.state !== 'alive') {

@@ -1,9 +1,9 @@
 import type { Check, CheckContext, ObservedPeer } from './checker.js'
-import type { Knowledge } from './agreement.js'
-import { Pairs } from './pairs.js'
+import type { FindMissing } from './agreement.js'
+import { PeerPairMap } from './pairs.js'
 
 /** An expired value may be readable for so long, because its lifetime travels with the messages. */
-const lateMs = 60_000
+const lateExpiryMs = 60_000
 
 /** One write to a shared map. */
 export interface MapWrite {
@@ -28,7 +28,7 @@ export interface MapReading {
 /** Undefined: the peer has left, and no longer knows the others. */
 export type ReadMap = (observer: ObservedPeer, key: string) => MapReading | undefined
 
-interface Seen {
+interface SeenWrite {
   readonly write: MapWrite
   /** The key had no value afterwards. */
   readonly isGone: boolean
@@ -38,7 +38,7 @@ interface Seen {
  * Checks what peers read in shared maps, at each step: only values that were written, never an earlier one than before,
  * none that was deleted, and none is missing without a reason.
  */
-export class Maps implements Check {
+export class SharedMapsCheck implements Check {
   /** How often a peer has lost a value to the expiry of another with the same stamp. That is a known fault. */
   equalStampLosses = 0
   readonly #context: CheckContext
@@ -46,7 +46,7 @@ export class Maps implements Check {
   readonly #writes = new Map<string, MapWrite[]>()
   readonly #byId = new Map<number, MapWrite>()
   /** The latest write that each peer has read, by key. */
-  readonly #seen = new Pairs<Seen>()
+  readonly #seen = new PeerPairMap<SeenWrite>()
 
   constructor(context: CheckContext, read: ReadMap) {
     this.#context = context
@@ -54,10 +54,10 @@ export class Maps implements Check {
   }
 
   /** A peer has written. It must win over all that the writer knew. */
-  wrote(writer: ObservedPeer, write: MapWrite): void {
+  recordWrite(writer: ObservedPeer, write: MapWrite): void {
     const { key, id } = write
     const known = this.#seen.get(writer, key)?.write
-    if (known !== undefined && order(write, known) <= 0) {
+    if (known !== undefined && compareWrites(write, known) <= 0) {
       this.#report('a later write wins', writer, key, `a stamp above ${known.stamp}`, String(write.stamp))
     }
     this.#byId.set(id, write)
@@ -65,15 +65,15 @@ export class Maps implements Check {
     if (writes === undefined) this.#writes.set(key, [write])
     else writes.push(write)
     this.#seen.set(writer, key, { write, isGone: write.isDeletion })
-    this.stepped(writer)
+    this.onStep(writer)
   }
 
-  stepped(observer: ObservedPeer): void {
+  onStep(observer: ObservedPeer): void {
     for (const key of this.#writes.keys()) this.#check(observer, key)
   }
 
   /** Other peers must read the writes that a peer reads now, or later ones. Values that expire may never reach them. */
-  knowledgeOf(peer: ObservedPeer): Knowledge {
+  snapshot(peer: ObservedPeer): FindMissing {
     const writes = [...this.#writes.keys()].flatMap((key) => this.#seen.get(peer, key)?.write ?? [])
     return (observer) => {
       for (const write of writes) {
@@ -95,29 +95,29 @@ export class Maps implements Check {
     if (write === undefined) {
       return this.#report('nothing made up', observer, key, 'a value that was written', String(id))
     }
-    const sinceLast = seen === undefined ? 1 : order(write, seen.write)
+    const sinceLast = seen === undefined ? 1 : compareWrites(write, seen.write)
     if (sinceLast < 0 || (sinceLast === 0 && seen?.isGone === true)) {
       const expected = `nothing before write ${seen?.write.id}`
       this.#report('deleted and replaced values stay away', observer, key, expected, `write ${id}`)
     }
-    if (write.deadlineMs + lateMs < this.#context.nowMs()) {
+    if (write.deadlineMs + lateExpiryMs < this.#context.nowMs()) {
       this.#report('expired values stay away', observer, key, `no value from ${write.deadlineMs} ms on`, `write ${id}`)
     }
     if (sinceLast > 0) this.#seen.set(observer, key, { write, isGone: false })
   }
 
   /** A key may have no value if its latest write is a deletion or has expired. */
-  #checkAbsence(observer: ObservedPeer, key: string, stamp: number, seen: Seen | undefined): void {
+  #checkAbsence(observer: ObservedPeer, key: string, stamp: number, seen: SeenWrite | undefined): void {
     if (seen !== undefined && seen.isGone && (stamp === 0 || stamp === seen.write.stamp)) return
     if (seen === undefined && stamp === 0) return
     const nowMs = this.#context.nowMs()
     const ends = this.#writes
       .get(key)
       ?.filter((write) => write.stamp === stamp && (write.isDeletion || write.deadlineMs <= nowMs + 1))
-    const end = ends?.find((write) => seen === undefined || order(write, seen.write) >= 0) ?? ends?.[0]
+    const end = ends?.find((write) => seen === undefined || compareWrites(write, seen.write) >= 0) ?? ends?.[0]
     if (end === undefined) {
       this.#report('nothing is lost', observer, key, `write ${seen?.write.id}, or a later end`, `no value at ${stamp}`)
-    } else if (seen !== undefined && order(end, seen.write) < 0) {
+    } else if (seen !== undefined && compareWrites(end, seen.write) < 0) {
       // Deletions win among equal stamps, so this end is an expiry.
       if (end.stamp === seen.write.stamp) {
         this.equalStampLosses++
@@ -134,6 +134,6 @@ export class Maps implements Check {
   }
 }
 
-function order(a: MapWrite, b: MapWrite): number {
+function compareWrites(a: MapWrite, b: MapWrite): number {
   return a.stamp - b.stamp || Number(a.isDeletion) - Number(b.isDeletion) || a.bytes - b.bytes || a.id - b.id
 }

@@ -5,30 +5,30 @@ interface Observer {
 }
 
 /** A map from pairs of observer and peer. The entries of an observer expire when it restarts. */
-export class Pairs<T> {
+export class PeerPairMap<T> {
   readonly #byObserver = new Map<number, { epoch: number; byPeer: Map<string, T> }>()
 
   get(observer: Observer, peer: string): T | undefined {
-    return this.#of(observer).get(peer)
+    return this.#getEntries(observer).get(peer)
   }
 
   /** Returns the entry. If there is none, stores and returns `fresh()`. */
-  ensure(observer: Observer, peer: string, fresh: () => T): T {
-    const byPeer = this.#of(observer)
+  getOrCreate(observer: Observer, peer: string, create: () => T): T {
+    const byPeer = this.#getEntries(observer)
     let value = byPeer.get(peer)
-    if (value === undefined) byPeer.set(peer, (value = fresh()))
+    if (value === undefined) byPeer.set(peer, (value = create()))
     return value
   }
 
   set(observer: Observer, peer: string, value: T): void {
-    this.#of(observer).set(peer, value)
+    this.#getEntries(observer).set(peer, value)
   }
 
   delete(observer: Observer, peer: string): void {
-    this.#of(observer).delete(peer)
+    this.#getEntries(observer).delete(peer)
   }
 
-  #of(observer: Observer): Map<string, T> {
+  #getEntries(observer: Observer): Map<string, T> {
     let seen = this.#byObserver.get(observer.index)
     if (seen === undefined || seen.epoch !== observer.epoch) {
       seen = { epoch: observer.epoch, byPeer: new Map() }

@@ -1,26 +1,26 @@
-import type { ObservedPeer, Report } from './checker.js'
-import type { Knowledge } from './agreement.js'
-import { Pairs } from './pairs.js'
+import type { ObservedPeer, ReportViolation } from './checker.js'
+import type { FindMissing } from './agreement.js'
+import { PeerPairMap } from './pairs.js'
 
 /** Checks that each entry of a presence list joins and leaves in turn, and only if some peer tracked it. */
-export class Presences {
-  readonly #violated: Report
+export class PresenceCheck {
+  readonly #reportViolation: ReportViolation
   /** Whether an entry is listed, by observer and entry. */
-  readonly #listed = new Pairs<boolean>()
+  readonly #listed = new PeerPairMap<boolean>()
   /** The name of the peer that tracks an entry, or did. */
   readonly #tracked = new Map<string, string>()
 
-  constructor(report: Report) {
-    this.#violated = report
+  constructor(report: ReportViolation) {
+    this.#reportViolation = report
   }
 
   /** A peer tracks an entry from now on. */
-  tracks(peer: ObservedPeer, entry: string): void {
+  recordTrack(peer: ObservedPeer, entry: string): void {
     this.#tracked.set(entry, peer.name)
   }
 
   /** A list reports a change to its user. */
-  reported(observer: ObservedPeer, change: 'join' | 'leave', entry: string): void {
+  recordChange(observer: ObservedPeer, change: 'join' | 'leave', entry: string): void {
     const isListed = this.#isListed(observer, entry)
     if (isListed === (change === 'join')) {
       this.#report('join and leave alternate', observer, entry, isListed ? 'leave' : 'join', change)
@@ -29,7 +29,7 @@ export class Presences {
   }
 
   /** Other peers must list the own entries of a peer as it does now, except those that it changes meanwhile. */
-  knowledgeOf(peer: ObservedPeer): Knowledge {
+  snapshot(peer: ObservedPeer): FindMissing {
     const own = [...this.#tracked]
       .filter(([, owner]) => owner === peer.name)
       .map(([entry]) => ({ entry, isListed: this.#isListed(peer, entry) }))
@@ -47,6 +47,6 @@ export class Presences {
   }
 
   #report(invariant: string, observer: ObservedPeer, entry: string, expected: string, found: string): void {
-    this.#violated(invariant, [observer.name], `${entry}: ${expected}`, found)
+    this.#reportViolation(invariant, [observer.name], `${entry}: ${expected}`, found)
   }
 }

@@ -1,17 +1,17 @@
 import type { CheckContext, Check } from './checker.js'
-import { Callbacks } from './callbacks.js'
-import { Events } from './events.js'
-import { History } from './history.js'
-import { Limits } from './limits.js'
-import { Liveness } from './liveness.js'
-import { Versions } from './versions.js'
+import { CallbacksCheck } from './callbacks.js'
+import { EventsCheck } from './events.js'
+import { KeyHistoryCheck } from './history.js'
+import { TrafficLimitsCheck } from './limits.js'
+import { LivenessCheck } from './liveness.js'
+import { VersionsCheck } from './versions.js'
 
 /** Checks for every run, regardless of its faults. */
 export const standardChecks: readonly ((context: CheckContext) => Check)[] = [
-  (context) => new Versions(context),
-  (context) => new History(context),
-  (context) => new Callbacks(context),
-  (context) => new Events(context),
-  (context) => new Liveness(context),
-  (context) => new Limits(context),
+  (context) => new VersionsCheck(context),
+  (context) => new KeyHistoryCheck(context),
+  (context) => new CallbacksCheck(context),
+  (context) => new EventsCheck(context),
+  (context) => new LivenessCheck(context),
+  (context) => new TrafficLimitsCheck(context),
 ]

@@ -1,8 +1,8 @@
 import type { Notice } from '../../lib/gossip/effects.js'
 import type { CheckContext, Check, ObservedPeer } from './checker.js'
-import { Pairs } from './pairs.js'
+import { PeerPairMap } from './pairs.js'
 
-interface Seen {
+interface SeenVersions {
   incarnation: number
   gcVersion: number
   maxVersion: number
@@ -12,44 +12,44 @@ interface Seen {
  * The versions that an observer has of a peer never fall: first its incarnation, then `(gcVersion, maxVersion)`. They
  * have no gaps: an observer at version v has every key of that peer that was last changed at v or before.
  */
-export class Versions implements Check {
+export class VersionsCheck implements Check {
   readonly #context: CheckContext
-  readonly #seen = new Pairs<Seen>()
+  readonly #seen = new PeerPairMap<SeenVersions>()
   /** Names of all running peers. Each step of an observer checks one of them, in turn. */
   #names: readonly string[] = []
-  #turn = 0
+  #rotation = 0
 
   constructor(context: CheckContext) {
     this.#context = context
   }
 
-  noticed(observer: ObservedPeer, notice: Notice): void {
+  onNotice(observer: ObservedPeer, notice: Notice): void {
     if (!('peer' in notice)) return
     if (notice.kind === 'peer:forgotten') this.#seen.delete(observer, notice.peer)
-    else this.#look(observer, notice.peer)
+    else this.#checkMonotonic(observer, notice.peer)
   }
 
-  stepped(observer: ObservedPeer): void {
-    const name = this.#names[this.#turn++ % this.#names.length]
-    if (name !== undefined) this.#look(observer, name)
+  onStep(observer: ObservedPeer): void {
+    const name = this.#names[this.#rotation++ % this.#names.length]
+    if (name !== undefined) this.#checkMonotonic(observer, name)
   }
 
-  swept(up: readonly ObservedPeer[], watched: readonly ObservedPeer[]): void {
-    this.#turn++
+  onSweep(up: readonly ObservedPeer[], watched: readonly ObservedPeer[]): void {
+    this.#rotation++
     this.#names = up.map(({ name }) => name)
     for (const observer of watched) {
-      const owner = up[(observer.index + this.#turn) % up.length] as ObservedPeer
+      const owner = up[(observer.index + this.#rotation) % up.length] as ObservedPeer
       if (owner === observer) continue
-      this.#look(observer, owner.name)
-      this.#lookForGaps(observer, owner)
+      this.#checkMonotonic(observer, owner.name)
+      this.#checkForGaps(observer, owner)
     }
   }
 
-  #look(observer: ObservedPeer, peer: string): void {
+  #checkMonotonic(observer: ObservedPeer, peer: string): void {
     const view = observer.view(peer)
     if (view === undefined) return
     const { incarnation, gcVersion, maxVersion } = view
-    const seen = this.#seen.ensure(observer, peer, () => ({ incarnation, gcVersion, maxVersion }))
+    const seen = this.#seen.getOrCreate(observer, peer, () => ({ incarnation, gcVersion, maxVersion }))
     const order = incarnation - seen.incarnation || gcVersion - seen.gcVersion || maxVersion - seen.maxVersion
     if (order < 0) {
       const was = `at least incarnation ${seen.incarnation} gc ${seen.gcVersion} max ${seen.maxVersion}`
@@ -61,7 +61,7 @@ export class Versions implements Check {
     seen.maxVersion = maxVersion
   }
 
-  #lookForGaps(observer: ObservedPeer, owner: ObservedPeer): void {
+  #checkForGaps(observer: ObservedPeer, owner: ObservedPeer): void {
     const view = observer.view(owner.name)
     const own = owner.view(owner.name)
     if (view === undefined || own === undefined || view.incarnation !== own.incarnation) return

@@ -56,6 +56,6 @@ b.know('secret', async (_peer, value) => {
   for (const peer of [a, b, wrong, none]) await peer.stop()
 })
 
-async function until(isSo: () => boolean): Promise<void> {
-  while (!isSo()) await sleep(10)
+async function until(condition: () => boolean): Promise<void> {
+  while (!condition()) await sleep(10)
 }

@@ -1,8 +1,8 @@
 import { Writer } from '../../lib/gossip/wire/bytes.js'
 import type { GossipConfig } from '../../lib/gossip/config.js'
 import { Expiry } from '../../lib/gossip/state/expiry.js'
-import { identify } from '../../lib/gossip/identity.js'
-import type { KeySpaceListener } from '../../lib/gossip/state/keyspace.js'
+import { getIdentity } from '../../lib/gossip/identity.js'
+import type { KeyLogListener } from '../../lib/gossip/state/keyspace.js'
 import { Member } from '../../lib/gossip/membership/member.js'
 import { MemberList } from '../../lib/gossip/membership/member-list.js'
 import { clusterTag, Message, writeHeader } from '../../lib/gossip/wire/message.js'
@@ -21,14 +21,14 @@ export interface BootstrapPeer {
  *
  * @throws RangeError if there are no peers
  */
-export function bootstrapMessage(newPeers: readonly BootstrapPeer[], config: GossipConfig): Uint8Array {
+export function encodeBootstrapMessage(newPeers: readonly BootstrapPeer[], config: GossipConfig): Uint8Array {
   const memberList = new MemberList({
     config,
     expiry: new Expiry(),
     logListener: ignoreChanges,
     effects: new EffectQueue(),
   })
-  const [first, ...others] = newPeers.map(({ name, incarnation }) => new Member(identify(name, incarnation)))
+  const [first, ...others] = newPeers.map(({ name, incarnation }) => new Member(getIdentity(name, incarnation)))
   if (first === undefined) throw new RangeError('peers must not be empty')
   memberList.setSelf(first)
   const writer = new Writer(1 << 20)
@@ -47,14 +47,14 @@ export function bootstrapMessage(newPeers: readonly BootstrapPeer[], config: Gos
 }
 
 /** Ignores all changes: the member list only serves to encode the message. */
-const ignoreChanges: KeySpaceListener = {
+const ignoreChanges: KeyLogListener = {
   changed() {},
   removed() {},
   expired() {},
   event() {},
   eventsMissed() {},
   omitted() {},
-  shared() {},
-  sharedMissed() {},
-  aboutPeer() {},
+  tableRecord() {},
+  tableRecordMissed() {},
+  peerEntry() {},
 }

@@ -1,4 +1,4 @@
-import { type BorrowedBytes, forOneCall } from '../../lib/common/pure/borrowed.js'
+import { type BorrowedBytes, asTransientBytes } from '../../lib/common/pure/borrowed.js'
 import {
   hashBytes,
   saltBytes,
@@ -6,11 +6,11 @@ import {
   type Signer,
   type Verifier,
 } from '../../lib/gossip/signing/signature-provider.js'
-import { mix32, sumBytes, sumStart } from '../../lib/common/pure/hash.js'
+import { mix32, updateChecksum, initialChecksum } from '../../lib/common/pure/hash.js'
 
 const encoder = new TextEncoder()
 const decoder = new TextDecoder()
-const nothing = new Uint8Array(0)
+const emptyBytes = new Uint8Array(0)
 
 /**
  * Fast and reproducible signatures for simulated peers. They differ between signers like real ones, but can be forged.
@@ -38,13 +38,16 @@ export class VirtualSignatureProvider implements SignatureProvider {
     const hash = new Uint8Array(hashBytes)
     const view = new DataView(hash.buffer)
     for (let at = 0; at < hashBytes; at += 4) {
-      view.setUint32(at, mix32(sumBytes(sumBytes(mix32(sumStart + at), forOneCall(head)), rest)))
+      view.setUint32(
+        at,
+        mix32(updateChecksum(updateChecksum(mix32(initialChecksum + at), asTransientBytes(head)), rest)),
+      )
     }
     return hash
   }
 
   salt(): Uint8Array {
     const salt = encoder.encode(`${this.#name} ${++this.#salts}`)
-    return this.hash(salt, nothing).slice(0, saltBytes)
+    return this.hash(salt, emptyBytes).slice(0, saltBytes)
   }
 }

@@ -1,12 +1,12 @@
-import { axisOf, type Axis, type Curve, type Scale } from './axis.js'
+import { createAxis, type Axis, type Curve, type Scale } from './axis.js'
 
 const blocks = ' ▁▂▃▄▅▆▇█'
 
 /** Draws a curve as text for a terminal. The result is empty if the curve has no length. */
 export function plot(curve: Curve, scale: Scale, columns = 60, rows = 6): string {
-  if (!hasLength(curve)) return ''
-  const axis = axisOf(curve, scale, 1)
-  const shares = Array.from({ length: columns }, (_, column) => shareAt(curve, axis.msAt((column + 1) / columns)))
+  if (!hasDuration(curve)) return ''
+  const axis = createAxis(curve, scale, 1)
+  const shares = Array.from({ length: columns }, (_, column) => fractionAt(curve, axis.msAt((column + 1) / columns)))
   const lines = Array.from({ length: rows }, (_, row) => {
     const below = rows - 1 - row
     const label = row === 0 ? '100 %' : ''
@@ -31,12 +31,12 @@ function axisLines({ labels }: Axis, columns: number): [string, string] {
 }
 
 /** Draws a curve as an SVG file. */
-export function svg(curve: Curve, scale: Scale, title: string, width = 640, height = 320): string {
+export function plotSVG(curve: Curve, scale: Scale, title: string, width = 640, height = 320): string {
   const margin = 48
-  const axis = axisOf(hasLength(curve) ? curve : [[1e-3, 0]], scale, 4)
+  const axis = createAxis(hasDuration(curve) ? curve : [[1e-3, 0]], scale, 4)
   const x = (place: number): number => margin + place * (width - 2 * margin)
   const y = (share: number): number => height - margin - share * (height - 2 * margin)
-  const points = curve.map(([ms, share]) => `${x(axis.placeOf(ms)).toFixed(1)},${y(share).toFixed(1)}`).join(' ')
+  const points = curve.map(([ms, share]) => `${x(axis.positionOf(ms)).toFixed(1)},${y(share).toFixed(1)}`).join(' ')
   const rows = [0, 0.25, 0.5, 0.75, 1].map((share) => {
     const at = y(share).toFixed(1)
     const rule = `<line x1="${margin}" x2="${width - margin}" y1="${at}" y2="${at}" stroke="#ddd"/>`
@@ -50,7 +50,7 @@ export function svg(curve: Curve, scale: Scale, title: string, width = 640, heig
   return [
     `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 ${width} ${height}" font-family="sans-serif" font-size="12">`,
     `<rect width="100%" height="100%" fill="#fff"/>`,
-    `<text x="${width / 2}" y="24" text-anchor="middle" font-size="14">${escaped(title)}</text>`,
+    `<text x="${width / 2}" y="24" text-anchor="middle" font-size="14">${escapeXML(title)}</text>`,
     ...rows,
     ...columns,
     `<polyline points="${points}" fill="none" stroke="#0a6" stroke-width="2"/>`,
@@ -58,11 +58,11 @@ export function svg(curve: Curve, scale: Scale, title: string, width = 640, heig
   ].join('\n')
 }
 
-function hasLength(curve: Curve): boolean {
+function hasDuration(curve: Curve): boolean {
   return (curve.at(-1)?.[0] ?? 0) > 0
 }
 
-function shareAt(curve: Curve, ms: number): number {
+function fractionAt(curve: Curve, ms: number): number {
   let share = 0
   for (const [atMs, reached] of curve) {
     if (atMs > ms) break
@@ -72,6 +72,6 @@ function shareAt(curve: Curve, ms: number): number {
 }
 
 /** Escapes a text for the content of an SVG element. */
-export function escaped(text: string): string {
+export function escapeXML(text: string): string {
   return text.replace(/&/g, '&amp;').replace(/</g, '&lt;')
 }

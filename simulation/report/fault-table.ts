@@ -1,4 +1,4 @@
-import { withUnit } from './labels.js'
+import { formatWithUnit } from './labels.js'
 
 /** Calls that were made during a fault, and those of them that failed. */
 export interface CallCounts {
@@ -7,7 +7,7 @@ export interface CallCounts {
 }
 
 /** What one fault of one sick peer has caused. */
-export interface FaultFigures {
+export interface FaultResults {
   readonly fault: string
   /** Time until the first healthy peer declared the sick one dead; null: none did. */
   readonly droppedMs: number | null
@@ -27,19 +27,23 @@ export interface FaultFigures {
   readonly convergedMs: number | null
 }
 
-const columns: readonly (readonly [above: string, below: string, cell: (row: FaultFigures) => string])[] = [
+const columns: readonly (readonly [above: string, below: string, cell: (row: FaultResults) => string])[] = [
   ['', 'fault', ({ fault }) => fault],
-  ['sick peer', 'dropped', ({ droppedMs: ms, droppedBy }) => (ms === null ? 'no' : `${seconds(ms)}, by ${droppedBy}`)],
+  [
+    'sick peer',
+    'dropped',
+    ({ droppedMs: ms, droppedBy }) => (ms === null ? 'no' : `${formatSeconds(ms)}, by ${droppedBy}`),
+  ],
   ['', 'flaps', ({ flaps }) => String(flaps)],
   ['false deaths', 'healthy/sick', ({ falseDeaths, falseDeathsAtSick }) => `${falseDeaths} / ${falseDeathsAtSick}`],
-  ['failed calls', 'without key', ({ plain }) => failures(plain)],
-  ['failed calls', 'with key', ({ keyed }) => failures(keyed)],
-  ['slowest', 'write', ({ writeMaxMs }) => seconds(writeMaxMs)],
-  ['healed', 'after', ({ convergedMs }) => (convergedMs === null ? 'never' : seconds(convergedMs))],
+  ['failed calls', 'without key', ({ plain }) => formatFailures(plain)],
+  ['failed calls', 'with key', ({ keyed }) => formatFailures(keyed)],
+  ['slowest', 'write', ({ writeMaxMs }) => formatSeconds(writeMaxMs)],
+  ['healed', 'after', ({ convergedMs }) => (convergedMs === null ? 'never' : formatSeconds(convergedMs))],
 ]
 
 /** The lines of a table with one row for each fault. */
-export function faultTable(rows: readonly FaultFigures[]): string[] {
+export function formatFaultTable(rows: readonly FaultResults[]): string[] {
   const padded = columns.map(([above, below, cell]) => {
     const texts = [above, below, ...rows.map(cell)]
     const width = Math.max(...texts.map(({ length }) => length))
@@ -53,10 +57,10 @@ export function faultTable(rows: readonly FaultFigures[]): string[] {
   )
 }
 
-function failures({ calls, failed }: CallCounts): string {
-  return `${withUnit(failed, '')} of ${withUnit(calls, '')}`
+function formatFailures({ calls, failed }: CallCounts): string {
+  return `${formatWithUnit(failed, '')} of ${formatWithUnit(calls, '')}`
 }
 
-function seconds(ms: number): string {
+function formatSeconds(ms: number): string {
   return `${(ms / 1_000).toFixed(1)} s`
 }

@@ -77,24 +77,24 @@ const labels = {
 } as const satisfies Readonly<Record<string, readonly [label: string, unit?: string]>>
 
 /** A value, or counts by name. */
-type Figure = number | string | boolean | Readonly<Record<string, number>>
+type Metric = number | string | boolean | Readonly<Record<string, number>>
 
 /** Results of a run. The compiler refuses a figure that has no label. */
-export type Figures = { readonly [Key in keyof typeof labels]?: Figure }
+export type ScenarioMetrics = { readonly [Key in keyof typeof labels]?: Metric }
 
 /** Returns the label of each figure, and its value with the unit. Counts by name get a row for each name. */
-export function labelled(figures: Figures): [label: string, value: string][] {
+export function labelMetrics(figures: ScenarioMetrics): [label: string, value: string][] {
   return Object.entries(figures).flatMap(([key, figure]): [string, string][] => {
-    const [label, unit = ''] = labels[key as keyof Figures]
+    const [label, unit = ''] = labels[key as keyof ScenarioMetrics]
     if (typeof figure === 'string') return [[label, figure]]
     if (typeof figure === 'boolean') return [[label, figure ? 'yes' : 'no']]
-    if (typeof figure === 'number') return [[label, withUnit(figure, unit)]]
-    return Object.entries(figure).map(([name, count]) => [`${label} ${name}`, withUnit(count, unit)])
+    if (typeof figure === 'number') return [[label, formatWithUnit(figure, unit)]]
+    return Object.entries(figure).map(([name, count]) => [`${label} ${name}`, formatWithUnit(count, unit)])
   })
 }
 
 /** Writes a number for people. For a unit that begins with `%`, the number is a share from 0 to 1. */
-export function withUnit(value: number, unit: string): string {
+export function formatWithUnit(value: number, unit: string): string {
   const shown = unit.startsWith('%') ? value * 100 : value
   const digits = shown < 100 ? { maximumSignificantDigits: 3 } : { maximumFractionDigits: 0 }
   return `${shown.toLocaleString('en', digits)} ${unit}`.trimEnd()

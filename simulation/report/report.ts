@@ -1,17 +1,17 @@
 import { writeFileSync } from 'node:fs'
 import type { Scale } from './axis.js'
-import { plot, svg } from './chart.js'
-import { faultTable } from './fault-table.js'
-import { labelled } from './labels.js'
+import { plot, plotSVG } from './chart.js'
+import { formatFaultTable } from './fault-table.js'
+import { labelMetrics } from './labels.js'
 import type { Output, Request } from '../request.js'
-import type { Outcome, Progress, Scenario, Settings } from '../scenarios/scenario.js'
-import { isWell, replay, shrink } from '../scenarios/shrink.js'
-import { picture } from '../watch/picture.js'
+import type { Outcome, ProgressLogger, Scenario, Settings } from '../scenarios/scenario.js'
+import { hasPassed, formatReplayCommand, shrink } from '../scenarios/shrink.js'
+import { renderFilmSVG } from '../watch/picture.js'
 import { Recording } from '../watch/recording.js'
 import { Trace } from './trace.js'
 
 /** Only this many violations are printed as text: later ones usually follow from the first. */
-const printedMax = 10
+const maxPrintedViolations = 10
 
 /** A finished run. */
 interface Run {
@@ -23,39 +23,44 @@ interface Run {
 /** Runs a scenario with each requested seed and prints the results. Returns true if all runs succeeded. */
 export async function report(scenario: Scenario, request: Request, { print, log }: Output): Promise<boolean> {
   const { count, json, command, play } = request
-  const progress = everySecond(log)
+  const progress = throttleProgress(log)
   const runs: Run[] = []
-  let isAllWell = true
+  let allPassed = true
   for (let i = 0; i < count; i++) {
     const settings = { ...request.settings, seed: request.settings.seed + i }
     const recording = play && new Recording(scenario.name)
-    const beganAt = performance.now()
+    const startedAt = performance.now()
     const outcome = await scenario.run(settings, progress, recording?.onCue)
-    const run = { settings, outcome, wallMs: Math.round(performance.now() - beganAt) }
+    const run = { settings, outcome, wallMs: Math.round(performance.now() - startedAt) }
     runs.push(run)
     if (count > 1) progress(`${i + 1} of ${count} seeds, up to ${settings.seed}`)
     const film = recording?.film(settings.seed, outcome)
     if (film !== undefined) await play?.(film)
-    if (!json) print(count > 1 ? summary(run) : details(scenario, run))
+    if (!json) print(count > 1 ? formatSummary(run) : formatDetails(scenario, run))
     if (request.svg !== undefined) {
-      const title = replay(scenario, settings, command)
-      writeFileSync(request.svg, film === undefined ? svg(outcome.curve, scaleOf(scenario), title) : picture(film))
+      const title = formatReplayCommand(scenario, settings, command)
+      writeFileSync(
+        request.svg,
+        film === undefined ? plotSVG(outcome.curve, scaleOf(scenario), title) : renderFilmSVG(film),
+      )
     }
-    if (isWell(outcome)) continue
-    isAllWell = false
-    log(`failed: ${replay(scenario, settings, command)}`)
+    if (hasPassed(outcome)) continue
+    allPassed = false
+    log(`failed: ${formatReplayCommand(scenario, settings, command)}`)
     if (!request.shrink) continue
-    const logSmaller = (smaller: Settings): void => log(`still fails: ${replay(scenario, smaller, command)}`)
-    const least = await shrink(scenario, settings, logSmaller)
-    log(`smallest: ${replay(scenario, least, command)}`)
+    const logSmaller = (smaller: Settings): void =>
+      log(`still fails: ${formatReplayCommand(scenario, smaller, command)}`)
+    const smallest = await shrink(scenario, settings, logSmaller)
+    log(`smallest: ${formatReplayCommand(scenario, smallest, command)}`)
   }
-  if (json) print(JSON.stringify(count > 1 ? combined(scenario, runs) : single(scenario, runs[0] as Run)))
-  else if (count > 1) print(`${runs.filter(({ outcome }) => isWell(outcome)).length} of ${count} runs succeeded`)
-  return isAllWell
+  if (json)
+    print(JSON.stringify(count > 1 ? combinedRunsJSON(scenario, runs) : singleRunJSON(scenario, runs[0] as Run)))
+  else if (count > 1) print(`${runs.filter(({ outcome }) => hasPassed(outcome)).length} of ${count} runs succeeded`)
+  return allPassed
 }
 
 /** The object that `--json` prints for a single run. */
-function single(scenario: Scenario, { settings, outcome, wallMs }: Run): Readonly<Record<string, unknown>> {
+function singleRunJSON(scenario: Scenario, { settings, outcome, wallMs }: Run): Readonly<Record<string, unknown>> {
   return {
     scenario: scenario.name,
     seed: settings.seed,
@@ -70,7 +75,7 @@ function single(scenario: Scenario, { settings, outcome, wallMs }: Run): Readonl
 }
 
 /** The object that `--json` prints for several runs: totals, and a summary of each. */
-function combined(scenario: Scenario, runs: readonly Run[]): Readonly<Record<string, unknown>> {
+function combinedRunsJSON(scenario: Scenario, runs: readonly Run[]): Readonly<Record<string, unknown>> {
   const trace = new Trace()
   for (const { outcome } of runs) trace.text(outcome.trace)
   const sum = (of: (run: Run) => number): number => Math.round(runs.reduce((total, run) => total + of(run), 0))
@@ -79,7 +84,7 @@ function combined(scenario: Scenario, runs: readonly Run[]): Readonly<Record<str
     seed: runs[0]?.settings.seed,
     count: runs.length,
     peers: runs[0]?.settings.peers,
-    failed: runs.filter(({ outcome }) => !isWell(outcome)).map(({ settings }) => settings.seed),
+    failed: runs.filter(({ outcome }) => !hasPassed(outcome)).map(({ settings }) => settings.seed),
     convergedMs: Math.max(...runs.map(({ outcome }) => Number(outcome.figures['convergedMs'] ?? 0))),
     virtualMs: sum(({ outcome }) => outcome.virtualMs),
     wallMs: sum(({ wallMs }) => wallMs),
@@ -98,8 +103,8 @@ function combined(scenario: Scenario, runs: readonly Run[]): Readonly<Record<str
   }
 }
 
-function details(scenario: Scenario, { settings, outcome, wallMs }: Run): string {
-  const rows = labelled({
+function formatDetails(scenario: Scenario, { settings, outcome, wallMs }: Run): string {
+  const rows = labelMetrics({
     scenario: scenario.name,
     // as text, so that it can be copied into `--seed`
     seed: String(settings.seed),
@@ -111,8 +116,8 @@ function details(scenario: Scenario, { settings, outcome, wallMs }: Run): string
     violations: outcome.violations.length,
   })
   const width = Math.max(...rows.map(([label]) => label.length))
-  const lines = [...rows.map(([label, value]) => `${label.padEnd(width)}  ${value}`), ...violated(outcome)]
-  if (outcome.faults !== undefined) lines.push('', ...faultTable(outcome.faults))
+  const lines = [...rows.map(([label, value]) => `${label.padEnd(width)}  ${value}`), ...formatViolations(outcome)]
+  if (outcome.faults !== undefined) lines.push('', ...formatFaultTable(outcome.faults))
   const chart = plot(outcome.curve, scaleOf(scenario))
   if (chart !== '') lines.push('', scenario.chartTitle, chart)
   return lines.join('\n')
@@ -122,24 +127,26 @@ function scaleOf({ chartScale = 'linear' }: Scenario): Scale {
   return chartScale
 }
 
-function summary({ settings: { seed }, outcome }: Run): string {
-  const figures = labelled(outcome.figures).map((row) => row.join(' '))
+function formatSummary({ settings: { seed }, outcome }: Run): string {
+  const figures = labelMetrics(outcome.figures).map((row) => row.join(' '))
   const end = outcome.isConverged ? '' : ', did not converge'
-  const table = outcome.faults === undefined ? [] : [...faultTable(outcome.faults), '']
-  return [`seed ${seed}: ${figures.join(', ')}${end}, trace ${outcome.trace}`, ...table, ...violated(outcome)].join(
-    '\n',
-  )
+  const table = outcome.faults === undefined ? [] : [...formatFaultTable(outcome.faults), '']
+  return [
+    `seed ${seed}: ${figures.join(', ')}${end}, trace ${outcome.trace}`,
+    ...table,
+    ...formatViolations(outcome),
+  ].join('\n')
 }
 
-function violated({ violations }: Outcome): string[] {
-  return violations.slice(0, printedMax).map(({ invariant, atMs, peers, expected, found }) => {
+function formatViolations({ violations }: Outcome): string[] {
+  return violations.slice(0, maxPrintedViolations).map(({ invariant, atMs, peers, expected, found }) => {
     const who = peers.length === 0 ? '' : ` (${peers.join(' about ')})`
     return `violated at ${atMs} ms: ${invariant}${who}: expected ${expected}, found ${found}`
   })
 }
 
 /** Passes on at most one line a second, and none in the first second. */
-function everySecond(log: Progress): Progress {
+function throttleProgress(log: ProgressLogger): ProgressLogger {
   let loggedAt = performance.now()
   return (line) => {
     if (performance.now() - loggedAt < 1_000) return

@@ -9,8 +9,8 @@ export class Trace {
 
   /** Adds an integer of up to 53 bits. */
   number(value: number): void {
-    this.#word(value | 0)
-    this.#word((value / 0x1_0000_0000) | 0)
+    this.#mixWord(value | 0)
+    this.#mixWord((value / 0x1_0000_0000) | 0)
   }
 
   /** Adds bytes. */
@@ -18,9 +18,10 @@ export class Trace {
     let a = this.#a
     let b = this.#b
     const whole = bytes.length & ~3
-    const view = bytes.length < viewMin ? undefined : new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
+    const view =
+      bytes.length < minDataViewBytes ? undefined : new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
     for (let i = 0; i <= whole; i += 4) {
-      const word = i === whole ? restOf(bytes, i) : view === undefined ? wordAt(bytes, i) : view.getInt32(i, true)
+      const word = i === whole ? tailWord(bytes, i) : view === undefined ? wordAt(bytes, i) : view.getInt32(i, true)
       a = Math.imul(a ^ word, 0x01000193)
       a ^= a >>> 15
       b = Math.imul(b ^ a ^ word, 0x85ebca6b)
@@ -32,12 +33,12 @@ export class Trace {
 
   /** Adds a string. */
   text(text: string): void {
-    for (let i = 0; i < text.length; i++) this.#word(text.charCodeAt(i))
-    this.#word(text.length)
+    for (let i = 0; i < text.length; i++) this.#mixWord(text.charCodeAt(i))
+    this.#mixWord(text.length)
   }
 
   /** The hash so far, as an integer of 53 bits. */
-  get short(): number {
+  get hash53(): number {
     return (this.#a >>> 0) * 0x20_0000 + (this.#b & 0x1f_ffff)
   }
 
@@ -46,7 +47,7 @@ export class Trace {
     return hex(this.#a) + hex(this.#b)
   }
 
-  #word(word: number): void {
+  #mixWord(word: number): void {
     const a = Math.imul(this.#a ^ word, 0x01000193)
     this.#a = a ^ (a >>> 15)
     const b = Math.imul(this.#b ^ this.#a ^ word, 0x85ebca6b)
@@ -58,11 +59,11 @@ export class Trace {
 export function fingerprint(bytes: Uint8Array): number {
   const trace = new Trace()
   trace.bytes(bytes)
-  return trace.short
+  return trace.hash53
 }
 
 /** From this length on, a `DataView` is faster than single bytes. */
-const viewMin = 256
+const minDataViewBytes = 256
 
 function wordAt(bytes: Uint8Array, i: number): number {
   const low = (bytes[i] as number) | ((bytes[i + 1] as number) << 8)
@@ -70,7 +71,7 @@ function wordAt(bytes: Uint8Array, i: number): number {
 }
 
 /** Mixes the last bytes, fewer than four, with the length. */
-function restOf(bytes: Uint8Array, from: number): number {
+function tailWord(bytes: Uint8Array, from: number): number {
   let rest = bytes.length
   for (let i = from; i < bytes.length; i++) rest = (rest << 8) ^ (bytes[i] as number)
   return rest

@@ -1,28 +1,28 @@
 import type { GossipConfig } from '../../lib/gossip/config.js'
-import { happens, pick, seededRandom, shuffle, type Random } from '../../lib/common/pure/random.js'
+import { randomChance, pick, seededRandom, shuffle, type Random } from '../../lib/common/pure/random.js'
 import type { BarePeer } from '../peers/bare-peer.js'
-import { differences } from '../checks/convergence.js'
+import { findDifferences } from '../checks/convergence.js'
 import { localNetwork, type Conditions } from '../world/conditions.js'
-import { releaseIn, type Release } from '../release.js'
-import type { Figures } from '../report/labels.js'
+import { loadRelease, type Release } from '../release.js'
+import type { ScenarioMetrics } from '../report/labels.js'
 import { MessageFuzzer } from '../world/message-fuzzer.js'
-import { Cluster, membershipTitle } from './cluster.js'
+import { Cluster, membershipChartTitle } from './cluster.js'
 import { rounded } from './figures.js'
-import { SharedMaps } from './shared-maps.js'
-import { choices, type Choice } from './choices.js'
+import { SharedMapsLayer } from './shared-maps.js'
+import { choices, type ScenarioInfo } from './choices.js'
 import type { Scenario, Settings } from './scenario.js'
 
 /** Time limit for convergence after the last fault. */
-const convergeMaxMs = 60_000
+const convergenceTimeoutMs = 60_000
 
 /** Time limit for new keys and events to reach all peers of the converged cluster. */
-const spreadMaxMs = 10_000
+const deliveryTimeoutMs = 10_000
 
 /** Offset from the seed of the run to that of the message fuzzer. */
-const fuzzerSeed = 2 ** 40
+const fuzzerSeedOffset = 2 ** 40
 
 /** Kinds of step. Each seed omits some of them, so that rare combinations occur too. */
-const kinds = [
+const stepKinds = [
   'set',
   'expire',
   'delete',
@@ -43,7 +43,7 @@ const kinds = [
 ] as const
 
 /** Settings that a cut applies to a link. */
-const cuts: readonly Partial<Conditions>[] = [
+const linkCuts: readonly Partial<Conditions>[] = [
   { datagrams: false },
   { streams: false },
   { datagrams: false, streams: false },
@@ -51,7 +51,7 @@ const cuts: readonly Partial<Conditions>[] = [
 ]
 
 /** Relative frequency of each kind. */
-const weights: Readonly<Record<(typeof kinds)[number], number>> = {
+const weights: Readonly<Record<(typeof stepKinds)[number], number>> = {
   set: 30,
   expire: 8,
   delete: 10,
@@ -75,44 +75,53 @@ const weights: Readonly<Record<(typeof kinds)[number], number>> = {
  * The seed determines the number of peers, the network conditions and all faults. No invariant may be violated while
  * faults occur. After the last fault, the cluster must converge within a time limit.
  */
-export const chaos = chaosWith(choices.chaos, {})
+export const chaos = createChaosScenario(choices.chaos, {})
 
 /** Like {@link chaos}, with authenticated connections and signed logs. */
-export const signed = chaosWith(choices.signed, { identified: true, udp: false })
+export const signed = createChaosScenario(choices.signed, { identified: true, udp: false })
 
 /** Like {@link chaos}, in small clusters whose peers write to the same maps. */
-export const maps = chaosWith(choices.maps, { forgetAfterMs: 8_000 }, (cluster) => new SharedMaps(cluster))
+export const maps = createChaosScenario(
+  choices.maps,
+  { forgetAfterMs: 8_000 },
+  (cluster) => new SharedMapsLayer(cluster),
+)
 
 /** A layer on the protocol that takes part in the run. */
 interface Layer {
   /** Its own kinds of step, with their relative frequencies. */
   readonly weights: Readonly<Record<string, number>>
   /** What it adds to the results of the run. */
-  readonly figures: Figures
+  readonly figures: ScenarioMetrics
   /** A running peer does one of them. */
-  step(kind: string, peer: BarePeer, dice: Random): void
+  step(kind: string, peer: BarePeer, random: Random): void
   /** Where the running peers still disagree. */
   differences(): string[]
 }
 
-function chaosWith(choice: Choice, config: Partial<GossipConfig>, layerOf?: (cluster: Cluster) => Layer): Scenario {
+function createChaosScenario(
+  choice: ScenarioInfo,
+  config: Partial<GossipConfig>,
+  createLayer?: (cluster: Cluster) => Layer,
+): Scenario {
   return {
     ...choice,
-    chartTitle: membershipTitle,
+    chartTitle: membershipChartTitle,
     async run(settings, progress) {
-      const beside = settings.beside === undefined ? undefined : await releaseIn(settings.beside)
-      const faults = new FaultInjector(settings, config, beside, layerOf)
+      const beside = settings.beside === undefined ? undefined : await loadRelease(settings.beside)
+      const faults = new FaultInjector(settings, config, beside, createLayer)
       const { cluster } = faults
       cluster.assemble(progress)
       faults.inject()
       faults.end()
       const endedMs = cluster.nowMs
-      const isConverged = cluster.converges(convergeMaxMs) && faults.layerConverges(convergeMaxMs)
+      const isConverged =
+        cluster.runUntilConverged(convergenceTimeoutMs) && faults.waitForLayerConvergence(convergenceTimeoutMs)
       const convergedMs = rounded(cluster.nowMs - endedMs)
-      const expected = `agreement within ${convergeMaxMs} ms`
+      const expected = `agreement within ${convergenceTimeoutMs} ms`
       if (!isConverged) faults.report('all converge', expected, faults.differences())
       else faults.checkDelivery()
-      const figures = { peers: cluster.peers.length, steps: faults.steps, convergedMs, ...faults.layerFigures }
+      const figures = { peers: cluster.peers.length, steps: faults.steps, convergedMs, ...faults.layerMetrics }
       return cluster.outcome(figures, isConverged)
     },
   }
@@ -124,10 +133,10 @@ class FaultInjector {
   steps = 0
   readonly #random: Random
   readonly #kinds: string[]
-  readonly #stepsMax: number
-  readonly #without: readonly string[]
-  readonly #everyMs: number
-  #values = 0
+  readonly #maxSteps: number
+  readonly #excludedKinds: readonly string[]
+  readonly #meanIntervalMs: number
+  #valueCount = 0
   #hasEnded = false
   readonly #layer: Layer | undefined
 
@@ -135,10 +144,10 @@ class FaultInjector {
     settings: Settings,
     config: Partial<GossipConfig>,
     beside: Release | undefined,
-    layerOf: ((cluster: Cluster) => Layer) | undefined,
+    createLayer: ((cluster: Cluster) => Layer) | undefined,
   ) {
     // not drawn from the random numbers of the run: `--peers` must not change the other choices
-    const peers = settings.peers ?? 3 + ((settings.seed * 7919) % (layerOf === undefined ? 18 : 6))
+    const peers = settings.peers ?? 3 + ((settings.seed * 7919) % (createLayer === undefined ? 18 : 6))
     const loss = settings.loss
     this.cluster = new Cluster({
       peers,
@@ -147,51 +156,51 @@ class FaultInjector {
       conditions: settings.latencyMs === undefined ? {} : { latencyMs: settings.latencyMs },
       beside,
     })
-    this.#layer = layerOf?.(this.cluster)
+    this.#layer = createLayer?.(this.cluster)
     this.#random = this.cluster.random.fork('storm')
-    this.#without = settings.without
-    this.#changeWeather(loss)
-    const mixture = kinds.filter((kind) => kind === 'set' || !happens(this.#random, 0.3))
-    this.#everyMs = 20 + this.#random.below(400)
+    this.#excludedKinds = settings.without
+    this.#randomizeConditions(loss)
+    const mixture = stepKinds.filter((kind) => kind === 'set' || !randomChance(this.#random, 0.3))
+    this.#meanIntervalMs = 20 + this.#random.below(400)
     // a run with maps is shorter, because few peers are forgotten soon
     const longMs = this.#layer === undefined ? 50_000 : 15_000
-    const drawn = Math.round((10_000 + this.#random.below(longMs)) / this.#everyMs)
-    this.#stepsMax = Math.min(drawn, settings.steps ?? Infinity)
+    const drawn = Math.round((10_000 + this.#random.below(longMs)) / this.#meanIntervalMs)
+    this.#maxSteps = Math.min(drawn, settings.steps ?? Infinity)
     const all: Readonly<Record<string, number>> = { ...weights, ...this.#layer?.weights }
     const names = new Set<string>([...mixture, ...Object.keys(this.#layer?.weights ?? {})])
     const bag = [...names].flatMap((kind) => Array.from({ length: all[kind] ?? 0 }, () => kind))
-    this.#kinds = bag.filter((kind) => !this.#without.includes(kind))
+    this.#kinds = bag.filter((kind) => !this.#excludedKinds.includes(kind))
     // its own seed again: `--without stranger` must not change the other choices
-    const dice = seededRandom(settings.seed + fuzzerSeed)
-    if (happens(dice, 0.5) && !this.#without.includes('stranger')) this.#startFuzzer(dice)
+    const random = seededRandom(settings.seed + fuzzerSeedOffset)
+    if (randomChance(random, 0.5) && !this.#excludedKinds.includes('stranger')) this.#startFuzzer(random)
   }
 
   /** Carries out all steps. */
   inject(): void {
-    for (; this.steps < this.#stepsMax; this.steps++) {
+    for (; this.steps < this.#maxSteps; this.steps++) {
       // random numbers by step: with fewer steps or kinds, the remaining steps stay the same
-      const dice = this.#random.fork(String(this.steps))
-      this.cluster.world.run(this.#everyMs * 2 * dice.unit())
-      const kind = pick(dice, this.#kinds)
-      if (kind !== undefined) this.#step(kind, dice)
+      const random = this.#random.fork(String(this.steps))
+      this.cluster.world.run(this.#meanIntervalMs * 2 * random.unit())
+      const kind = pick(random, this.#kinds)
+      if (kind !== undefined) this.#step(kind, random)
     }
   }
 
   /** Sends invalid messages to random peers until the faults end. */
-  #startFuzzer(dice: Random): void {
+  #startFuzzer(random: Random): void {
     const { world, peers } = this.cluster
-    const fuzzer = new MessageFuzzer(world, dice)
-    const everyMs = 10 + dice.below(500)
-    const again = (): void => {
-      world.time.after(everyMs * 2_000 * dice.unit(), {
+    const fuzzer = new MessageFuzzer(world, random)
+    const everyMs = 10 + random.below(500)
+    const scheduleNext = (): void => {
+      world.time.after(everyMs * 2_000 * random.unit(), {
         run: () => {
           if (this.#hasEnded) return
-          fuzzer.send((pick(dice, peers) as BarePeer).name)
-          again()
+          fuzzer.send((pick(random, peers) as BarePeer).name)
+          scheduleNext()
         },
       })
     }
-    again()
+    scheduleNext()
   }
 
   /** Ends all faults: repairs the network and starts all peers that are down. */
@@ -216,14 +225,14 @@ class FaultInjector {
     }
     for (const peer of this.cluster.peers) {
       if (!peer.isUp) continue
-      peer.set('last word', this.#value(20))
+      peer.set('last word', this.#uniqueValue(20))
       // No peer is a newcomer any more, so both kinds of events reach all.
-      peer.say('last call', this.#value(20), 20_000, peer.index % 2 === 0)
+      peer.say('last call', this.#uniqueValue(20), 20_000, peer.index % 2 === 0)
     }
     const others = up.length - 1
     const wrong = (): [string, number][] => [...received].filter(([, times]) => times !== others)
     const isDelivered = (): boolean => received.size === up.length * 2 && wrong().length === 0
-    if (others < 1 || this.cluster.world.runUntil(isDelivered, spreadMaxMs)) return
+    if (others < 1 || this.cluster.world.runUntil(isDelivered, deliveryTimeoutMs)) return
     const found = wrong().map(([id, times]) => `${id} at ${times}`)
     const expected = `${up.length * 2} keys and events at ${others} peers each`
     this.report('news reach all', expected, [`${received.size} keys and events`, ...found])
@@ -233,24 +242,24 @@ class FaultInjector {
     this.cluster.world.checker.report(invariant, [], expected, found.join('; '))
   }
 
-  get layerFigures(): Figures {
+  get layerMetrics(): ScenarioMetrics {
     return this.#layer?.figures ?? {}
   }
 
   /** Whether the layer converges too, within `maxMs`. */
-  layerConverges(maxMs: number): boolean {
+  waitForLayerConvergence(maxMs: number): boolean {
     return this.cluster.world.runUntil(() => (this.#layer?.differences() ?? []).length === 0, maxMs, 100)
   }
 
   /** Where the running peers disagree. */
   differences(): string[] {
-    return [...differences(this.cluster.world.up()), ...(this.#layer?.differences() ?? [])].slice(0, 5)
+    return [...findDifferences(this.cluster.world.up()), ...(this.#layer?.differences() ?? [])].slice(0, 5)
   }
 
-  #step(kind: string, dice: Random): void {
+  #step(kind: string, random: Random): void {
     const { world, peers } = this.cluster
-    const peer = pick(dice, peers) as BarePeer
-    const other = pick(dice, peers) as BarePeer
+    const peer = pick(random, peers) as BarePeer
+    const other = pick(random, peers) as BarePeer
     switch (kind) {
       case 'restart':
         if (!peer.isUp) this.cluster.start(peer)
@@ -258,46 +267,46 @@ class FaultInjector {
       case 'partition':
         world.network.partition(
           shuffle(
-            dice,
+            random,
             peers.map(({ index }) => index),
-          ).slice(0, 1 + dice.below(peers.length)),
+          ).slice(0, 1 + random.below(peers.length)),
         )
         return
       case 'cut':
-        world.network.link(peer.index, other.index, pick(dice, cuts) ?? {})
+        world.network.link(peer.index, other.index, pick(random, linkCuts) ?? {})
         return
       case 'clog':
-        world.network.clog(peer.index, other.index, dice.below(5_000))
+        world.network.clog(peer.index, other.index, random.below(5_000))
         return
       case 'weather':
-        this.#changeWeather()
+        this.#randomizeConditions()
         return
       case 'heal':
         world.network.heal()
         return
       default:
-        if (peer.isUp) this.#stepOf(peer, kind, dice)
+        if (peer.isUp) this.#stepOnPeer(peer, kind, random)
     }
   }
 
-  #stepOf(peer: BarePeer, kind: string, dice: Random): void {
-    const key = `key ${dice.below(8)}`
+  #stepOnPeer(peer: BarePeer, kind: string, random: Random): void {
+    const key = `key ${random.below(8)}`
     switch (kind) {
       case 'set':
-        return void peer.set(key, this.#value(dice.below(200)))
+        return void peer.set(key, this.#uniqueValue(random.below(200)))
       case 'expire':
-        return void peer.set(key, this.#value(dice.below(200)), dice.below(8_000))
+        return void peer.set(key, this.#uniqueValue(random.below(200)), random.below(8_000))
       case 'delete':
         return void peer.delete(key)
       case 'say': {
-        const number = dice.below(3)
-        return void peer.say(`event ${number}`, this.#value(dice.below(200)), dice.below(20_000), number < 2)
+        const number = random.below(3)
+        return void peer.say(`event ${number}`, this.#uniqueValue(random.below(200)), random.below(20_000), number < 2)
       }
       case 'burst':
-        for (let i = 0; i < 100; i++) peer.set(`key ${i}`, this.#value(dice.below(100)))
+        for (let i = 0; i < 100; i++) peer.set(`key ${i}`, this.#uniqueValue(random.below(100)))
         return
       case 'large':
-        return void peer.set(key, this.#value(10_000 + dice.below(500_000)))
+        return void peer.set(key, this.#uniqueValue(10_000 + random.below(500_000)))
       case 'crash':
         return peer.crash(false)
       case 'vanish':
@@ -305,25 +314,25 @@ class FaultInjector {
       case 'leave':
         return peer.leave()
       case 'pause':
-        return peer.machine.pause(dice.below(4_000))
+        return peer.machine.pause(random.below(4_000))
       case 'jump':
-        peer.machine.clockSkewMs += (dice.unit() - 0.5) * 7_200_000
+        peer.machine.clockSkewMs += (random.unit() - 0.5) * 7_200_000
         return
       default:
-        this.#layer?.step(kind, peer, dice)
+        this.#layer?.step(kind, peer, random)
     }
   }
 
   /** Draws new conditions for all links. */
-  #changeWeather(loss?: number): void {
-    const dice = this.#random.fork('weather')
-    const sometimes = (what: string, most: number): number => {
-      const drawn = happens(dice, 0.5) ? dice.unit() * most : 0
-      return this.#without.includes(what) ? 0 : drawn
+  #randomizeConditions(loss?: number): void {
+    const random = this.#random.fork('weather')
+    const sometimes = (what: string, max: number): number => {
+      const drawn = randomChance(random, 0.5) ? random.unit() * max : 0
+      return this.#excludedKinds.includes(what) ? 0 : drawn
     }
-    const leastMs = dice.unit() * 10
+    const minMs = random.unit() * 10
     this.cluster.world.network.set({
-      latencyMs: [leastMs, leastMs + dice.unit() * 50],
+      latencyMs: [minMs, minMs + random.unit() * 50],
       loss: loss ?? sometimes('loss', 0.3),
       duplication: sometimes('duplication', 0.1),
       reordering: sometimes('reordering', 0.1),
@@ -332,9 +341,9 @@ class FaultInjector {
   }
 
   /** Returns a value that no key or event had before: a number, then padding. */
-  #value(bytes: number): Uint8Array {
+  #uniqueValue(bytes: number): Uint8Array {
     const value = new Uint8Array(8 + bytes)
-    new DataView(value.buffer).setFloat64(0, ++this.#values)
+    new DataView(value.buffer).setFloat64(0, ++this.#valueCount)
     return value
   }
 }

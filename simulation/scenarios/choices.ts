@@ -1,5 +1,5 @@
 /** A scenario, as the command line lists it. */
-export interface Choice {
+export interface ScenarioInfo {
   readonly name: string
   /** Description for the help, one line. */
   readonly about: string
@@ -9,7 +9,7 @@ export interface Choice {
   readonly allWrite?: boolean
 }
 
-const ofChaos = ['count', 'steps', 'without', 'shrink', 'beside']
+const chaosOptions = ['count', 'steps', 'without', 'shrink', 'beside']
 
 /**
  * All scenarios, in the order of the help. They are apart from their code, so that the command line can list them
@@ -64,21 +64,21 @@ export const choices = {
   chaos: {
     name: 'chaos',
     about: 'check invariants and convergence under all kinds of random faults',
-    options: ofChaos,
+    options: chaosOptions,
   },
   signed: {
     name: 'signed',
     about: 'chaos with authenticated peers and signed logs',
-    options: ofChaos,
+    options: chaosOptions,
   },
   maps: {
     name: 'maps',
     about: 'chaos with all peers writing to the same shared map keys',
-    options: ofChaos,
+    options: chaosOptions,
   },
   dispatch: {
     name: 'dispatch',
     about: 'check that calls settle once, correctly and on time under faults',
-    options: ofChaos,
+    options: chaosOptions,
   },
-} satisfies Readonly<Record<string, Choice>>
+} satisfies Readonly<Record<string, ScenarioInfo>>

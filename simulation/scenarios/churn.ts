@@ -1,8 +1,8 @@
 import { pick } from '../../lib/common/pure/random.js'
 import type { BarePeer } from '../peers/bare-peer.js'
-import { Detection } from '../checks/detection.js'
-import { Memory } from '../checks/memory.js'
-import { Cluster, membershipTitle } from './cluster.js'
+import { DetectionCheck } from '../checks/detection.js'
+import { MemoryLeakCheck } from '../checks/memory.js'
+import { Cluster, membershipChartTitle } from './cluster.js'
 import { rounded } from './figures.js'
 import { choices } from './choices.js'
 import type { Scenario } from './scenario.js'
@@ -10,13 +10,13 @@ import type { Scenario } from './scenario.js'
 const settleMs = 5_000
 
 /** Mean interval between two changes. */
-const churnEveryMs = 250
+const churnIntervalMs = 250
 
 /** Time limit for convergence after the last change. */
-const convergeMaxMs = 60_000
+const convergenceTimeoutMs = 60_000
 
 /** Time limit for all peers to detect a crash. */
-const detectMaxMs = 10_000
+const detectionTimeoutMs = 10_000
 
 /** Short, so that the run also covers the removal of dead peers. */
 const forgetAfterMs = 20_000
@@ -27,7 +27,7 @@ const keys = 5
 /** Peers crash, leave and return all the time, while others set keys. No memory may leak. */
 export const churn: Scenario = {
   ...choices.churn,
-  chartTitle: membershipTitle,
+  chartTitle: membershipChartTitle,
   run(settings, progress) {
     const peers = settings.peers ?? 50
     const loss = settings.loss ?? 0.01
@@ -36,30 +36,30 @@ export const churn: Scenario = {
     const conditions = { loss, latencyMs }
     const cluster = new Cluster({ peers, seed: settings.seed, conditions, config: { forgetAfterMs } })
     const isAssembled = cluster.assemble(progress)
-    const memory = new Memory(cluster.world.checker.report)
-    const detection = cluster.world.checker.add((context) => new Detection(context, detectMaxMs))
-    const haveKeys = (peer: BarePeer): void => {
+    const memory = new MemoryLeakCheck(cluster.world.checker.report)
+    const detection = cluster.world.checker.add((context) => new DetectionCheck(context, detectionTimeoutMs))
+    const writeKeys = (peer: BarePeer): void => {
       for (let key = 0; key < keys; key++) peer.set(`key ${key}`, Uint8Array.of(0, key))
     }
-    cluster.peers.forEach(haveKeys)
+    cluster.peers.forEach(writeKeys)
     cluster.world.run(settleMs)
-    memory.begin()
+    memory.measureBaseline()
     for (let change = 0; change < changes; change++) {
       // the first peer stays up, so that returning peers always find a seed
       const peer = pick(cluster.random, cluster.peers.slice(1))
       if (peer === undefined) break
       if (!peer.isUp) cluster.start(peer)
       else if (cluster.random.below(2) === 0) {
-        detection.crashed(peer, cluster.world.up())
+        detection.recordCrash(peer, cluster.world.up())
         peer.crash(cluster.random.below(2) === 0)
       } else peer.leave()
       const writer = pick(cluster.random, cluster.peers)
       if (writer?.isUp === true) writer.set(`key ${change % keys}`, Uint8Array.of(change & 255, change >> 8))
-      cluster.world.run(churnEveryMs * 2 * cluster.random.unit())
+      cluster.world.run(churnIntervalMs * 2 * cluster.random.unit())
       progress(`change ${change + 1} of ${changes}`)
     }
     const endedMs = cluster.nowMs
-    const isConverged = cluster.converges(convergeMaxMs)
+    const isConverged = cluster.runUntilConverged(convergenceTimeoutMs)
     const convergedMs = rounded(cluster.nowMs - endedMs)
     cluster.world.run(forgetAfterMs + settleMs)
     const up = cluster.peers.filter((peer) => peer.isUp)
@@ -71,11 +71,11 @@ export const churn: Scenario = {
     for (const peer of cluster.peers) {
       if (peer.isUp) continue
       cluster.start(peer)
-      haveKeys(peer)
+      writeKeys(peer)
     }
-    const isWhole = cluster.converges(convergeMaxMs)
+    const isWhole = cluster.runUntilConverged(convergenceTimeoutMs)
     cluster.world.run(forgetAfterMs + settleMs)
-    memory.end()
+    memory.compareWithBaseline()
     const { falseDeaths } = detection
     return cluster.outcome(
       { peers, loss, changes, up: up.length, convergedMs, remembered, falseDeaths },

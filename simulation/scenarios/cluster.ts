@@ -2,37 +2,37 @@ import { defaultConfig, type GossipConfig } from '../../lib/gossip/config.js'
 import type { Notice } from '../../lib/gossip/effects.js'
 import type { Random } from '../../lib/common/pure/random.js'
 import { BarePeer } from '../peers/bare-peer.js'
-import { differences } from '../checks/convergence.js'
+import { findDifferences } from '../checks/convergence.js'
 import { standardChecks } from '../checks/standard.js'
 import type { Conditions } from '../world/conditions.js'
-import { nameOf } from '../world/machine.js'
-import { mixedReleases, type ReleaseOf, type Release } from '../release.js'
-import { withUnit } from '../report/labels.js'
-import { bootstrapMessage } from '../peers/bootstrap.js'
-import { noTraffic, since, total, type Count, type TrafficClass } from '../world/traffic.js'
+import { peerNameForIndex } from '../world/machine.js'
+import { mixedReleases, type ReleaseSelector, type Release } from '../release.js'
+import { formatWithUnit } from '../report/labels.js'
+import { encodeBootstrapMessage } from '../peers/bootstrap.js'
+import { createTrafficCounters, trafficSince, totalTraffic, type Count, type TrafficClass } from '../world/traffic.js'
 import { World, type SimulatedPeer } from '../world/world.js'
 import type { Action, CueListener } from './cues.js'
 import { rounded } from './figures.js'
-import type { Outcome, Progress } from './scenario.js'
+import type { Outcome, ProgressLogger } from './scenario.js'
 
 /** Number of seeds: all other peers join through them. */
-const seedsMax = 3
+const maxSeeds = 3
 
 /** Larger clusters do not join peer by peer, which takes most of a run: each peer receives the complete membership. */
-const joinedMax = 500
+const maxPeersWithoutBootstrap = 500
 
 /** The checks observe about as many ordered pairs of peers. */
-const watchedPairsMax = 40_000
+const maxWatchedPairs = 40_000
 
 /** First interval between two points of the curve. It doubles each time there are too many points. */
 const sampleMs = 100
-const samplesMax = 1_000
+const maxSamples = 1_000
 
 /** Time limit for all peers to find each other. */
-const joinMaxMs = 120_000
+const joinTimeoutMs = 120_000
 
 /** What the curve of a cluster shows, unless the scenario measures its own. */
-export const membershipTitle = 'Peers that consider each other alive, by time since startup'
+export const membershipChartTitle = 'Peers that consider each other alive, by time since startup'
 
 /** Settings of a cluster of bare peers. */
 export interface ClusterOptions {
@@ -57,14 +57,14 @@ export class Cluster {
   onNotice: (observer: SimulatedPeer, notice: Notice) => void = () => {}
   readonly #config: GossipConfig
   readonly #overrides: Partial<GossipConfig>
-  readonly #releaseOf: ReleaseOf
+  readonly #selectRelease: ReleaseSelector
   readonly #onCue: CueListener | undefined
   /** Number of other peers that each peer considers alive, by index. */
-  readonly #live: number[] = []
+  readonly #liveCounts: number[] = []
   /** Over time, share of ordered pairs of running peers in which the first considers the second alive. */
   #curve: (readonly [number, number])[] = [[0, 0]]
   #sampleMs = sampleMs
-  #sentBefore = noTraffic()
+  #sentBefore = createTrafficCounters()
   /** Whether peers start without seeds, because they will receive the complete membership. */
   #awaitsBootstrap: boolean
 
@@ -72,24 +72,25 @@ export class Cluster {
     this.world = new World({
       seed: options.seed,
       checks: standardChecks,
-      watchEvery: options.watchesAll === true ? 1 : Math.ceil(options.peers ** 2 / watchedPairsMax),
+      watchEvery: options.watchesAll === true ? 1 : Math.ceil(options.peers ** 2 / maxWatchedPairs),
       ...(options.conditions === undefined ? {} : { conditions: options.conditions }),
     })
     this.random = this.world.random.fork('scenario')
     this.#overrides = options.config ?? {}
     this.#config = { ...defaultConfig, ...this.#overrides }
-    this.#releaseOf = mixedReleases(options.seed, options.beside)
+    this.#selectRelease = mixedReleases(options.seed, options.beside)
     this.#onCue = options.onCue
-    this.#awaitsBootstrap = options.peers > joinedMax
+    this.#awaitsBootstrap = options.peers > maxPeersWithoutBootstrap
     this.world.onNotices = (observer, notices) => {
       for (const notice of notices) {
-        if (notice.kind === 'peer:start') this.#live[observer.index] = (this.#live[observer.index] ?? 0) + 1
-        else if (notice.kind === 'peer:stop') this.#live[observer.index] = (this.#live[observer.index] ?? 0) - 1
+        if (notice.kind === 'peer:start') this.#liveCounts[observer.index] = (this.#liveCounts[observer.index] ?? 0) + 1
+        else if (notice.kind === 'peer:stop')
+          this.#liveCounts[observer.index] = (this.#liveCounts[observer.index] ?? 0) - 1
         this.onNotice(observer, notice)
       }
     }
-    for (let i = 0; i < options.peers; i++) this.add()
-    this.#sampleLater()
+    for (let i = 0; i < options.peers; i++) this.addPeer()
+    this.#scheduleSample()
   }
 
   /** Virtual milliseconds since the start. */
@@ -103,12 +104,12 @@ export class Cluster {
   }
 
   /** Adds a peer without starting it. */
-  add(): BarePeer {
+  addPeer(): BarePeer {
     const index = this.peers.length
     const seeds = [0, 1, 2]
-      .slice(0, seedsMax)
+      .slice(0, maxSeeds)
       .filter((seed) => seed !== index)
-      .map(nameOf)
+      .map(peerNameForIndex)
     const peer = new BarePeer(this.world, seeds, this.#config)
     this.peers.push(peer)
     return peer
@@ -116,8 +117,8 @@ export class Cluster {
 
   /** Starts a peer. */
   start(peer: BarePeer): void {
-    this.#live[peer.index] = 0
-    const { Gossip, defaultConfig: defaults } = this.#releaseOf(peer.index, peer.epoch)
+    this.#liveCounts[peer.index] = 0
+    const { Gossip, defaultConfig: defaults } = this.#selectRelease(peer.index, peer.epoch)
     peer.start({ Gossip, config: { ...defaults, ...this.#overrides } }, this.#awaitsBootstrap)
   }
 
@@ -125,32 +126,32 @@ export class Cluster {
    * Starts all peers within a second and waits until each knows all others. False: they did not within the limit.
    * `progress` also receives the virtual time at intervals, for the rest of the run.
    */
-  assemble(progress: Progress): boolean {
+  assemble(progress: ProgressLogger): boolean {
     this.world.onProgress = () => {
-      const sent = withUnit(total(this.world.traffic).messages, 'messages')
+      const sent = formatWithUnit(totalTraffic(this.world.traffic).messages, 'messages')
       progress(`${(this.nowMs / 1_000).toFixed(3)} s of virtual time, ${sent} sent`)
     }
     for (const peer of this.peers) {
       this.world.time.after(this.random.unit() * 1_000_000, { run: () => this.start(peer) })
     }
     if (this.#awaitsBootstrap) this.world.time.after(1_000_000, { run: () => this.#bootstrap(progress) })
-    const untilMs = this.nowMs + joinMaxMs
+    const untilMs = this.nowMs + joinTimeoutMs
     while (this.nowMs < untilMs) {
       if (this.world.runUntil(() => this.peers.every(({ isUp }) => isUp) && this.isComplete(), 1_000, 100)) return true
-      const known = (this.#live.reduce((sum, live) => sum + live, 0) / this.peers.length).toFixed(1)
+      const known = (this.#liveCounts.reduce((sum, live) => sum + live, 0) / this.peers.length).toFixed(1)
       progress(`${Math.round(this.nowMs / 1_000)} s: a peer knows ${known} of ${this.peers.length - 1} others`)
     }
     return false
   }
 
-  #bootstrap(progress: Progress): void {
+  #bootstrap(progress: ProgressLogger): void {
     this.#awaitsBootstrap = false
     const newPeers = this.peers.map(({ name, gossip }) => ({ name, incarnation: gossip.view.incarnation }))
-    const message = bootstrapMessage(newPeers, this.#config)
+    const message = encodeBootstrapMessage(newPeers, this.#config)
     // the first peer cannot receive a message from itself
-    const forFirst = bootstrapMessage(newPeers.toReversed(), this.#config)
+    const forFirst = encodeBootstrapMessage(newPeers.toReversed(), this.#config)
     for (const [i, peer] of this.peers.entries()) {
-      peer.transport?.frameArrives(i === 0 ? forFirst : message, nameOf(0))
+      peer.transport?.frameArrives(i === 0 ? forFirst : message, peerNameForIndex(0))
       if ((i + 1) % 1_000 === 0) progress(`${i + 1} peers know all others`)
     }
   }
@@ -158,19 +159,19 @@ export class Cluster {
   /** Whether each running peer considers as many peers alive as there are others. */
   isComplete(): boolean {
     const up = this.peers.filter((peer) => peer.isUp)
-    return up.length > 0 && up.every((peer) => this.#live[peer.index] === up.length - 1)
+    return up.length > 0 && up.every((peer) => this.#liveCounts[peer.index] === up.length - 1)
   }
 
   /** Advances time until all running peers agree, at most by `maxMs`. False: they still differ. */
-  converges(maxMs: number): boolean {
-    return this.world.runUntil(() => differences(this.world.up(), 1).length === 0, maxMs, 100)
+  runUntilConverged(maxMs: number): boolean {
+    return this.world.runUntil(() => findDifferences(this.world.up(), 1).length === 0, maxMs, 100)
   }
 
   /** Traffic since the last call. */
   sent(): Record<TrafficClass, Count> {
     const before = this.#sentBefore
-    this.#sentBefore = since(this.world.traffic, noTraffic())
-    return since(this.world.traffic, before)
+    this.#sentBefore = trafficSince(this.world.traffic, createTrafficCounters())
+    return trafficSince(this.world.traffic, before)
   }
 
   /** Builds the result of a scenario. */
@@ -187,20 +188,20 @@ export class Cluster {
     for (const { isUp, index } of this.peers) {
       if (!isUp) continue
       up++
-      known += this.#live[index] ?? 0
+      known += this.#liveCounts[index] ?? 0
     }
     if (up > 1) this.#curve.push([this.nowMs, Math.min(1, rounded(known / (up * (up - 1))))])
   }
 
-  #sampleLater(): void {
+  #scheduleSample(): void {
     this.world.time.after(this.#sampleMs * 1_000, {
       run: () => {
         this.#sample()
-        if (this.#curve.length > samplesMax) {
+        if (this.#curve.length > maxSamples) {
           this.#curve = this.#curve.filter((_, i) => i % 2 === 0)
           this.#sampleMs *= 2
         }
-        this.#sampleLater()
+        this.#scheduleSample()
       },
     })
   }

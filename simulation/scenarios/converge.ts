@@ -1,18 +1,18 @@
 import type { BarePeer } from '../peers/bare-peer.js'
 import { Cluster } from './cluster.js'
-import { growth, quantile, rounded } from './figures.js'
+import { cumulativeCurve, quantile, rounded } from './figures.js'
 import { choices } from './choices.js'
 import type { Scenario } from './scenario.js'
-import { total } from '../world/traffic.js'
+import { totalTraffic } from '../world/traffic.js'
 
 /** Interval between two updates, long enough for the first to reach all peers. */
-const updateEveryMs = 500
+const updateIntervalMs = 500
 
 /** Wait before the first update, so that traffic by joining is over. */
 const settleMs = 10_000
 
 /** Time limit for all updates to reach all peers. */
-const updateMaxMs = 60_000
+const deliveryTimeoutMs = 60_000
 
 const valueBytes = 100
 
@@ -34,14 +34,14 @@ export const converge: Scenario = {
     const isAssembled = cluster.assemble(progress)
     cluster.world.run(settleMs)
     cluster.sent()
-    const beganMs = cluster.nowMs
+    const startMs = cluster.nowMs
     const setAtMs: number[] = []
-    const tookMs = new Float64Array(updates * (peers - 1))
+    const latenciesMs = new Float64Array(updates * (peers - 1))
     let reached = 0
     cluster.onNotice = (_, notice) => {
       if (notice.kind !== 'set') return
       const update = Number(notice.key.slice(1))
-      tookMs[reached++] = cluster.nowMs - (setAtMs[update] ?? 0)
+      latenciesMs[reached++] = cluster.nowMs - (setAtMs[update] ?? 0)
     }
     for (let update = 0; update < updates; update++) {
       const value = new Uint8Array(valueBytes).map(() => cluster.random.below(256))
@@ -50,13 +50,13 @@ export const converge: Scenario = {
       const key = `u${update}`
       cluster.cue({ kind: 'set', origin, key, value })
       origin.set(key, value)
-      cluster.world.run(updateEveryMs)
+      cluster.world.run(updateIntervalMs)
       progress(`update ${update + 1} of ${updates}: ${reached} of ${(update + 1) * (peers - 1)} reached`)
     }
-    const isConverged = cluster.world.runUntil(() => reached === updates * (peers - 1), updateMaxMs)
+    const isConverged = cluster.world.runUntil(() => reached === updates * (peers - 1), deliveryTimeoutMs)
     const sent = cluster.sent()
-    const seconds = (cluster.nowMs - beganMs) / 1_000
-    const reachedMs = tookMs.subarray(0, reached)
+    const seconds = (cluster.nowMs - startMs) / 1_000
+    const reachedMs = latenciesMs.subarray(0, reached)
     const p50Ms = rounded(quantile(reachedMs, 0.5))
     return cluster.outcome(
       {
@@ -67,10 +67,10 @@ export const converge: Scenario = {
         p99Ms: rounded(quantile(reachedMs, 0.99)),
         maxMs: rounded(reachedMs.at(-1) ?? 0),
         messagesPerPeerPerUpdate: rounded(sent.news.messages / peers / updates),
-        bytesPerPeerPerSecond: rounded(total(sent).bytes / peers / seconds),
+        bytesPerPeerPerSecond: rounded(totalTraffic(sent).bytes / peers / seconds),
       },
       isAssembled && isConverged,
-      growth(reachedMs, tookMs.length),
+      cumulativeCurve(reachedMs, latenciesMs.length),
     )
   },
 }

@@ -1,22 +1,22 @@
 import type { BarePeer } from '../peers/bare-peer.js'
-import { Detection } from '../checks/detection.js'
+import { DetectionCheck } from '../checks/detection.js'
 import type { ObservedPeer } from '../checks/checker.js'
 import { Cluster } from './cluster.js'
-import { growth, quantile, rounded } from './figures.js'
+import { cumulativeCurve, quantile, rounded } from './figures.js'
 import { choices } from './choices.js'
 import type { Scenario } from './scenario.js'
 
 const settleMs = 10_000
 
 /** Time limit for all peers to detect a crash. */
-const detectMaxMs = 30_000
+const maxDetectMs = 30_000
 
 /** Wait after the last detection, and again after the restart. */
-const restMs = 3_000
+const restartDelayMs = 3_000
 
 /** Mean interval and longest duration of the stalls of a pausing peer. */
-const stallEveryMs = 10_000
-const stallMaxMs = 1_000
+const stallIntervalMs = 10_000
+const maxStallMs = 1_000
 
 /**
  * Measures how long all survivors take to detect a host that falls silent, and how often they declare a running peer
@@ -40,34 +40,34 @@ export const crash: Scenario = {
       onCue,
     })
     const stalledMs = ({ index }: ObservedPeer): number => cluster.peers[index]?.machine.stalledMs ?? 0
-    const detection = cluster.world.checker.add((context) => new Detection(context, detectMaxMs, stalledMs))
+    const detection = cluster.world.checker.add((context) => new DetectionCheck(context, maxDetectMs, stalledMs))
     const isAssembled = cluster.assemble(progress)
     cluster.world.run(settleMs)
     const falseBefore = { verdicts: detection.falseVerdicts, deaths: detection.falseDeaths }
-    const beganMs = cluster.nowMs
-    for (const peer of cluster.peers.slice(0, Math.round(peers * pausing))) stallNowAndThen(cluster, peer)
+    const startMs = cluster.nowMs
+    for (const peer of cluster.peers.slice(0, Math.round(peers * pausing))) scheduleRandomStalls(cluster, peer)
     const detectMs: number[] = []
     let isConverged = isAssembled
     for (let i = 0; i < crashes; i++) {
       const victim = cluster.peers[cluster.random.below(peers)] as BarePeer
-      detection.crashed(victim, cluster.world.up())
+      detection.recordCrash(victim, cluster.world.up())
       cluster.cue({ kind: 'crash', victim })
       victim.crash()
       const death = detection.deaths.at(-1)
-      const isNoticed = cluster.world.runUntil(() => death?.waiting.size === 0, detectMaxMs + 2_000)
+      const isNoticed = cluster.world.runUntil(() => death?.waiting.size === 0, maxDetectMs + 2_000)
       isConverged &&= isNoticed
-      detectMs.push(Math.max(0, ...(death?.tookMs ?? [])))
-      cluster.world.run(restMs * (0.5 + cluster.random.unit()))
+      detectMs.push(Math.max(0, ...(death?.detectionTimesMs ?? [])))
+      cluster.world.run(restartDelayMs * (0.5 + cluster.random.unit()))
       cluster.start(victim)
-      cluster.world.run(restMs)
+      cluster.world.run(restartDelayMs)
       progress(`crash ${i + 1} of ${crashes}: detected by all after ${Math.round(detectMs.at(-1) ?? 0)} ms`)
     }
-    const untilMs = beganMs + (settings.seconds ?? 0) * 1_000
+    const untilMs = startMs + (settings.seconds ?? 0) * 1_000
     while (cluster.nowMs < untilMs) {
       cluster.world.run(Math.min(10_000, untilMs - cluster.nowMs))
-      progress(`${Math.round((cluster.nowMs - beganMs) / 1_000)} of ${settings.seconds} s`)
+      progress(`${Math.round((cluster.nowMs - startMs) / 1_000)} of ${settings.seconds} s`)
     }
-    const all = detection.deaths.flatMap((death) => death.tookMs).sort((a, b) => a - b)
+    const all = detection.deaths.flatMap((death) => death.detectionTimesMs).sort((a, b) => a - b)
     const detectP50Ms = rounded(quantile(detectMs, 0.5))
     return cluster.outcome(
       {
@@ -76,22 +76,24 @@ export const crash: Scenario = {
         crashes,
         detectP50Ms,
         detectMaxMs: rounded(detectMs.at(-1) ?? 0),
-        detectWithStallsMaxMs: rounded(Math.max(0, ...detection.deaths.map((death) => death.tookWithStallsMs))),
+        detectWithStallsMaxMs: rounded(
+          Math.max(0, ...detection.deaths.map((death) => death.lastDetectionWithStallsMs)),
+        ),
         falseDeaths: detection.falseDeaths - falseBefore.deaths,
         falseVerdicts: detection.falseVerdicts - falseBefore.verdicts,
-        peerHours: rounded(((cluster.nowMs - beganMs) / 3_600_000) * peers),
+        peerHours: rounded(((cluster.nowMs - startMs) / 3_600_000) * peers),
       },
       isConverged,
-      growth(all, crashes * (peers - 1)),
+      cumulativeCurve(all, crashes * (peers - 1)),
     )
   },
 }
 
-function stallNowAndThen(cluster: Cluster, peer: BarePeer): void {
-  cluster.world.time.after(cluster.random.unit() * 2 * stallEveryMs * 1_000, {
+function scheduleRandomStalls(cluster: Cluster, peer: BarePeer): void {
+  cluster.world.time.after(cluster.random.unit() * 2 * stallIntervalMs * 1_000, {
     run: () => {
-      peer.machine.pause(cluster.random.unit() * stallMaxMs)
-      stallNowAndThen(cluster, peer)
+      peer.machine.pause(cluster.random.unit() * maxStallMs)
+      scheduleRandomStalls(cluster, peer)
     },
   })
 }

@@ -5,7 +5,7 @@ import type { World } from '../world/world.js'
 export type Action =
   | { readonly kind: 'set'; readonly origin: BarePeer; readonly key: string; readonly value: Uint8Array }
   | { readonly kind: 'crash'; readonly victim: BarePeer }
-  | { readonly kind: 'join'; readonly newcomer: BarePeer; readonly keys: number }
+  | { readonly kind: 'join'; readonly joiner: BarePeer; readonly keys: number }
   | { readonly kind: 'cut'; readonly sides: readonly [readonly BarePeer[], readonly BarePeer[]] }
   /** Each peer sets this number of keys. */
   | { readonly kind: 'write'; readonly keys: number }

@@ -1,12 +1,12 @@
-import { happens, pick, seededRandom, shuffle, type Random } from '../../lib/common/pure/random.js'
+import { randomChance, pick, seededRandom, shuffle, type Random } from '../../lib/common/pure/random.js'
 import type { Telepathine } from '../../lib/telepathine.js'
 import type { Call, CallError, CallOptions, Dispatcher, DispatcherOptions } from '../../lib/work/index.js'
-import { Dispatch, type Gauges } from '../checks/dispatch.js'
+import { DispatchCheck, type Gauges } from '../checks/dispatch.js'
 import type { Conditions } from '../world/conditions.js'
 import type { Violation } from '../checks/checker.js'
-import { mixedReleases, present, releaseIn, type Release } from '../release.js'
+import { mixedReleases, present, loadRelease, type Release } from '../release.js'
 import { Simulation } from '../simulation.js'
-import { growth, quantile, rounded } from './figures.js'
+import { cumulativeCurve, quantile, rounded } from './figures.js'
 import { choices } from './choices.js'
 import type { Outcome, Scenario, Settings } from './scenario.js'
 
@@ -25,20 +25,20 @@ const kinds = [
   'withdraw',
   'stop',
 ] as const
-type Kind = (typeof kinds)[number]
+type StepKind = (typeof kinds)[number]
 
 /** The services of every peer, with `[concurrency, queue]`. Both are low, so that overload occurs. */
 const services = ['quick', 'slow', 'narrow'] as const
 const slots = { quick: [64, 64], slow: [16, 8], narrow: [2, 2] } as const
 
-const callsMax = 60
-const pendingMax = 40
-const timeoutMsMax = 3_000
+const maxBurstCalls = 60
+const maxPending = 40
+const maxTimeoutMs = 3_000
 /** Time after the last fault in which all calls must end. */
-const quietMs = 60_000
+const settleMs = 60_000
 
 /** Settings that a cut applies to a link. */
-const cuts: readonly Partial<Conditions>[] = [
+const linkCuts: readonly Partial<Conditions>[] = [
   { datagrams: false },
   { streams: false },
   { datagrams: false, streams: false },
@@ -53,7 +53,7 @@ export const dispatch: Scenario = {
   chartTitle: 'Calls that have finished, by time since they were made',
   chartScale: 'logarithmic',
   async run(settings, progress) {
-    const beside = settings.beside === undefined ? undefined : await releaseIn(settings.beside)
+    const beside = settings.beside === undefined ? undefined : await loadRelease(settings.beside)
     const run = new DispatchRun(settings, beside)
     await run.sim.run(3_000)
     await run.injectFaults(progress)
@@ -72,55 +72,58 @@ interface DispatchNode {
 
 class DispatchRun {
   readonly sim: Simulation
-  readonly #beside: Release | undefined
+  readonly #otherRelease: Release | undefined
   readonly #random: Random
-  readonly #check: Dispatch
-  readonly #found: Violation[] = []
-  readonly #kinds: readonly Kind[]
+  readonly #check: DispatchCheck
+  readonly #violations: Violation[] = []
+  readonly #kinds: readonly StepKind[]
   readonly #steps: number
-  readonly #everyMs: number
+  readonly #meanIntervalMs: number
   readonly #nodes: DispatchNode[] = []
-  readonly #without: readonly string[]
-  readonly #codes = new Map<string, number>()
-  readonly #tookMs: number[] = []
-  readonly #beganMs: number
-  #isWell = false
+  readonly #excludedKinds: readonly string[]
+  readonly #outcomeCounts = new Map<string, number>()
+  readonly #latenciesMs: number[] = []
+  readonly #startMs: number
+  #hasRecovered = false
   #calls = 0
   #executions = 0
-  #taken = 0
+  #stepsDone = 0
 
   constructor(settings: Settings, beside: Release | undefined) {
     const random = seededRandom(settings.seed).fork('dispatch')
     this.#random = random
-    this.#without = settings.without
+    this.#excludedKinds = settings.without
     const peers = settings.peers ?? 3 + random.below(8)
-    const loss = settings.loss ?? (happens(random, 0.5) ? random.unit() * 0.1 : 0)
+    const loss = settings.loss ?? (randomChance(random, 0.5) ? random.unit() * 0.1 : 0)
     const { seed, latencyMs = [0.5, 1.5] as const } = settings
-    this.#beside = beside
+    this.#otherRelease = beside
     this.sim = new Simulation({ peers, seed, loss, latencyMs, releaseOf: mixedReleases(seed, beside) })
-    this.#beganMs = this.sim.now()
-    this.#check = new Dispatch({
+    this.#startMs = this.sim.now()
+    this.#check = new DispatchCheck({
       nowMs: () => this.sim.now(),
       report: (invariant, who, expected, found) =>
-        void this.#found.push({ invariant, atMs: this.sim.now(), peers: who, expected, found }),
+        void this.#violations.push({ invariant, atMs: this.sim.now(), peers: who, expected, found }),
     })
-    const mixture = kinds.filter((kind) => kind === 'restart' || !happens(random, 0.35))
+    const mixture = kinds.filter((kind) => kind === 'restart' || !randomChance(random, 0.35))
     this.#kinds = mixture.filter((kind) => !settings.without.includes(kind))
-    this.#everyMs = 5 + random.below(60)
-    this.#steps = Math.min(settings.steps ?? Infinity, Math.round((10_000 + random.below(20_000)) / this.#everyMs))
-    for (let i = 0; i < peers; i++) this.#nodes.push(this.#node(i))
+    this.#meanIntervalMs = 5 + random.below(60)
+    this.#steps = Math.min(
+      settings.steps ?? Infinity,
+      Math.round((10_000 + random.below(20_000)) / this.#meanIntervalMs),
+    )
+    for (let i = 0; i < peers; i++) this.#nodes.push(this.#createNode(i))
   }
 
   /** Carries out all steps: calls, and faults between them. */
   async injectFaults(progress: (line: string) => void): Promise<void> {
-    for (; this.#taken < this.#steps; this.#taken++) {
-      const dice = this.#random.fork(String(this.#taken))
-      await this.sim.run(this.#everyMs * 2 * dice.unit())
+    for (; this.#stepsDone < this.#steps; this.#stepsDone++) {
+      const random = this.#random.fork(String(this.#stepsDone))
+      await this.sim.run(this.#meanIntervalMs * 2 * random.unit())
       this.#sweep()
-      const index = dice.below(this.#nodes.length)
-      if (happens(dice, 0.9)) this.#callFrom(index, dice)
-      else this.#step(pick(dice, this.#kinds), index, dice)
-      progress(`${this.#taken} of ${this.#steps} steps, ${this.#check.settled} calls settled`)
+      const index = random.below(this.#nodes.length)
+      if (randomChance(random, 0.9)) this.#callFrom(index, random)
+      else this.#step(pick(random, this.#kinds), index, random)
+      progress(`${this.#stepsDone} of ${this.#steps} steps, ${this.#check.settled} calls settled`)
     }
   }
 
@@ -129,55 +132,55 @@ class DispatchRun {
     this.sim.heal()
     this.sim.network.set({ latencyMs: [0.5, 1.5], loss: 0, duplication: 0, reordering: 0, corruption: 0 })
     for (const [index, { isUp }] of this.#nodes.entries()) if (!isUp) this.#restart(index)
-    await this.sim.run(quietMs)
+    await this.sim.run(settleMs)
     this.#sweep()
-    for (const [index, node] of this.#nodes.entries()) this.#check.quiet(this.#name(index), this.#gauges(node))
+    for (const [index, node] of this.#nodes.entries()) this.#check.checkIdle(this.#name(index), this.#gauges(node))
     const task: Task = { id: 0, ms: 1 }
-    const asked = this.#nodes.flatMap(({ work }) => services.map((service) => work.request(service, task)))
-    let answered = 0
-    for (const call of asked)
+    const requests = this.#nodes.flatMap(({ work }) => services.map((service) => work.request(service, task)))
+    let succeeded = 0
+    for (const call of requests)
       call.then(
-        () => answered++,
+        () => succeeded++,
         () => undefined,
       )
     await this.sim.run(1_000)
-    this.#isWell = answered === asked.length
+    this.#hasRecovered = succeeded === requests.length
   }
 
   outcome(): Outcome {
     const figures: Outcome['figures'] = {
       peers: this.#nodes.length,
-      steps: this.#taken,
+      steps: this.#stepsDone,
       calls: this.#calls,
       begun: this.#executions,
-      outcomes: Object.fromEntries([...this.#codes].sort(([a], [b]) => (a < b ? -1 : 1))),
-      p50Ms: rounded(quantile(this.#tookMs, 0.5)),
-      maxMs: rounded(quantile(this.#tookMs, 1)),
+      outcomes: Object.fromEntries([...this.#outcomeCounts].sort(([a], [b]) => (a < b ? -1 : 1))),
+      p50Ms: rounded(quantile(this.#latenciesMs, 0.5)),
+      maxMs: rounded(quantile(this.#latenciesMs, 1)),
     }
     return {
       figures,
-      violations: [...this.#found, ...this.sim.violations],
-      isConverged: this.#isWell,
-      virtualMs: this.sim.now() - this.#beganMs,
+      violations: [...this.#violations, ...this.sim.violations],
+      isConverged: this.#hasRecovered,
+      virtualMs: this.sim.now() - this.#startMs,
       trace: this.sim.trace,
-      curve: growth(
-        this.#tookMs.toSorted((a, b) => a - b),
-        this.#tookMs.length,
+      curve: cumulativeCurve(
+        this.#latenciesMs.toSorted((a, b) => a - b),
+        this.#latenciesMs.length,
       ),
     }
   }
 
-  #node(index: number): DispatchNode {
-    const work = this.#dispatcher(index, { maxPending: pendingMax })
+  #createNode(index: number): DispatchNode {
+    const work = this.#createDispatcher(index, { maxPending })
     for (const service of services) this.#serve(index, work, service)
     return { work, stopping: new Set(), isUp: true }
   }
 
   /** Creates a dispatcher of the same release as the peer. */
-  #dispatcher(index: number, options?: DispatcherOptions): Dispatcher {
+  #createDispatcher(index: number, options?: DispatcherOptions): Dispatcher {
     const peer = this.sim.peers[index] as Telepathine
-    const isBeside = this.#beside !== undefined && peer instanceof this.#beside.Telepathine
-    return new (isBeside ? this.#beside : present).Dispatcher(peer, options)
+    const isOtherRelease = this.#otherRelease !== undefined && peer instanceof this.#otherRelease.Telepathine
+    return new (isOtherRelease ? this.#otherRelease : present).Dispatcher(peer, options)
   }
 
   #serve(index: number, work: Dispatcher, service: keyof typeof slots): void {
@@ -188,7 +191,7 @@ class DispatchRun {
       async ({ id, ms, fails, padding }: Task, call: Call) => {
         if (id !== 0) {
           this.#executions++
-          this.#check.executed(id, peer.name)
+          this.#check.recordExecution(id, peer.name)
         }
         if (ms > 0) await new Promise<void>((resolve) => peer.after(ms, () => resolve()))
         if (fails) throw new Error(`as asked, ${call.attempt}`)
@@ -199,9 +202,9 @@ class DispatchRun {
   }
 
   #restart(index: number): void {
-    this.#check.abandoned(this.#name(index))
+    this.#check.abandonCalls(this.#name(index))
     this.sim.restart(index)
-    this.#nodes[index] = this.#node(index)
+    this.#nodes[index] = this.#createNode(index)
   }
 
   #name(index: number): string {
@@ -210,115 +213,115 @@ class DispatchRun {
 
   #gauges({ work, stopping }: DispatchNode): Gauges {
     const { pending, inflight, heldBytes } = work.stats
-    const slotsMax = services.reduce((sum, service) => sum + slots[service][0] + slots[service][1], 0)
+    const maxSlots = services.reduce((sum, service) => sum + slots[service][0] + slots[service][1], 0)
     const dispatchers = 1 + stopping.size
     // the dispatchers of one peer share all gauges except their admission queues
     const waiting = [work, ...stopping].reduce((sum, { stats }) => sum + stats.waiting, 0)
     return {
       pending,
       waiting,
-      pendingMax: pendingMax * dispatchers,
+      maxPending: maxPending * dispatchers,
       inflight,
-      inflightMax: slotsMax * dispatchers,
+      maxInflight: maxSlots * dispatchers,
       heldBytes,
-      heldBytesMax: 256 << 20,
+      maxHeldBytes: 256 << 20,
     }
   }
 
   #sweep(): void {
     for (const [index, node] of this.#nodes.entries()) {
-      if (node.isUp) this.#check.swept(this.#name(index), this.#gauges(node))
+      if (node.isUp) this.#check.checkDispatcher(this.#name(index), this.#gauges(node))
     }
   }
 
-  #callFrom(index: number, dice: Random): void {
+  #callFrom(index: number, random: Random): void {
     const { work, isUp } = this.#nodes[index] as DispatchNode
     if (!isUp) return
-    for (let i = dice.below(happens(dice, 0.1) ? callsMax : 4); i >= 0; i--) {
+    for (let i = random.below(randomChance(random, 0.1) ? maxBurstCalls : 4); i >= 0; i--) {
       const id = ++this.#calls
-      const timeout = 1 + dice.below(timeoutMsMax)
-      const idempotent = happens(dice, 0.3)
-      const isLarge = happens(dice, 0.03)
-      const controller = happens(dice, 0.1) ? new AbortController() : undefined
-      const options: CallOptions = { timeout, idempotent, wait: happens(dice, 0.3) }
-      if (happens(dice, 0.2)) options.probe = 2 + dice.below(2)
+      const timeout = 1 + random.below(maxTimeoutMs)
+      const idempotent = randomChance(random, 0.3)
+      const isLarge = randomChance(random, 0.03)
+      const controller = randomChance(random, 0.1) ? new AbortController() : undefined
+      const options: CallOptions = { timeout, idempotent, wait: randomChance(random, 0.3) }
+      if (randomChance(random, 0.2)) options.probe = 2 + random.below(2)
       if (controller !== undefined) options.signal = controller.signal
       const task: Task = {
         id,
-        ms: happens(dice, 0.3) ? 0 : dice.below(300),
-        fails: happens(dice, 0.05),
-        padding: isLarge ? new Uint8Array(dice.below(400_000)) : undefined,
+        ms: randomChance(random, 0.3) ? 0 : random.below(300),
+        fails: randomChance(random, 0.05),
+        padding: isLarge ? new Uint8Array(random.below(400_000)) : undefined,
       }
-      const beganMs = this.sim.now()
+      const startMs = this.sim.now()
       const peer = this.sim.peers[index]
       const caller = this.#name(index)
-      this.#check.made({ id, caller, idempotent, dueMs: beganMs + timeout })
-      const settles = (outcome: string, settled: Parameters<Dispatch['settles']>[1]): void => {
+      this.#check.made({ id, caller, idempotent, dueMs: startMs + timeout })
+      const recordOutcome = (outcome: string, settled: Parameters<DispatchCheck['recordOutcome']>[1]): void => {
         // ignore outcomes of an instance that a restart has replaced
         if (this.sim.peers[index] !== peer) return
-        this.#codes.set(outcome, (this.#codes.get(outcome) ?? 0) + 1)
-        this.#tookMs.push(this.sim.now() - beganMs)
-        this.#check.settles(id, settled)
+        this.#outcomeCounts.set(outcome, (this.#outcomeCounts.get(outcome) ?? 0) + 1)
+        this.#latenciesMs.push(this.sim.now() - startMs)
+        this.#check.recordOutcome(id, settled)
       }
-      work.request<{ id: number }>(pick(dice, services) ?? 'quick', task, options).then(
-        (value) => settles('ok', { value: value.id }),
-        (error: CallError) => settles(error.code, { code: error.code, maybeExecuted: error.maybeExecuted }),
+      work.request<{ id: number }>(pick(random, services) ?? 'quick', task, options).then(
+        (value) => recordOutcome('ok', { value: value.id }),
+        (error: CallError) => recordOutcome(error.code, { code: error.code, maybeExecuted: error.maybeExecuted }),
       )
-      if (controller !== undefined) this.sim.peers[index]?.after(dice.below(200), () => controller.abort())
+      if (controller !== undefined) this.sim.peers[index]?.after(random.below(200), () => controller.abort())
     }
   }
 
-  #step(kind: Kind | undefined, index: number, dice: Random): void {
+  #step(kind: StepKind | undefined, index: number, random: Random): void {
     const node = this.#nodes[index] as DispatchNode
-    const other = dice.below(this.#nodes.length)
+    const other = random.below(this.#nodes.length)
     const { network } = this.sim
     switch (kind) {
       case 'restart':
         return node.isUp ? undefined : this.#restart(index)
       case 'partition':
-        return this.sim.partition(shuffle(dice, [...this.#nodes.keys()]).slice(0, 1 + other))
+        return this.sim.partition(shuffle(random, [...this.#nodes.keys()]).slice(0, 1 + other))
       case 'cut':
-        return network.link(index, other, pick(dice, cuts) ?? {})
+        return network.link(index, other, pick(random, linkCuts) ?? {})
       case 'clog':
-        return network.clog(index, other, dice.below(3_000))
+        return network.clog(index, other, random.below(3_000))
       case 'weather': {
-        const leastMs = dice.unit() * 10
-        const loss = this.#without.includes('loss') ? 0 : dice.unit() * 0.2
-        return network.set({ latencyMs: [leastMs, leastMs + dice.unit() * 30], loss })
+        const minMs = random.unit() * 10
+        const loss = this.#excludedKinds.includes('loss') ? 0 : random.unit() * 0.2
+        return network.set({ latencyMs: [minMs, minMs + random.unit() * 30], loss })
       }
       case 'heal':
         return this.sim.heal()
       default:
-        if (node.isUp && kind !== undefined) this.#stepOf(kind, index, node, dice)
+        if (node.isUp && kind !== undefined) this.#stepOnNode(kind, index, node, random)
     }
   }
 
-  #stepOf(kind: Kind, index: number, node: DispatchNode, dice: Random): void {
+  #stepOnNode(kind: StepKind, index: number, node: DispatchNode, random: Random): void {
     switch (kind) {
       case 'crash':
       case 'vanish':
         node.isUp = false
-        this.#check.abandoned(this.#name(index))
+        this.#check.abandonCalls(this.#name(index))
         return this.sim.crash(index, { silent: kind === 'vanish' })
       case 'leave':
         node.isUp = false
         return void this.sim.peers[index]?.stop()
       case 'pause': {
-        const ms = dice.below(2_000)
-        this.#check.stalls(this.#name(index), this.sim.now() + ms)
+        const ms = random.below(2_000)
+        this.#check.recordStall(this.#name(index), this.sim.now() + ms)
         return this.sim.pause(index, ms)
       }
       case 'withdraw': {
         // stopping a second dispatcher withdraws only its own services, and does not affect the first
-        const second = this.#dispatcher(index)
-        second.serve(`visit ${this.#taken}`, () => 1)
-        return void second.stop({ grace: dice.below(500) })
+        const second = this.#createDispatcher(index)
+        second.serve(`visit ${this.#stepsDone}`, () => 1)
+        return void second.stop({ grace: random.below(500) })
       }
       case 'stop': {
         const { work, stopping } = node
         stopping.add(work)
-        void work.stop({ grace: dice.below(500) }).then(() => stopping.delete(work))
-        this.#nodes[index] = { ...this.#node(index), stopping }
+        void work.stop({ grace: random.below(500) }).then(() => stopping.delete(work))
+        this.#nodes[index] = { ...this.#createNode(index), stopping }
         return
       }
       default:

@@ -1,8 +1,8 @@
 /** The quantile `share` (0 .. 1) of the values, or 0 if there are none. Sorts the array. */
-export function quantile(values: number[] | Float64Array, share: number): number {
+export function quantile(values: number[] | Float64Array, fraction: number): number {
   if (values.length === 0) return 0
   values.sort((a: number, b: number) => a - b)
-  return values[Math.min(values.length - 1, Math.ceil(values.length * share) - 1)] ?? 0
+  return values[Math.min(values.length - 1, Math.ceil(values.length * fraction) - 1)] ?? 0
 }
 
 /** Rounds to three decimal places, because virtual time has a resolution of a microsecond. */
@@ -11,7 +11,7 @@ export function rounded(value: number): number {
 }
 
 /** Cumulative distribution of sorted `values` as a curve with about `points` points. `total` counts as 1. */
-export function growth(values: ArrayLike<number>, total: number, points = 100): [number, number][] {
+export function cumulativeCurve(values: ArrayLike<number>, total: number, points = 100): [number, number][] {
   const curve: [number, number][] = [[0, 0]]
   const step = Math.max(1, Math.floor(values.length / points))
   for (let i = step - 1; i < values.length; i += step) curve.push([rounded(values[i] as number), (i + 1) / total])

@@ -1,11 +1,11 @@
 import type { Telepathine } from '../../lib/telepathine.js'
 import { Dispatcher, type CallOptions } from '../../lib/work/index.js'
-import type { CallCounts, FaultFigures } from '../report/fault-table.js'
+import type { CallCounts, FaultResults } from '../report/fault-table.js'
 import { Simulation, type SimulationOptions } from '../simulation.js'
 import type { ConditionChanges } from '../world/conditions.js'
-import { Drops } from './drops.js'
+import { DeathCounter } from './drops.js'
 import { rounded } from './figures.js'
-import type { Progress } from './scenario.js'
+import type { ProgressLogger } from './scenario.js'
 
 /** A fault of the links between the sick peer and the healthy ones. */
 export interface GrayFault {
@@ -19,14 +19,14 @@ export interface GrayFault {
 
 /** In each step, every caller makes one call without a key, and one with a new key. */
 const stepMs = 200
-const callersMax = 4
+const maxCallers = 4
 const timeoutMs = 5_000
 
 /** Duration of the calls before the fault. They open the connections that a working cluster has. */
 const warmUpMs = 3_000
 
 /** Time limit for convergence, at the start and after the fault. */
-const convergeMaxMs = 60_000
+const convergenceTimeoutMs = 60_000
 
 /** Sizes of the written values. The range includes those that fit into a datagram, but not into a small MTU. */
 const valueBytes = { least: 1_000, step: 20, count: 21 }
@@ -39,40 +39,40 @@ export class GrayRun {
   readonly #sick: Telepathine
   readonly #healthy: readonly Telepathine[]
   readonly #callers: readonly Dispatcher[]
-  readonly #progress: Progress
-  readonly #beganMs: number
+  readonly #progress: ProgressLogger
+  readonly #startMs: number
   #calls = { plain: noCalls(), keyed: noCalls() }
   #pending = 0
   #keys = 0
   #writes = 0
   /** Time of the write that the sick peer still lacks. */
   #writtenAtMs: number | undefined
-  #writeMaxMs = 0
+  #slowestWriteMs = 0
 
-  constructor(options: SimulationOptions, sick: number, progress: Progress) {
+  constructor(options: SimulationOptions, sick: number, progress: ProgressLogger) {
     this.sim = new Simulation(options)
     this.#sick = this.sim.peers[sick] as Telepathine
     this.#healthy = this.sim.peers.toSpliced(sick, 1)
     const dispatchers = this.sim.peers.map((peer) => new Dispatcher(peer))
     for (const work of dispatchers) work.serve('ping', () => true)
-    this.#callers = dispatchers.toSpliced(sick, 1).slice(0, callersMax)
+    this.#callers = dispatchers.toSpliced(sick, 1).slice(0, maxCallers)
     this.#progress = progress
-    this.#beganMs = this.sim.now()
+    this.#startMs = this.sim.now()
   }
 
   get elapsedMs(): number {
-    return rounded(this.sim.now() - this.#beganMs)
+    return rounded(this.sim.now() - this.#startMs)
   }
 
   /** Forms the cluster, runs it with the fault for `seconds`, and heals it. */
-  async measure(fault: GrayFault, seconds: number): Promise<FaultFigures> {
+  async measure(fault: GrayFault, seconds: number): Promise<FaultResults> {
     await this.#converge('forming the cluster')
     for (let ms = 0; ms < warmUpMs; ms += stepMs) {
       this.#call()
       await this.#step('warming up')
     }
     this.#calls = { plain: noCalls(), keyed: noCalls() }
-    const drops = new Drops(this.sim, this.#sick)
+    const deaths = new DeathCounter(this.sim, this.#sick)
     this.#sick.on('set', (_, key) => key === 'value' && this.#endWrite())
     this.#inject(fault)
     for (let ms = 0; ms < seconds * 1_000; ms += stepMs) {
@@ -81,12 +81,12 @@ export class GrayRun {
       await this.#step(`${Math.floor(ms / 1_000)} of ${seconds} s`)
     }
     this.#endWrite()
-    const during = { ...drops.ofSickPeer(), writeMaxMs: rounded(this.#writeMaxMs) }
+    const during = { ...deaths.sickPeerStats(), writeMaxMs: rounded(this.#slowestWriteMs) }
     // an earlier healing would rescue the last calls
     for (let ms = 0; ms <= timeoutMs && this.#pending > 0; ms += stepMs) await this.#step('awaiting the last calls')
     this.sim.heal()
     const convergedMs = await this.#converge('healing')
-    return { fault: fault.name, ...during, ...drops.ofHealthyPeers(), ...this.#calls, convergedMs }
+    return { fault: fault.name, ...during, ...deaths.healthyPeerStats(), ...this.#calls, convergedMs }
   }
 
   #inject({ inbound = {}, outbound = {}, hitsOneLink }: GrayFault): void {
@@ -99,19 +99,19 @@ export class GrayRun {
   }
 
   /** Returns the milliseconds until all peers agree, or null after the time limit. */
-  async #converge(doing: string): Promise<number | null> {
-    for (let ms = stepMs; ms <= convergeMaxMs; ms += stepMs) {
-      await this.#step(doing)
+  async #converge(phase: string): Promise<number | null> {
+    for (let ms = stepMs; ms <= convergenceTimeoutMs; ms += stepMs) {
+      await this.#step(phase)
       if (this.sim.differences().length === 0) return ms
     }
     return null
   }
 
-  async #step(doing: string): Promise<void> {
+  async #step(phase: string): Promise<void> {
     await this.sim.run(stepMs)
     const listing = this.#healthy.filter((peer) => peer.livePeers().includes(this.#sick.name))
     this.curve.push([this.elapsedMs, listing.length / this.#healthy.length])
-    this.#progress(doing)
+    this.#progress(phase)
   }
 
   #call(): void {
@@ -136,7 +136,7 @@ export class GrayRun {
   }
 
   #endWrite(): void {
-    this.#writeMaxMs = Math.max(this.#writeMaxMs, this.sim.now() - (this.#writtenAtMs ?? Infinity))
+    this.#slowestWriteMs = Math.max(this.#slowestWriteMs, this.sim.now() - (this.#writtenAtMs ?? Infinity))
     this.#writtenAtMs = undefined
   }
 }

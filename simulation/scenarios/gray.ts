@@ -1,6 +1,6 @@
 import { seededRandom } from '../../lib/common/pure/random.js'
 import type { Violation } from '../checks/checker.js'
-import type { FaultFigures } from '../report/fault-table.js'
+import type { FaultResults } from '../report/fault-table.js'
 import { Trace } from '../report/trace.js'
 import type { ConditionChanges } from '../world/conditions.js'
 import { choices } from './choices.js'
@@ -30,7 +30,7 @@ export const gray: Scenario = {
   chartTitle: 'Healthy peers that consider the sick peer alive, during each fault in turn',
   async run({ seed, peers = 10, loss = 0, latencyMs, seconds = 30 }, progress) {
     const sick = seededRandom(seed).fork('gray').below(peers)
-    const rows: FaultFigures[] = []
+    const rows: FaultResults[] = []
     const violations: Violation[] = []
     const curve: (readonly [number, number])[] = []
     const trace = new Trace()

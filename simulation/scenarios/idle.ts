@@ -1,9 +1,9 @@
-import { Limits } from '../checks/limits.js'
-import { Cluster, membershipTitle } from './cluster.js'
+import { TrafficLimitsCheck } from '../checks/limits.js'
+import { Cluster, membershipChartTitle } from './cluster.js'
 import { rounded } from './figures.js'
 import { choices } from './choices.js'
 import type { Scenario } from './scenario.js'
-import { total } from '../world/traffic.js'
+import { totalTraffic } from '../world/traffic.js'
 
 /** Wait before the measurement, so that traffic by joining is over. */
 const settleMs = 15_000
@@ -14,7 +14,7 @@ const bytesPerSecond = { news: 500, repair: 2_000, liveness: 3_500 }
 /** Measures traffic and CPU time of an idle cluster. */
 export const idle: Scenario = {
   ...choices.idle,
-  chartTitle: membershipTitle,
+  chartTitle: membershipChartTitle,
   run(settings, progress) {
     const peers = settings.peers ?? 100
     const loss = settings.loss ?? 0
@@ -24,30 +24,30 @@ export const idle: Scenario = {
     const isAssembled = cluster.assemble(progress)
     const assembledMs = cluster.nowMs
     cluster.world.run(settleMs)
-    cluster.world.checker.add((context) => new Limits(context, { bytesPerSecond }))
+    cluster.world.checker.add((context) => new TrafficLimitsCheck(context, { bytesPerSecond }))
     cluster.sent()
     const steps = cluster.world.time.steps
-    const beganAt = process.hrtime.bigint()
+    const startedAt = process.hrtime.bigint()
     const cpuBefore = process.cpuUsage()
     for (let second = 0; second < seconds; second++) {
       cluster.world.run(1_000)
       progress(`${second + 1} of ${seconds} s`)
     }
-    const wallSeconds = Number(process.hrtime.bigint() - beganAt) / 1e9
+    const wallSeconds = Number(process.hrtime.bigint() - startedAt) / 1e9
     const cpu = process.cpuUsage(cpuBefore)
     const sent = cluster.sent()
-    const each = (count: number): number => rounded(count / peers / seconds)
+    const perPeerPerSecond = (count: number): number => rounded(count / peers / seconds)
     const { news, repair, liveness } = sent
     return cluster.outcome(
       {
         peers,
         loss,
         assembledMs: rounded(assembledMs),
-        bytesPerPeerPerSecond: each(total(sent).bytes),
-        messagesPerPeerPerSecond: each(total(sent).messages),
-        newsBytes: each(news.bytes),
-        repairBytes: each(repair.bytes),
-        livenessBytes: each(liveness.bytes),
+        bytesPerPeerPerSecond: perPeerPerSecond(totalTraffic(sent).bytes),
+        messagesPerPeerPerSecond: perPeerPerSecond(totalTraffic(sent).messages),
+        newsBytes: perPeerPerSecond(news.bytes),
+        repairBytes: perPeerPerSecond(repair.bytes),
+        livenessBytes: perPeerPerSecond(liveness.bytes),
         stepsPerVirtualSecond: rounded((cluster.world.time.steps - steps) / seconds),
         wallVirtualSecondsPerSecond: rounded(seconds / wallSeconds),
         wallVirtualSecondsPerCpuSecond: rounded((seconds * 1e6) / (cpu.user + cpu.system)),

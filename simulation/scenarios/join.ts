@@ -1,15 +1,15 @@
 import { Cluster } from './cluster.js'
-import { growth, quantile, rounded } from './figures.js'
+import { cumulativeCurve, quantile, rounded } from './figures.js'
 import { choices } from './choices.js'
 import type { Scenario } from './scenario.js'
 
 const settleMs = 5_000
 
 /** Wait after each join. */
-const joinEveryMs = 2_000
+const joinIntervalMs = 2_000
 
 /** Time limit of a join. */
-const joinMaxMs = 30_000
+const joinTimeoutMs = 30_000
 
 /** Number and size of the keys of each peer. */
 const keys = 10
@@ -36,28 +36,32 @@ export const join: Scenario = {
     const discoveredMs: number[] = []
     for (let i = 0; i < joins; i++) {
       const others = cluster.peers.length
-      const newcomer = cluster.add()
-      const beganMs = cluster.nowMs
+      const joiner = cluster.addPeer()
+      const startMs = cluster.nowMs
       let introduced = 0
       let values = 0
       let knownMs = 0
       let knowsMs = 0
       cluster.onNotice = (observer, notice) => {
-        const tookMs = cluster.nowMs - beganMs
-        if (notice.kind === 'peer:start' && notice.peer === newcomer.name) {
-          discoveredMs.push(tookMs)
-          if (++introduced === others) knownMs = tookMs
+        const elapsedMs = cluster.nowMs - startMs
+        if (notice.kind === 'peer:start' && notice.peer === joiner.name) {
+          discoveredMs.push(elapsedMs)
+          if (++introduced === others) knownMs = elapsedMs
         }
         // peers that joined during the run have no keys
-        if (notice.kind === 'set' && observer === newcomer && ++values === peers * keys) knowsMs = tookMs
+        if (notice.kind === 'set' && observer === joiner && ++values === peers * keys) knowsMs = elapsedMs
       }
-      cluster.cue({ kind: 'join', newcomer, keys: peers * keys })
-      cluster.start(newcomer)
-      const isComplete = cluster.world.runUntil(() => knownMs > 0 && knowsMs > 0 && cluster.isComplete(), joinMaxMs, 1)
+      cluster.cue({ kind: 'join', joiner, keys: peers * keys })
+      cluster.start(joiner)
+      const isComplete = cluster.world.runUntil(
+        () => knownMs > 0 && knowsMs > 0 && cluster.isComplete(),
+        joinTimeoutMs,
+        1,
+      )
       isConverged &&= isComplete
       knownByAllMs.push(knownMs)
       knowsAllMs.push(knowsMs)
-      cluster.world.run(joinEveryMs)
+      cluster.world.run(joinIntervalMs)
       progress(`join ${i + 1} of ${joins}`)
     }
     discoveredMs.sort((a, b) => a - b)
@@ -72,7 +76,7 @@ export const join: Scenario = {
         knownByAllMaxMs: rounded(quantile(knownByAllMs, 1)),
       },
       isConverged,
-      growth(discoveredMs, discoveredMs.length),
+      cumulativeCurve(discoveredMs, discoveredMs.length),
     )
   },
 }

@@ -1,23 +1,23 @@
 import { Cluster } from './cluster.js'
-import { growth, quantile, rounded } from './figures.js'
-import { Flood, type Writer } from './flood.js'
+import { cumulativeCurve, quantile, rounded } from './figures.js'
+import { Flood, type FloodWriter } from './flood.js'
 import { choices } from './choices.js'
 import type { Scenario } from './scenario.js'
 
 const settleMs = 5_000
 
 /** Mean interval and size of the updates of each peer. */
-const setEveryMs = 10
+const updateIntervalMs = 10
 const valueBytes = 1_000
 
 /** What each machine can send: less than the updates of all peers need. */
 const sendBytesPerSecond = 2_000_000
 
 /** Interval between two samples of the staleness. */
-const sampleEveryMs = 100
+const sampleIntervalMs = 100
 
 /** Time limit for convergence after the last update. */
-const convergeMaxMs = 60_000
+const convergenceTimeoutMs = 60_000
 
 /**
  * All peers update keys faster than the network allows. `set` must slow them down: it returns `false`, then throws
@@ -40,41 +40,43 @@ export const overload: Scenario = {
     const floodMs = seconds * 1_000
     const untilMs = cluster.nowMs + floodMs
     const updates = settings.times ?? Infinity
-    const flood = new Flood(cluster, { everyMs: setEveryMs, valueBytes, untilMs, updates })
+    const flood = new Flood(cluster, { everyMs: updateIntervalMs, valueBytes, untilMs, updates })
     cluster.sent()
     const stale: number[][] = []
     while (cluster.nowMs < untilMs) {
-      cluster.world.run(Math.min(sampleEveryMs, untilMs - cluster.nowMs))
+      cluster.world.run(Math.min(sampleIntervalMs, untilMs - cluster.nowMs))
       stale.push(flood.staleness())
-      const words = `${sum(flood, takenOf)} accepted, ${sum(flood, slowedOf)} slowed, ${sum(flood, refusedOf)} rejected`
+      const words = `${sum(flood, acceptedCount)} accepted, ${sum(flood, slowedCount)} slowed, ${sum(flood, rejectedCount)} rejected`
       progress(`${Math.round((floodMs - untilMs + cluster.nowMs) / 1_000)} of ${seconds} s: ${words}`)
     }
     const { news, repair } = cluster.sent()
-    const known = flood.writers.map(({ known: of }) => of.reduce((total, count) => total + count, 0) / (peers - 1))
+    const known = flood.writers.map(
+      ({ receivedCounts: of }) => of.reduce((total, count) => total + count, 0) / (peers - 1),
+    )
     const cutOff = cluster.peers.filter((peer) => peer.isUp && peer.live().length < peers - 1).length
     if (cutOff > 0) cluster.world.checker.report('no collapse', [], 'all to be taken for alive', `not so at ${cutOff}`)
     const endedMs = cluster.nowMs
-    const isConverged = cluster.converges(convergeMaxMs)
+    const isConverged = cluster.runUntilConverged(convergenceTimeoutMs)
     const all = stale.flat().sort((a, b) => a - b)
     const late = stale.slice(-Math.ceil(stale.length / 4)).flat()
-    const patient = flood.writers.filter(({ isPatient }) => isPatient)
-    const staleMaxMs = all.at(-1) ?? 0
+    const waitingWriters = flood.writers.filter(({ waitsForDrain }) => waitsForDrain)
+    const maxStaleMs = all.at(-1) ?? 0
     return cluster.outcome(
       {
         peers,
         loss,
         seconds,
-        accepted: sum(flood, takenOf),
-        slowed: sum(flood, slowedOf),
-        refused: sum(flood, refusedOf),
+        accepted: sum(flood, acceptedCount),
+        slowed: sum(flood, slowedCount),
+        refused: sum(flood, rejectedCount),
         spreadPerPeerPerSecond: rounded(known.reduce((total, count) => total + count, 0) / peers / seconds),
         staleP50Ms: rounded(quantile(all, 0.5)),
         staleP99Ms: rounded(quantile(all, 0.99)),
-        staleMaxMs: rounded(staleMaxMs),
+        staleMaxMs: rounded(maxStaleMs),
         staleLateP50Ms: rounded(quantile(late, 0.5)),
         staleP50Share: rounded(quantile(all, 0.5) / floodMs),
-        staleMaxShare: rounded(staleMaxMs / floodMs),
-        acceptedFairness: fairness(patient.map(takenOf)),
+        staleMaxShare: rounded(maxStaleMs / floodMs),
+        acceptedFairness: fairness(waitingWriters.map(acceptedCount)),
         spreadFairness: fairness(known),
         newsBytesPerPeerPerSecond: rounded(news.bytes / peers / seconds),
         repairBytesPerPeerPerSecond: rounded(repair.bytes / peers / seconds),
@@ -83,21 +85,21 @@ export const overload: Scenario = {
         convergedMs: rounded(cluster.nowMs - endedMs),
       },
       isAssembled && isConverged,
-      growth(all, all.length),
+      cumulativeCurve(all, all.length),
     )
   },
 }
 
-const takenOf = ({ setAtMs }: Writer): number => setAtMs.length
-const slowedOf = ({ slowed }: Writer): number => slowed
-const refusedOf = ({ refused }: Writer): number => refused
+const acceptedCount = ({ setAtMs }: FloodWriter): number => setAtMs.length
+const slowedCount = ({ slowed }: FloodWriter): number => slowed
+const rejectedCount = ({ rejected }: FloodWriter): number => rejected
 
-function sum(flood: Flood, of: (writer: Writer) => number): number {
+function sum(flood: Flood, of: (writer: FloodWriter) => number): number {
   return flood.writers.reduce((total, writer) => total + of(writer), 0)
 }
 
 /** Ratio of the lowest value to the highest; 1: all are equal. */
 function fairness(values: readonly number[]): number {
-  const most = Math.max(...values)
-  return most === 0 ? 1 : rounded(Math.min(...values) / most)
+  const max = Math.max(...values)
+  return max === 0 ? 1 : rounded(Math.min(...values) / max)
 }

@@ -1,5 +1,5 @@
 import type { BarePeer } from '../peers/bare-peer.js'
-import { Cluster, membershipTitle } from './cluster.js'
+import { Cluster, membershipChartTitle } from './cluster.js'
 import { rounded } from './figures.js'
 import { choices } from './choices.js'
 import type { Scenario } from './scenario.js'
@@ -7,8 +7,8 @@ import type { Scenario } from './scenario.js'
 const settleMs = 5_000
 
 /** Time limits: for both sides to consider each other dead, and for convergence after the partition. */
-const splitMaxMs = 30_000
-const convergeMaxMs = 60_000
+const detectionTimeoutMs = 30_000
+const convergenceTimeoutMs = 60_000
 
 /** Number of keys that each peer sets during the partition. */
 const keys = 5
@@ -16,7 +16,7 @@ const keys = 5
 /** Measures how long a cluster takes to detect a partition, and to recover from it. */
 export const partition: Scenario = {
   ...choices.partition,
-  chartTitle: membershipTitle,
+  chartTitle: membershipChartTitle,
   run(settings, progress, onCue) {
     const peers = settings.peers ?? 50
     const loss = settings.loss ?? 0.01
@@ -29,10 +29,10 @@ export const partition: Scenario = {
     const other = cluster.peers.filter(({ index }) => index % 3 !== 0)
     cluster.cue({ kind: 'cut', sides: [one, other] })
     cluster.world.network.partition(one.map(({ index }) => index))
-    const partedMs = cluster.nowMs
+    const partitionedAtMs = cluster.nowMs
     const isAlone = (side: readonly BarePeer[]): boolean => side.every((peer) => peer.live().length === side.length - 1)
-    const isSplit = cluster.world.runUntil(() => isAlone(one) && isAlone(other), splitMaxMs)
-    const splitMs = rounded(cluster.nowMs - partedMs)
+    const isSplit = cluster.world.runUntil(() => isAlone(one) && isAlone(other), detectionTimeoutMs)
+    const splitMs = rounded(cluster.nowMs - partitionedAtMs)
     progress(`partitioned: detected by all after ${splitMs} ms`)
     cluster.cue({ kind: 'write', keys })
     for (const peer of cluster.peers) {
@@ -42,9 +42,9 @@ export const partition: Scenario = {
     cluster.cue({ kind: 'heal' })
     cluster.world.network.heal()
     const healedMs = cluster.nowMs
-    const isTogether = cluster.world.runUntil(() => cluster.isComplete(), convergeMaxMs)
+    const isTogether = cluster.world.runUntil(() => cluster.isComplete(), convergenceTimeoutMs)
     const togetherMs = rounded(cluster.nowMs - healedMs)
-    const isConverged = cluster.converges(convergeMaxMs)
+    const isConverged = cluster.runUntilConverged(convergenceTimeoutMs)
     const convergedMs = rounded(cluster.nowMs - healedMs)
     return cluster.outcome(
       { peers, loss, partedSeconds: seconds, splitMs, togetherMs, convergedMs },

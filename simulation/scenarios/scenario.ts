@@ -1,8 +1,8 @@
 import type { Violation } from '../checks/checker.js'
 import type { Scale } from '../report/axis.js'
-import type { FaultFigures } from '../report/fault-table.js'
-import type { Figures } from '../report/labels.js'
-import type { Choice } from './choices.js'
+import type { FaultResults } from '../report/fault-table.js'
+import type { ScenarioMetrics } from '../report/labels.js'
+import type { ScenarioInfo } from './choices.js'
 import type { CueListener } from './cues.js'
 
 /** Settings of a run. For undefined values, the scenario has its own defaults. */
@@ -32,9 +32,9 @@ export const timesOptions: readonly string[] = ['updates', 'crashes', 'joins']
 /** Result of a run. */
 export interface Outcome {
   /** The scenario's own figures, in the order of the output. */
-  readonly figures: Figures
+  readonly figures: ScenarioMetrics
   /** gray: the figures of each fault. */
-  readonly faults?: readonly FaultFigures[]
+  readonly faults?: readonly FaultResults[]
   readonly violations: readonly Violation[]
   /** Whether the cluster reached the state that the scenario demands at the end. */
   readonly isConverged: boolean
@@ -45,13 +45,13 @@ export interface Outcome {
 }
 
 /** Receives progress messages of a long run. */
-export type Progress = (line: string) => void
+export type ProgressLogger = (line: string) => void
 
 /** A simulated situation, with its measurements. */
-export interface Scenario extends Choice {
+export interface Scenario extends ScenarioInfo {
   /** What {@link Outcome.curve} shows. */
   readonly chartTitle: string
   /** Scale of the chart's time axis; default `linear`. */
   readonly chartScale?: Scale
-  run(settings: Settings, progress: Progress, onCue?: CueListener): Outcome | Promise<Outcome>
+  run(settings: Settings, progress: ProgressLogger, onCue?: CueListener): Outcome | Promise<Outcome>
 }

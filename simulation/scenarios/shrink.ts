@@ -1,7 +1,7 @@
 import { timesOptions, type Outcome, type Scenario, type Settings } from './scenario.js'
 
 /** Kinds of step to omit, in this order. Those that make a run hardest to understand come first. */
-const dispensable = [
+const removableKinds = [
   'stranger',
   'corruption',
   'reordering',
@@ -38,17 +38,17 @@ export async function shrink(
   let best = failing
   const stillFails = async (settings: Settings): Promise<boolean> => {
     const outcome = await scenario.run(settings, () => {})
-    if (isWell(outcome)) return false
+    if (hasPassed(outcome)) return false
     best = settings
     onSmaller(settings)
     return true
   }
-  for (const kind of dispensable) {
+  for (const kind of removableKinds) {
     if (!best.without.includes(kind)) await stillFails({ ...best, without: [...best.without, kind] })
   }
   // binary search for the lowest number of steps that fails
   let tooFew = 0
-  let enough = stepsOf(await scenario.run(best, () => {}))
+  let enough = countSteps(await scenario.run(best, () => {}))
   while (enough - tooFew > 1) {
     const steps = (enough + tooFew) >> 1
     if (await stillFails({ ...best, steps })) enough = steps
@@ -58,12 +58,12 @@ export async function shrink(
 }
 
 /** Whether a run succeeded: it violated no invariant, and the cluster converged. */
-export function isWell(outcome: Outcome): boolean {
+export function hasPassed(outcome: Outcome): boolean {
   return outcome.isConverged && outcome.violations.length === 0
 }
 
 /** The command line that repeats a run. It starts with `command`. */
-export function replay(scenario: Scenario, settings: Settings, command: string): string {
+export function formatReplayCommand(scenario: Scenario, settings: Settings, command: string): string {
   const words = [command, scenario.name, `--seed ${settings.seed}`]
   if (settings.peers !== undefined) words.push(`--peers ${settings.peers}`)
   if (settings.loss !== undefined) words.push(`--loss ${settings.loss}`)
@@ -78,6 +78,6 @@ export function replay(scenario: Scenario, settings: Settings, command: string):
   return words.join(' ')
 }
 
-function stepsOf(outcome: Outcome): number {
+function countSteps(outcome: Outcome): number {
   return Number(outcome.figures['steps'] ?? 0)
 }

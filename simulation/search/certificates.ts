@@ -21,38 +21,38 @@ const oids = { ed25519: '2b6570', commonName: '550403', subjectAltName: '551d11'
 
 const algorithm = der('sequence', oid('ed25519'))
 const authority = 'authority'
-const ca = issue(authority, 'basicConstraints', der('boolean', [0xff]))
+const ca = issueCertificate(authority, 'basicConstraints', der('boolean', [0xff]))
 
 /** The `tls` option of the peer with this IPv4 address. */
-export function certificatesOf(host: string): CertificateOptions {
-  const cert = issue(host, 'subjectAltName', der('ipAddress', host.split('.').map(Number)))
-  return { cert, key: keyOf(host).export({ type: 'pkcs8', format: 'pem' }), ca }
+export function createTLSOptions(host: string): CertificateOptions {
+  const cert = issueCertificate(host, 'subjectAltName', der('ipAddress', host.split('.').map(Number)))
+  return { cert, key: derivePrivateKey(host).export({ type: 'pkcs8', format: 'pem' }), ca }
 }
 
 /** An X.509 certificate (RFC 5280) with one extension. It never expires, so that any clock accepts it. */
-function issue(subject: string, extension: keyof typeof oids, value: Buffer): string {
+function issueCertificate(subject: string, extension: keyof typeof oids, value: Buffer): string {
   const body = der(
     'sequence',
     der('version', der('integer', [2])),
     der('integer', [1]),
     algorithm,
-    nameOf(authority),
+    encodeName(authority),
     der('sequence', der('shortTime', '700101000000Z'), der('time', '99991231235959Z')),
-    nameOf(subject),
-    createPublicKey(keyOf(subject)).export({ type: 'spki', format: 'der' }),
+    encodeName(subject),
+    createPublicKey(derivePrivateKey(subject)).export({ type: 'spki', format: 'der' }),
     der('extensions', der('sequence', der('sequence', oid(extension), der('octets', der('sequence', value))))),
   )
-  const signature = der('bits', [0], sign(undefined, body, keyOf(authority)))
+  const signature = der('bits', [0], sign(undefined, body, derivePrivateKey(authority)))
   return new X509Certificate(der('sequence', body, algorithm, signature)).toString()
 }
 
-function keyOf(name: string): KeyObject {
+function derivePrivateKey(name: string): KeyObject {
   const secret = der('octets', hash('sha256', name, 'buffer'))
   const key = der('sequence', der('integer', [0]), algorithm, der('octets', secret))
   return createPrivateKey({ key, type: 'pkcs8', format: 'der' })
 }
 
-function nameOf(name: string): Buffer {
+function encodeName(name: string): Buffer {
   return der('sequence', der('set', der('sequence', oid('commonName'), der('text', name))))
 }
 

@@ -1,36 +1,36 @@
-import { happens, pick, shuffle, type Random } from '../../lib/common/pure/random.js'
+import { randomChance, pick, shuffle, type Random } from '../../lib/common/pure/random.js'
 import type { Plan, StartStep, Step } from './plan.js'
-import { machinesIn, runningAfter, settle } from './rewrite.js'
+import { countMachines, runningAfter, settle } from './rewrite.js'
 
 /** With one successor, this fits the lowest `maxPeers` that a plan can have. */
-const peersMax = 5
+const maxPeers = 5
 
-interface Setting {
+interface HandoffOptions {
   readonly releases: number
   readonly hasNetworkFaults: boolean
 }
 
 /** Draws final rounds in which processes add to the counter just before they stop, and as soon as they have joined. */
-export class CounterHandoffs {
-  readonly #before: Plan
-  readonly #setting: Setting
+export class CounterHandoffGenerator {
+  readonly #basePlan: Plan
+  readonly #options: HandoffOptions
   readonly #random: Random
   readonly #steps: Step[] = []
   #machines: number
 
-  constructor(before: Plan, setting: Setting, random: Random) {
-    this.#before = before
-    this.#setting = setting
+  constructor(before: Plan, options: HandoffOptions, random: Random) {
+    this.#basePlan = before
+    this.#options = options
     this.#random = random
-    this.#machines = machinesIn(before.steps)
+    this.#machines = countMachines(before.steps)
   }
 
-  write(): Step[] {
+  generate(): Step[] {
     const { length } = this.#running()
-    if (length === 0 || length > peersMax || !this.#before.world.features.includes('counters')) return []
+    if (length === 0 || length > maxPeers || !this.#basePlan.world.features.includes('counters')) return []
     while (this.#running().length < 3) this.#add(this.#startThrough(this.#oneOf(...this.#running())), { op: 'ready' })
     if (this.#steps.length > 0) this.#add(settle)
-    const faultChance = this.#setting.hasNetworkFaults ? this.#oneOf(0, 0.5, 1, 1) : 0
+    const faultChance = this.#options.hasNetworkFaults ? this.#oneOf(0, 0.5, 1, 1) : 0
     // Kills are rare, because each one makes the expected total less exact for the rest of the run.
     const killChance = this.#oneOf(0, 0, 0.3)
     for (let rounds = this.#oneOf(1, 3); rounds > 0; rounds--) {
@@ -45,26 +45,26 @@ export class CounterHandoffs {
     const { machine } = leaver
     const how = this.#oneOf('cycle', 'in place', 'stop first', 'overlap', 'overlap', 'overlap')
     const successor = this.#startThrough(seed, how === 'cycle' || how === 'in place' ? machine : this.#machines++)
-    const end: Step = { op: 'end', machine, how: happens(this.#random, killChance) ? 'kill' : 'stop' }
-    const hasFault = happens(this.#random, faultChance)
-    const joinsSlowly = hasFault && how === 'overlap' && happens(this.#random, 0.7)
-    const isCutOff = hasFault && how !== 'overlap' && happens(this.#random, 0.4)
+    const end: Step = { op: 'end', machine, how: randomChance(this.#random, killChance) ? 'kill' : 'stop' }
+    const hasFault = randomChance(this.#random, faultChance)
+    const joinsSlowly = hasFault && how === 'overlap' && randomChance(this.#random, 0.7)
+    const isCutOff = hasFault && how !== 'overlap' && randomChance(this.#random, 0.4)
     if (hasFault && !joinsSlowly && !isCutOff) this.#delay(machine, this.#oneOf(successor, seed, other).machine)
     if (joinsSlowly) this.#startSlowly(successor, machine)
     else if (how === 'overlap') this.#add(successor, this.#waitHops())
-    if (isCutOff) this.#incrementAlone(leaver)
+    if (isCutOff) this.#incrementWhilePartitioned(leaver)
     else this.#increment(leaver)
     // Unlike the `end` step, the `stop` command lets the next steps run while the peer is still leaving.
     if (how === 'overlap') this.#add({ op: 'run', machine, command: { op: 'stop' } })
     else if (how === 'cycle') this.#add({ op: 'cycle', machine, ms: this.#oneOf(0, 50) })
     else this.#add(end, successor)
-    if (happens(this.#random, 0.2)) this.#increment(successor)
+    if (randomChance(this.#random, 0.2)) this.#increment(successor)
     this.#add({ op: 'ready' })
     this.#increment(successor)
     // A peer that hasn't added yet uses a spare ID.
-    if (happens(this.#random, 0.3)) this.#increment(this.#oneOf(seed, other))
+    if (randomChance(this.#random, 0.3)) this.#increment(this.#oneOf(seed, other))
     if (how === 'overlap') this.#add(this.#waitHops(), end)
-    if (faultChance > 0 && happens(this.#random, 0.5)) this.#add({ op: 'heal' })
+    if (faultChance > 0 && randomChance(this.#random, 0.5)) this.#add({ op: 'heal' })
   }
 
   /** Delays the leaving peer's last additions, so that its writer ID can overtake them on the way to `to`. */
@@ -94,12 +94,12 @@ export class CounterHandoffs {
   }
 
   /** Waits for a few network hops, so that a join and a shutdown can overlap at any of their steps. */
-  #waitHops(hopMs = this.#before.world.latencyMs[1]): Step {
+  #waitHops(hopMs = this.#basePlan.world.latencyMs[1]): Step {
     return { op: 'wait', ms: Math.round((2 + 5 * this.#random.unit()) * hopMs) }
   }
 
   /** A log drops its records after a while, and then only a repair can bring them to an heir. */
-  #incrementAlone(peer: StartStep): void {
+  #incrementWhilePartitioned(peer: StartStep): void {
     this.#add({ op: 'partition', machines: [peer.machine] })
     this.#increment(peer)
     this.#add({ op: 'wait', ms: this.#oneOf(2_000, 8_000) }, { op: 'heal' })
@@ -110,7 +110,7 @@ export class CounterHandoffs {
   }
 
   #startThrough({ machine: seed, seeds, profile, listens }: StartStep, machine = this.#machines++): StartStep {
-    const { releases } = this.#setting
+    const { releases } = this.#options
     const step: StartStep = { op: 'start', machine, seeds: seeds === 'name' ? seeds : [seed], profile, listens }
     // Always drawn, so that a seed has the same steps with and without releases.
     const release = this.#random.below(4 * Math.max(1, releases))
@@ -118,7 +118,7 @@ export class CounterHandoffs {
   }
 
   #running(): StartStep[] {
-    return runningAfter([...this.#before.steps, ...this.#steps])
+    return runningAfter([...this.#basePlan.steps, ...this.#steps])
   }
 
   #add(...steps: Step[]): void {

@@ -1,7 +1,7 @@
 import type { Simulation } from '../simulation.js'
 
 /** The faults of a simulation that last for a time, by name. */
-export class Endings {
+export class ActiveFaults {
   readonly #sim: Simulation
   readonly #due = new Map<string, { readonly at: number; end(): void }>()
 
@@ -20,11 +20,11 @@ export class Endings {
   /** Lets time pass, and ends each fault when it is due. */
   async wait(ms: number): Promise<void> {
     const until = this.#sim.now() + ms
-    for (const [name, ending] of [...this.#due].sort(([, a], [, b]) => a.at - b.at)) {
-      if (ending.at > until) break
-      await this.#sim.run(Math.max(0, ending.at - this.#sim.now()))
+    for (const [name, fault] of [...this.#due].sort(([, a], [, b]) => a.at - b.at)) {
+      if (fault.at > until) break
+      await this.#sim.run(Math.max(0, fault.at - this.#sim.now()))
       this.#due.delete(name)
-      ending.end()
+      fault.end()
     }
     await this.#sim.run(Math.max(0, until - this.#sim.now()))
   }

@@ -1,10 +1,10 @@
 import type { Bandwidth } from '../world/bandwidth.js'
-import type { CallHappening } from './calls/facts.js'
-import type { Feature, Limits, NetworkStep, Space } from './plan.js'
-import type { IdHappening } from './writer-ids.js'
+import type { CallFactData } from './calls/facts.js'
+import type { Feature, Limits, NetworkStep, KeyScope } from './plan.js'
+import type { WriterIdEvent } from './writer-ids.js'
 
 /** What a program or the operator did or saw. The model knows a run by its facts alone. */
-export type Fact = Happening & {
+export type Fact = FactData & {
   /** Milliseconds on one clock for all processes. */
   readonly at: number
   /** Number of the process; 0 for the operator. */
@@ -13,10 +13,10 @@ export type Fact = Happening & {
 
 export type FactOf<Kind extends Fact['is']> = Extract<Fact, { readonly is: Kind }>
 
-export type Happening = Operating | Membership | Data | CallHappening | IdHappening
+export type FactData = OperatorFact | MembershipFact | DataFact | CallFactData | WriterIdEvent
 
 /** What the release of a process can do. */
-export interface Abilities {
+export interface ReleaseCapabilities {
   /** Those of the world that it has. */
   readonly features: readonly Feature[]
   /** That one has no `joined()`, does not know newcomers, and emits no `delete` for a peer that it forgets. */
@@ -29,8 +29,13 @@ export interface Abilities {
   readonly isReleased: boolean
 }
 
-type Operating =
-  | (Abilities & { readonly is: 'launched'; readonly name: string; readonly limits: Limits; readonly listens: boolean })
+type OperatorFact =
+  | (ReleaseCapabilities & {
+      readonly is: 'launched'
+      readonly name: string
+      readonly limits: Limits
+      readonly listens: boolean
+    })
   /** `seeds`: the addresses that the seeds stand for now. `looksUp`: by a name. `wasSilent`: its host was down. */
   | {
       readonly is: 'started'
@@ -62,15 +67,15 @@ type Operating =
   /** An exception that would end the process, or a wait without an end. */
   | { readonly is: 'broke'; readonly how: 'crash' | 'hang'; readonly message: string }
 
-type Membership =
+type MembershipFact =
   /** Earlier releases have no `isFounder`. */
   | {
       readonly is: 'joined'
-      readonly view: View
+      readonly view: PeerSnapshot
       readonly isComplete: boolean
       readonly isFounder: boolean | undefined
     }
-  | { readonly is: 'stopping' | 'stopped' | 'viewed' | 'inspected' | 'polled'; readonly view: View }
+  | { readonly is: 'stopping' | 'stopped' | 'viewed' | 'inspected' | 'polled'; readonly view: PeerSnapshot }
   /** The peer emitted `start`. */
   | { readonly is: 'listening' }
   /** A sum of the view, which shows whether that still changes. */
@@ -87,10 +92,10 @@ type Membership =
   /** The peer emitted `error`. `isOwn`: with an error that a handler threw on purpose. */
   | { readonly is: 'error'; readonly message: string; readonly isOwn: boolean }
 
-type Data =
+type DataFact =
   | {
       readonly is: 'set'
-      readonly space: Space
+      readonly space: KeyScope
       readonly key: string
       readonly id: number
       readonly bytes: number
@@ -108,11 +113,11 @@ type Data =
       readonly over: number | undefined
       readonly read: number | undefined
     }
-  | { readonly is: 'deleted'; readonly space: Space; readonly key: string; readonly over: number | undefined }
+  | { readonly is: 'deleted'; readonly space: KeyScope; readonly key: string; readonly over: number | undefined }
   /** A handler reported a key. No `id`: it was deleted or has expired. */
   | {
       readonly is: 'saw'
-      readonly space: Space
+      readonly space: KeyScope
       readonly peer: string
       readonly key: string
       readonly id: number | undefined
@@ -145,7 +150,7 @@ type Data =
   | { readonly is: 'added'; readonly amount: number }
 
 /** All that a program can read, with the numbers of the values in place of the values. */
-export interface View {
+export interface PeerSnapshot {
   readonly live: readonly string[]
   /** By owner, this peer included. */
   readonly keys: ReadonlyMap<string, ReadonlyMap<string, number>>

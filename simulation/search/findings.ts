@@ -10,7 +10,7 @@ export interface RuleFinding<Rule extends string> {
 export type RuleCheck<Rule extends string> = (rule: Rule, holds: boolean, at: number, message: () => string) => void
 
 /** Collects the first finding of each rule, and counts the checks. */
-export class Findings<Rule extends string> {
+export class FindingCollector<Rule extends string> {
   readonly tally = new Tally()
   readonly #found = new Map<Rule, RuleFinding<Rule>>()
   readonly #start: number

@@ -1,15 +1,15 @@
-import { happens, pick, shuffle, type Random } from '../../lib/common/pure/random.js'
-import { paces, type Command, type Plan, type StartStep, type Step } from './plan.js'
-import { machinesIn, rangeOf, runningAfter, settle } from './rewrite.js'
+import { randomChance, pick, shuffle, type Random } from '../../lib/common/pure/random.js'
+import { timingPresets, type Command, type Plan, type StartStep, type Step } from './plan.js'
+import { countMachines, limitRange, runningAfter, settle } from './rewrite.js'
 
 /** Every peer receives all writes, so larger clusters take too much CPU time. */
-const peersMax = 6
+const maxPeers = 6
 /** What an entry adds to its value in a log, roughly. */
-const entryBytes = 150
+const entryOverheadBytes = 150
 
 /** Draws final rounds in which a peer could miss keys or events without noticing. */
-export class Gaps {
-  readonly #before: Plan
+export class GapRoundGenerator {
+  readonly #basePlan: Plan
   readonly #random: Random
   readonly #releases: number
   readonly #slowness: number
@@ -17,17 +17,17 @@ export class Gaps {
   #machines: number
 
   constructor(before: Plan, releases: number, random: Random) {
-    this.#before = before
+    this.#basePlan = before
     this.#random = random
     this.#releases = releases
-    this.#slowness = paces[before.world.pace].slowness
-    this.#machines = machinesIn(before.steps)
+    this.#slowness = timingPresets[before.world.pace].slowness
+    this.#machines = countMachines(before.steps)
   }
 
-  write(): Step[] {
-    const { features } = this.#before.world
+  generate(): Step[] {
+    const { features } = this.#basePlan.world
     const { length } = this.#running()
-    if (length === 0 || length > peersMax) return []
+    if (length === 0 || length > maxPeers) return []
     if (features.includes('keys')) this.#joinDuringRewrites()
     if (features.includes('events')) this.#publishDuringAbsence()
     return this.#steps
@@ -37,8 +37,8 @@ export class Gaps {
   #joinDuringRewrites(): void {
     const writer = this.#oneOf(...this.#running())
     const size = this.#oneOf(200, 1_000)
-    const bytes = Math.min(this.#oneOf(400_000, 1_000_000), rangeOf(this.#before, 'maxStateBytes')[0] / 2)
-    const keys = Math.floor(bytes / (size + entryBytes))
+    const bytes = Math.min(this.#oneOf(400_000, 1_000_000), limitRange(this.#basePlan, 'maxStateBytes')[0] / 2)
+    const keys = Math.floor(bytes / (size + entryOverheadBytes))
     const set = { op: 'set', space: 'keys', key: 'hot ', shape: 'bytes', size, heedsDrain: false } as const
     this.#run(writer, { ...set, count: keys })
     this.#add(settle)
@@ -46,8 +46,8 @@ export class Gaps {
     this.#run(writer, { ...set, count: 3_000, pace: { everyMs, keys, stride: this.#oneOf(keys - 1, 7_919) } })
     for (let left = this.#oneOf(2, 3); left > 0; left--) {
       const start = this.#startThrough(this.#oneOf(...this.#running()))
-      const bandwidth = { receiveBytesPerSecond: (this.#oneOf(3, 5) * (size + entryBytes) * 1_000) / everyMs }
-      if (happens(this.#random, 0.8)) this.#add({ op: 'throttle', machines: [start.machine], bandwidth })
+      const bandwidth = { receiveBytesPerSecond: (this.#oneOf(3, 5) * (size + entryOverheadBytes) * 1_000) / everyMs }
+      if (randomChance(this.#random, 0.8)) this.#add({ op: 'throttle', machines: [start.machine], bandwidth })
       this.#add({ op: 'wait', ms: this.#oneOf(1, 200) }, start, { op: 'ready' })
     }
     this.#add(settle)
@@ -58,8 +58,8 @@ export class Gaps {
     while (this.#running().length < 3) this.#add(this.#startThrough(this.#oneOf(...this.#running())), { op: 'ready' })
     if (this.#steps.at(-1)?.op === 'ready') this.#add(settle)
     const [{ machine }, seed, known] = shuffle(this.#random, this.#running()) as [StartStep, StartStep, StartStep]
-    if (happens(this.#random, 0.5)) this.#publish(known)
-    const forgottenMs = Math.min(rangeOf(this.#before, 'forgetAfterMS')[1], 30_000) + 10_000 * this.#slowness
+    if (randomChance(this.#random, 0.5)) this.#publish(known)
+    const forgottenMs = Math.min(limitRange(this.#basePlan, 'forgetAfterMS')[1], 30_000) + 10_000 * this.#slowness
     const ms = this.#oneOf(3_000, 10_000, forgottenMs)
     this.#add(this.#oneOf<Step>({ op: 'partition', machines: [machine] }, { op: 'stall', machine, ms }))
     const kind = this.#oneOf('known', 'new', 'restarted')
@@ -73,7 +73,7 @@ export class Gaps {
   #publish(sender: StartStep): void {
     const durationMS = this.#oneOf(500, 2_000, 20_000, 3_600_000)
     const writing = { shape: 'bytes', size: 1_000, count: this.#oneOf(1, 3, 100), heedsDrain: false } as const
-    this.#run(sender, { op: 'say', ...writing, durationMS, newcomers: happens(this.#random, 0.8), buffer: false })
+    this.#run(sender, { op: 'say', ...writing, durationMS, newcomers: randomChance(this.#random, 0.8), buffer: false })
     this.#add({ op: 'wait', ms: 100 })
   }
 
@@ -85,7 +85,7 @@ export class Gaps {
   }
 
   #running(): StartStep[] {
-    return runningAfter([...this.#before.steps, ...this.#steps])
+    return runningAfter([...this.#basePlan.steps, ...this.#steps])
   }
 
   #run({ machine }: StartStep, command: Command): void {

@@ -1,37 +1,37 @@
-import type { IdHappening } from './writer-ids.js'
+import type { WriterIdEvent } from './writer-ids.js'
 
 /** The invariants that keep counters exact with `counterHandoff`. Their source is `lib/gossip/tables/id-handoff.ts`. */
-export const idRules = {
+export const writerIdRules = {
   oneHolder: 'a process gets a writer ID only after its previous holder has given it up',
   latestShare: 'a process that receives a writer ID already has everything that was added under it',
 } as const
 
-type Check = (rule: keyof typeof idRules, holds: boolean, message: () => string) => void
+type IdRuleCheck = (rule: keyof typeof writerIdRules, holds: boolean, message: () => string) => void
 
-interface Entry {
+interface LedgerEntry {
   /** The label of a process. It remains the holder if it stops or dies with the ID. */
   holder: string | undefined
   share: number
 }
 
 /** Tracks the holder and the share of each writer ID. */
-export class IdLedger {
-  readonly #check: Check
-  readonly #entries = new Map<string, Entry>()
+export class WriterIdLedger {
+  readonly #check: IdRuleCheck
+  readonly #entries = new Map<string, LedgerEntry>()
 
-  constructor(check: Check) {
+  constructor(check: IdRuleCheck) {
     this.#check = check
   }
 
-  take(happening: IdHappening, process: string): void {
-    const { id } = happening
+  record(event: WriterIdEvent, process: string): void {
+    const { id } = event
     const entry = this.#entries.get(id)
-    if (happening.is === 'id:created' || happening.is === 'id:received') {
-      const share = happening.is === 'id:received' ? happening.share : 0
+    if (event.is === 'id:created' || event.is === 'id:received') {
+      const share = event.is === 'id:received' ? event.share : 0
       if (entry !== undefined) this.#checkHandoff(entry, `${process} gets the writer ID ${id}`, share)
       this.#entries.set(id, { holder: process, share: entry?.share ?? share })
     } else if (entry !== undefined) {
-      if (happening.is === 'id:used') entry.share += happening.amount
+      if (event.is === 'id:used') entry.share += event.amount
       else if (entry.holder === process) entry.holder = undefined
     }
   }
@@ -45,7 +45,7 @@ export class IdLedger {
     for (const [id, { holder }] of this.#entries) if (holder === process) this.#entries.delete(id)
   }
 
-  #checkHandoff({ holder, share }: Entry, what: string, received: number): void {
+  #checkHandoff({ holder, share }: LedgerEntry, what: string, received: number): void {
     this.#check('oneHolder', holder === undefined, () => `${what}, which ${holder} has kept`)
     this.#check('latestShare', received === share, () => `${what} with a share of ${received} instead of ${share}`)
   }

@@ -1,22 +1,31 @@
-import { happens, pick, shuffle, type Random } from '../../lib/common/pure/random.js'
-import { agreementMs, mtuMin, paces, type Command, type Plan, type StartStep, type Step, type World } from './plan.js'
-import { commandsIn, rangeOf, runningAfter, settle } from './rewrite.js'
-import { bytesOf } from './values.js'
+import { randomChance, pick, shuffle, type Random } from '../../lib/common/pure/random.js'
+import {
+  agreementMs,
+  minMtu,
+  timingPresets,
+  type Command,
+  type Plan,
+  type StartStep,
+  type Step,
+  type World,
+} from './plan.js'
+import { commandsIn, limitRange, runningAfter, settle } from './rewrite.js'
+import { maxEncodedBytes } from './values.js'
 
 /** From about here on, the largest datagram of any release fits. */
-const mtuMax = 1_420
+const maxMtu = 1_420
 /** A sick peer, and two healthy ones that can keep or lose each other. */
-const peersMin = 3
+const minPeers = 3
 /** Larger clusters take too much CPU time for the waits, and each visitor copies all data. */
-const peersMax = 30
-const visited = { peersMax: 6, bytesMax: 50_000 }
+const maxPeers = 30
+const visitLimits = { maxPeers: 6, maxBytes: 50_000 }
 
 /**
  * Draws the last rounds of a plan. Each has one fault that lasts, on a settled cluster. Programs write during it, and
  * are read before it ends.
  */
-export class LastingFaults {
-  readonly #before: Plan
+export class SustainedFaultGenerator {
+  readonly #basePlan: Plan
   readonly #world: World
   readonly #random: Random
   readonly #steps: Step[] = []
@@ -25,25 +34,25 @@ export class LastingFaults {
   #writes = 0
 
   constructor(before: Plan, random: Random) {
-    this.#before = before
+    this.#basePlan = before
     this.#world = before.world
     this.#random = random
     this.#features = before.world.features.filter((name) => name === 'keys' || name === 'maps' || name === 'events')
     this.#machines = 1 + Math.max(...before.steps.map((step) => ('machine' in step ? step.machine : 0)))
   }
 
-  write(): Step[] {
+  generate(): Step[] {
     const { length } = this.#running()
-    if (length === 0 || length > peersMax) return []
-    const hasVisitors = this.#canAffordVisitors() && happens(this.#random, 0.6)
-    const [deafen, narrow, endSeed] = [() => this.#deafen(), () => this.#narrow(), () => this.#endSeed()]
+    if (length === 0 || length > maxPeers) return []
+    const hasVisitors = this.#canAffordVisitors() && randomChance(this.#random, 0.6)
+    const [deafen, narrow, endSeed] = [() => this.#deafen(), () => this.#lowerMTU(), () => this.#endSeed()]
     // The visitors are soon forgotten, so the faults that meet large digests come first.
     const faults = hasVisitors ? [endSeed, narrow, deafen] : shuffle(this.#random, [deafen, narrow, endSeed])
-    for (const begin of faults.slice(0, this.#oneOf(1, 2, 3))) {
-      while (this.#running().length < peersMin) this.#add(this.#newcomer(), { op: 'ready' })
-      if (hasVisitors && begin === endSeed) this.#visit()
+    for (const startFault of faults.slice(0, this.#oneOf(1, 2, 3))) {
+      while (this.#running().length < minPeers) this.#add(this.#joinStep(), { op: 'ready' })
+      if (hasVisitors && startFault === endSeed) this.#visit()
       if (this.#steps.length > 0 && this.#steps.at(-1) !== settle) this.#add(settle)
-      begin()
+      startFault()
       for (let left = this.#oneOf(1, 2, 3); left > 0; left--) this.#writeAndInspect()
       this.#add(settle)
     }
@@ -53,12 +62,12 @@ export class LastingFaults {
   // ---- faults
 
   #deafen(): void {
-    this.#add({ op: 'deafen', machine: this.#any().machine })
+    this.#add({ op: 'deafen', machine: this.#randomPeer().machine })
   }
 
-  #narrow(): void {
-    if (happens(this.#random, 0.3)) this.#add(this.#newcomer())
-    this.#add({ op: 'narrow', mtu: this.#oneOf(mtuMin, mtuMin, this.#between(mtuMin, mtuMax)) })
+  #lowerMTU(): void {
+    if (randomChance(this.#random, 0.3)) this.#add(this.#joinStep())
+    this.#add({ op: 'narrow', mtu: this.#oneOf(minMtu, minMtu, this.#between(minMtu, maxMtu)) })
   }
 
   /** If the seeds are a name, or are down already, any process ends. */
@@ -66,29 +75,30 @@ export class LastingFaults {
     const running = this.#running()
     const isSeed = ({ machine }: StartStep): boolean =>
       running.some((other) => other.machine !== machine && other.seeds !== 'name' && other.seeds.includes(machine))
-    const { machine } = pick(this.#random, running.filter(isSeed)) ?? this.#any()
+    const { machine } = pick(this.#random, running.filter(isSeed)) ?? this.#randomPeer()
     this.#add({ op: 'end', machine, how: this.#oneOf('stop', 'kill', 'vanish') })
   }
 
   /** Leaves so many former members that a digest of all logs nearly fills a datagram, or outgrows it. */
   #visit(): void {
     const count = this.#between(140, 200)
-    this.#add({ op: 'visit', first: this.#machines, count, seed: this.#any().machine })
+    this.#add({ op: 'visit', first: this.#machines, count, seed: this.#randomPeer().machine })
     this.#machines += count
   }
 
   #canAffordVisitors(): boolean {
-    const sizes = commandsIn(this.#before.steps).map((command) =>
-      'count' in command ? command.count * (100 + ('shape' in command ? bytesOf(command) : 0)) : 0,
+    const sizes = commandsIn(this.#basePlan.steps).map((command) =>
+      'count' in command ? command.count * (100 + ('shape' in command ? maxEncodedBytes(command) : 0)) : 0,
     )
     // the log of a former member is listed for half of this time
-    const [forgetMs] = rangeOf(this.#before, 'forgetAfterMS')
-    const isSmall = this.#running().length <= visited.peersMax && sizes.reduce((a, b) => a + b, 0) <= visited.bytesMax
+    const [forgetMs] = limitRange(this.#basePlan, 'forgetAfterMS')
+    const isSmall =
+      this.#running().length <= visitLimits.maxPeers && sizes.reduce((a, b) => a + b, 0) <= visitLimits.maxBytes
     return isSmall && forgetMs >= 120_000
   }
 
-  #newcomer(): StartStep {
-    const model = this.#any()
+  #joinStep(): StartStep {
+    const model = this.#randomPeer()
     return { ...model, machine: this.#machines++, seeds: model.seeds === 'name' ? 'name' : [model.machine] }
   }
 
@@ -96,7 +106,7 @@ export class LastingFaults {
 
   /** Each writer is quiet before and after its write. A further write could free a batch that is stuck. */
   #writeAndInspect(): void {
-    const { slowness } = paces[this.#world.pace]
+    const { slowness } = timingPresets[this.#world.pace]
     this.#add({ op: 'wait', ms: this.#oneOf(1, 1_000, 4_000) * slowness })
     for (const { machine } of shuffle(this.#random, this.#running()).slice(0, 4)) {
       const feature = pick(this.#random, this.#features)
@@ -108,7 +118,7 @@ export class LastingFaults {
   /** Most batches nearly fill a datagram. */
   #command(feature: 'keys' | 'maps' | 'events', slowness: number): Command {
     const count = this.#oneOf(1, 1, 1, 2, 5)
-    const bytes = happens(this.#random, 0.7) ? this.#between(1_100, 1_400) : 2 ** (4 + 12 * this.#random.unit())
+    const bytes = randomChance(this.#random, 0.7) ? this.#between(1_100, 1_400) : 2 ** (4 + 12 * this.#random.unit())
     const writing = { shape: 'bytes', size: Math.round(bytes / count), count, heedsDrain: false } as const
     if (feature !== 'events') return { op: 'set', space: feature, key: `lasting ${this.#writes++}.`, ...writing }
     return { op: 'say', ...writing, durationMS: 2 * agreementMs * slowness, newcomers: true, buffer: false }
@@ -117,10 +127,10 @@ export class LastingFaults {
   // ---- drawing
 
   #running(): StartStep[] {
-    return runningAfter([...this.#before.steps, ...this.#steps])
+    return runningAfter([...this.#basePlan.steps, ...this.#steps])
   }
 
-  #any(): StartStep {
+  #randomPeer(): StartStep {
     return this.#oneOf(...this.#running())
   }
 
@@ -128,8 +138,8 @@ export class LastingFaults {
     this.#steps.push(...steps)
   }
 
-  #between(least: number, most: number): number {
-    return least + this.#random.below(most - least + 1)
+  #between(min: number, max: number): number {
+    return min + this.#random.below(max - min + 1)
   }
 
   #oneOf<const T>(...items: T[]): T {

@@ -2,17 +2,17 @@
 import { writeFile } from 'node:fs/promises'
 import { inspect } from 'node:util'
 import { Command, InvalidArgumentError, Option } from 'commander'
-import { releaseIn } from '../release.js'
-import { draw, sizeOf, withSignedLogs } from './draw.js'
-import { draw as drawDurable } from './durable/draw.js'
+import { loadRelease } from '../release.js'
+import { generatePlan, runSizeForSeed, withSignedLogs } from './draw.js'
+import { generatePlan as drawDurable } from './durable/draw.js'
 import { rules as durableRules } from './durable/rules.js'
 import { run as runDurable } from './durable/run.js'
-import { draw as drawEntities } from './entities/draw.js'
+import { generatePlan as drawEntities } from './entities/draw.js'
 import { rules as entityRules } from './entities/rules.js'
 import { run as runEntities } from './entities/run.js'
 import type { Fact } from './facts.js'
 import { rules } from './model/rules.js'
-import { draw as drawPersistence } from './persistence/draw.js'
+import { generatePlan as drawPersistence } from './persistence/draw.js'
 import { rules as persistenceRules } from './persistence/rules.js'
 import { run as runPersistence } from './persistence/run.js'
 import type { Plan } from './plan.js'
@@ -21,16 +21,16 @@ import { run } from './run.js'
 import { shrink, withFewerSteps } from './shrink.js'
 import {
   applySwitches,
-  hasDiscoveryFaults,
-  hasRecentFaults,
+  hasDiscoveryBugs,
+  hasBugsThroughV15,
   hasSilentGaps,
   isEarlyRelease,
-  isOldRelease,
+  hasBugsThroughV12,
   switchesFor,
 } from './switches.js'
 import { Tally } from './tally.js'
 
-interface Options {
+interface SearchOptions {
   readonly seed: number
   readonly count?: number
   readonly seconds?: number
@@ -48,9 +48,9 @@ interface Options {
 
 const command = new Command('npm run search --')
   .description('drive whole peers at random, and compare them with a model of the guarantees')
-  .option('--seed <n>', 'first seed', whole, 1)
-  .option('--count <n>', 'number of seeds (default: 1, or as many as fit into --seconds)', whole)
-  .option('--seconds <n>', 'begin no further seed after this time', whole)
+  .option('--seed <n>', 'first seed', parseWholeNumber, 1)
+  .option('--count <n>', 'number of seeds (default: 1, or as many as fit into --seconds)', parseWholeNumber)
+  .option('--seconds <n>', 'begin no further seed after this time', parseWholeNumber)
   .option('--plan <file>', 'run a kept plan instead of a seed')
   .option('--beside <folder>', 'built package of an earlier release; can be repeated', collect, [])
   .option('--real', 'run each peer as a process with real sockets')
@@ -70,19 +70,19 @@ const command = new Command('npm run search --')
       'entities',
     ]),
   )
-  .option('--allow <switches>', 'allow the triggers of these known faults, or of "all"', switchNames, [])
+  .option('--allow <switches>', 'allow the triggers of these known faults, or of "all"', parseSwitchNames, [])
   .option('--shrink <file>', 'write the smallest plan with the first finding to a file, and end')
   .option('--trace', 'print all that the programs do and see')
-const options = command.parse().opts<Options>()
+const options = command.parse().opts<SearchOptions>()
 const isReal = options.real === true
 if (isReal && options.beside.length > 0) command.error('error: --real runs these sources only; leave out --beside')
-const releases = await Promise.all(options.beside.map(releaseIn))
+const releases = await Promise.all(options.beside.map(loadRelease))
 const avoidable = switchesFor(
-  releases.some(hasRecentFaults),
-  releases.some(isOldRelease),
+  releases.some(hasBugsThroughV15),
+  releases.some(hasBugsThroughV12),
   releases.some(isEarlyRelease),
   releases.some(hasSilentGaps),
-  releases.some(hasDiscoveryFaults),
+  releases.some(hasDiscoveryBugs),
 )
 const active = avoidable.filter((name) => !options.allow.includes(name))
 
@@ -97,9 +97,9 @@ interface AnyPlan {
 }
 
 /** A kind of search: how it draws, runs and shrinks its plans. */
-interface Search<P extends AnyPlan> {
+interface SearchMode<P extends AnyPlan> {
   readonly rules: Readonly<Record<string, string>>
-  draw(seed: number): P
+  generatePlan(seed: number): P
   run(
     plan: P,
     isTraced: boolean,
@@ -119,10 +119,10 @@ if (subject === 'durable') {
 } else {
   await search<Plan>({
     rules,
-    draw: (seed) => draw(seed, isReal ? 'real' : sizeOf(seed), releases.length),
+    generatePlan: (seed) => generatePlan(seed, isReal ? 'real' : runSizeForSeed(seed), releases.length),
     run: (plan, isTraced) => {
       const { plan: allowed, unchecked } = applySwitches(options.signed === true ? withSignedLogs(plan) : plan, active)
-      return run(allowed, { releases, isReal, unchecked, trace: isTraced ? print : undefined })
+      return run(allowed, { releases, isReal, unchecked, trace: isTraced ? printFact : undefined })
     },
     shrink,
   })
@@ -130,15 +130,15 @@ if (subject === 'durable') {
 
 /** Searches with runs that are judged by their whole history. */
 function searchHistories<P extends AnyPlan>(
-  ruleTexts: Search<P>['rules'],
-  drawPlan: Search<P>['draw'],
-  runPlan: (plan: P) => Promise<Awaited<ReturnType<Search<P>['run']>> & { history: { lines(): Iterable<string> } }>,
+  ruleTexts: SearchMode<P>['rules'],
+  generate: SearchMode<P>['generatePlan'],
+  runPlan: (plan: P) => Promise<Awaited<ReturnType<SearchMode<P>['run']>> & { history: { lines(): Iterable<string> } }>,
 ): Promise<void> {
   // runs provoke warnings, such as that of a wrong clock
   process.removeAllListeners('warning')
   return search<P>({
     rules: ruleTexts,
-    draw: drawPlan,
+    generatePlan: generate,
     run: async (plan, isTraced) => {
       const outcome = await runPlan(plan)
       if (isTraced) for (const line of outcome.history.lines()) console.log(line)
@@ -148,7 +148,7 @@ function searchHistories<P extends AnyPlan>(
   })
 }
 
-async function search<P extends AnyPlan>(kind: Search<P>): Promise<void> {
+async function search<P extends AnyPlan>(kind: SearchMode<P>): Promise<void> {
   const tally = new Tally()
   for (const rule of Object.keys(kind.rules)) tally.addAll('checks', { [rule]: 0 })
   const { count = options.seconds === undefined ? 1 : Infinity, seconds = Infinity } = options
@@ -156,7 +156,8 @@ async function search<P extends AnyPlan>(kind: Search<P>): Promise<void> {
   let [runs, failed] = [0, 0]
   for (; runs < count && performance.now() < until && !(failed > 0 && options.shrink !== undefined); runs++) {
     const seed = options.seed + runs
-    const plan = options.plan === undefined ? kind.draw(seed) : await readPlan<P>(options.plan).catch(refusePlan)
+    const plan =
+      options.plan === undefined ? kind.generatePlan(seed) : await readPlan<P>(options.plan).catch(exitWithPlanError)
     const outcome = await kind.run(plan, options.trace === true)
     tally.merge(outcome.tally)
     const [first] = outcome.findings
@@ -166,33 +167,38 @@ async function search<P extends AnyPlan>(kind: Search<P>): Promise<void> {
       const what = `${rule} (${kind.rules[rule]}): ${message}`
       console.log(`violated: seed ${plan.world.seed} at ${Math.round(at)} ms: ${what}`)
     }
-    console.log(`  again: ${again(seed)}`)
-    if (options.shrink !== undefined) await keep(kind, plan, first.rule, options.shrink)
+    console.log(`  again: ${formatReplayCommand(seed)}`)
+    if (options.shrink !== undefined) await shrinkAndSave(kind, plan, first.rule, options.shrink)
   }
   if (failed === 0 && options.shrink !== undefined) console.log(`no finding, so ${options.shrink} was not written`)
   console.log(`${String(tally)}\n${runs} runs, ${failed} with findings`)
   process.exitCode = failed > 0 ? 1 : 0
 }
 
-async function keep<P extends AnyPlan>(kind: Search<P>, plan: P, rule: string, file: string): Promise<void> {
+async function shrinkAndSave<P extends AnyPlan>(
+  kind: SearchMode<P>,
+  plan: P,
+  rule: string,
+  file: string,
+): Promise<void> {
   const firstFinding = async (smaller: P) => (await kind.run(smaller, false)).findings[0]
   const smallest = await kind.shrink(plan, async (smaller) => (await firstFinding(smaller))?.rule === rule)
   await writeFile(file, formatPlan({ rule, ...smallest }))
   console.log(`  shrunk to ${smallest.steps.length} steps in ${file}: ${(await firstFinding(smallest))?.message}`)
 }
 
-function refusePlan(error: unknown): never {
+function exitWithPlanError(error: unknown): never {
   return command.error(
     `error: --plan must name a file that --shrink has written, got ${options.plan}: ${String(error)}`,
   )
 }
 
-function again(seed: number): string {
+function formatReplayCommand(seed: number): string {
   const allowed = switchesFor(true).every((name) => options.allow.includes(name)) ? 'all' : options.allow.join(',')
   return [
     'npm run search --',
     options.plan === undefined ? `--seed ${seed}` : `--plan ${options.plan}`,
-    ...options.beside.map((folder) => `--beside ${folder}`),
+    ...options.beside.map((dir) => `--beside ${dir}`),
     ...(isReal ? ['--real'] : []),
     ...(options.signed === true ? ['--signed'] : []),
     ...(subject === undefined ? [] : [`--${subject}`]),
@@ -200,7 +206,7 @@ function again(seed: number): string {
   ].join(' ')
 }
 
-function print({ at, by, is, ...rest }: Fact): void {
+function printFact({ at, by, is, ...rest }: Fact): void {
   const details = inspect(rest, { breakLength: Infinity, compact: true, depth: 4, maxArrayLength: 8 })
   if (is !== 'summed' && is !== 'crossed') console.log(`${at.toFixed(1).padStart(12)} ${by} ${is} ${details}`)
 }
@@ -209,12 +215,12 @@ function collect(text: string, before: string[]): string[] {
   return [...before, text]
 }
 
-function whole(text: string): number {
+function parseWholeNumber(text: string): number {
   if (/^\d{1,15}$/.test(text)) return Number(text)
   throw new InvalidArgumentError('It must be an integer from 0.')
 }
 
-function switchNames(text: string): string[] {
+function parseSwitchNames(text: string): string[] {
   const known = switchesFor(true)
   const names = text === 'all' ? known : text.split(',')
   if (names.every((name) => known.includes(name))) return names

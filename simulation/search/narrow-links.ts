@@ -1,15 +1,15 @@
-import { happens, pick, shuffle, type Random } from '../../lib/common/pure/random.js'
-import { paces, type Command, type Pace, type Plan, type Step } from './plan.js'
-import { rangeOf, runningAfter, settle } from './rewrite.js'
+import { randomChance, pick, shuffle, type Random } from '../../lib/common/pure/random.js'
+import { timingPresets, type Command, type WriteRate, type Plan, type Step } from './plan.js'
+import { limitRange, runningAfter, settle } from './rewrite.js'
 
 /** Each further peer gets a copy of all that is written, which takes CPU time. */
-const peersMax = 8
+const maxPeers = 8
 /** Long enough for each side of a partition to declare the other dead. */
-const partedMs = 6_000
+const partitionMs = 6_000
 
 /** Draws the last round of a plan: more data than narrow links carry, and then the time to catch up. */
-export class NarrowLinks {
-  readonly #before: Plan
+export class LowBandwidthGenerator {
+  readonly #basePlan: Plan
   readonly #random: Random
   readonly #slowness: number
   readonly #features: readonly ('keys' | 'maps' | 'events')[]
@@ -19,22 +19,22 @@ export class NarrowLinks {
   readonly #valueBytes: number
 
   constructor(before: Plan, random: Random) {
-    this.#before = before
+    this.#basePlan = before
     this.#random = random
-    this.#slowness = paces[before.world.pace].slowness
+    this.#slowness = timingPresets[before.world.pace].slowness
     this.#features = before.world.features.filter((name) => name === 'keys' || name === 'maps' || name === 'events')
     this.#machines = shuffle(random, runningAfter(before.steps)).map(({ machine }) => machine)
     this.#bytesPerSecond = this.#oneOf(50_000, 100_000)
     // Small values travel in datagrams, and large ones over connections.
-    this.#valueBytes = Math.min(this.#oneOf(1_000, 1_000, 4_000), rangeOf(before, 'maxValueBytes')[0] / 2)
+    this.#valueBytes = Math.min(this.#oneOf(1_000, 1_000, 4_000), limitRange(before, 'maxValueBytes')[0] / 2)
   }
 
-  write(): Step[] {
+  generate(): Step[] {
     const { length } = this.#machines
-    if (length < 2 || length > peersMax || this.#features.length === 0) return []
+    if (length < 2 || length > maxPeers || this.#features.length === 0) return []
     // Peers that have forgotten each other need not meet again.
-    const mayPart = rangeOf(this.#before, 'forgetAfterMS')[0] >= 120_000
-    const steps = mayPart && happens(this.#random, 0.4) ? this.#partition() : this.#overload()
+    const mayPartition = limitRange(this.#basePlan, 'forgetAfterMS')[0] >= 120_000
+    const steps = mayPartition && randomChance(this.#random, 0.4) ? this.#partition() : this.#overload()
     return [...steps, { op: 'catchUp' }, settle]
   }
 
@@ -42,13 +42,13 @@ export class NarrowLinks {
   #overload(): Step[] {
     const [reader = 0, ...others] = this.#machines
     const writers = others.slice(0, this.#oneOf(1, 1, 3))
-    const isReaderNarrow = happens(this.#random, 0.4)
-    const copies = isReaderNarrow ? writers.length : others.length
+    const isReaderThrottled = randomChance(this.#random, 0.4)
+    const copies = isReaderThrottled ? writers.length : others.length
     const ms = this.#oneOf(10_000, 20_000)
     const everyMs = Math.ceil((1_000 * this.#valueBytes * copies) / (this.#oneOf(2, 2, 3) * this.#bytesPerSecond))
     const pace = { everyMs, keys: this.#oneOf(16, 64) }
     return [
-      isReaderNarrow ? this.#throttle([reader], 'receive') : this.#throttle(this.#machines, 'send'),
+      isReaderThrottled ? this.#throttle([reader], 'receive') : this.#throttle(this.#machines, 'send'),
       ...writers.map((machine) => this.#run(machine, Math.floor(ms / everyMs), { pace })),
       { op: 'wait', ms },
     ]
@@ -59,7 +59,7 @@ export class NarrowLinks {
     const machines = this.#machines
     const side = machines.slice(0, this.#oneOf(1, machines.length >> 1))
     const bytes = (this.#oneOf(3, 8) * this.#bytesPerSecond) / (machines.length - side.length)
-    const wait: Step = { op: 'wait', ms: partedMs * this.#slowness }
+    const wait: Step = { op: 'wait', ms: partitionMs * this.#slowness }
     return [
       { op: 'partition', machines: side },
       wait,
@@ -75,9 +75,9 @@ export class NarrowLinks {
     return { op: 'throttle', machines, bandwidth }
   }
 
-  #run(machine: number, count: number, how: { pace?: Pace; durationMS?: number }): Step {
+  #run(machine: number, count: number, how: { pace?: WriteRate; durationMS?: number }): Step {
     const { durationMS = 20_000 * this.#slowness, ...paced } = how
-    const heedsDrain = happens(this.#random, 0.25)
+    const heedsDrain = randomChance(this.#random, 0.25)
     const writing = { shape: 'bytes', size: this.#valueBytes, count, heedsDrain, ...paced } as const
     const feature = this.#oneOf(...this.#features)
     const command: Command =

@@ -5,7 +5,7 @@ import { commands, type Switch } from './rewrite.js'
  * plans or excuses its rule, so that the search can go on to others. Each has a plan in `test/simulation/search/kept`.
  * The mend of a fault moves its switch to `released-faults.ts`.
  */
-export const openFaults: Readonly<Record<string, Switch>> = {
+export const knownIssues: Readonly<Record<string, Switch>> = {
   /**
    * Without UDP, heartbeats wait behind the broadcasts of an overload. With it some are dropped, which the preset
    * `local` does not always outlast. Only an overload has a pace without a stride.

@@ -1,25 +1,33 @@
-import type { Abilities, Fact, Happening } from './facts.js'
-import { agreementMs, defaultLimits, paces, type NetworkStep, type StartStep, type Step, type World } from './plan.js'
-import type { Order } from './program.js'
+import type { ReleaseCapabilities, Fact, FactData } from './facts.js'
+import {
+  agreementMs,
+  defaultLimits,
+  timingPresets,
+  type NetworkStep,
+  type StartStep,
+  type Step,
+  type World,
+} from './plan.js'
+import type { OperatorCommand } from './program.js'
 import type { Stage } from './stage.js'
 
 /** A stall up to this long is no fault: every busy process has such turns. */
-export const hiccupMs = 100
+export const maxHarmlessStallMs = 100
 /**
  * The time that a cluster has to settle, and for how long it must stay unchanged then. `brief` is for small writes
  * without a fault.
  */
-const quietMs = { brief: [2_000, 1_000], long: [agreementMs, 5_000] } as const
+const settleTimesMs = { brief: [2_000, 1_000], long: [agreementMs, 5_000] } as const
 /** A cluster that still changes after so many of those times is read as it is. */
-const roundsMax = 100
+const maxSettlePolls = 100
 /** Time for `joined()`, `stop()` or an answer of a process. */
-const patienceMs = 120_000
+const waitTimeoutMs = 120_000
 /** Interval of the polls in the step `catchUp`. */
-const pollMs = 1_000
+const pollIntervalMs = 1_000
 /** Of a large cluster, so many peers call so many others. */
-const probesMax = 5
+const maxProbePeers = 5
 
-interface Process {
+interface ManagedProcess {
   readonly number: number
   readonly machine: number
   readonly seeds: StartStep['seeds']
@@ -27,54 +35,54 @@ interface Process {
   phase: 'joining' | 'joined' | 'stopping' | 'stopped'
   stalledUntil: number
   /** Whether its view is outstanding. */
-  isAsked: boolean
+  isAwaitingResponse: boolean
 }
 
 /** Carries out the steps of a plan, and reports what it did. */
-export class Operator {
+export class SearchOperator {
   readonly #stage: Stage
   readonly #world: World
   readonly #record: (fact: Fact) => void
-  readonly #abilitiesOf: (release: number | undefined) => Abilities
+  readonly #getCapabilities: (release: number | undefined) => ReleaseCapabilities
   readonly #isCatchingUp: () => boolean
   readonly #slowness: number
   /** By machine. */
-  readonly #processes = new Map<number, Process>()
-  readonly #byNumber: Process[] = []
+  readonly #processes = new Map<number, ManagedProcess>()
+  readonly #byNumber: ManagedProcess[] = []
   /** Machines whose host is down. */
   readonly #silent = new Set<number>()
   /** Whether more than small writes have happened since the cluster settled. */
-  #wasEventful = true
+  #needsLongSettle = true
   #cloggedUntil = 0
-  #sum = 0
+  #checksum = 0
 
   constructor(
     stage: Stage,
     world: World,
-    abilitiesOf: (release: number | undefined) => Abilities,
+    getCapabilities: (release: number | undefined) => ReleaseCapabilities,
     record: (fact: Fact) => void,
     isCatchingUp: () => boolean,
   ) {
     this.#stage = stage
     this.#world = world
-    this.#abilitiesOf = abilitiesOf
+    this.#getCapabilities = getCapabilities
     this.#record = record
     this.#isCatchingUp = isCatchingUp
-    this.#slowness = paces[world.pace].slowness
+    this.#slowness = timingPresets[world.pace].slowness
   }
 
   /** Follows the facts of the programs. */
-  notice(fact: Fact): void {
+  onFact(fact: Fact): void {
     const process = this.#byNumber[fact.by - 1]
     if (process === undefined) return
     if (fact.is === 'joined' || fact.is === 'stopping' || fact.is === 'stopped') process.phase = fact.is
-    if (fact.is === 'stopping' || fact.is === 'held') this.#wasEventful = true
+    if (fact.is === 'stopping' || fact.is === 'held') this.#needsLongSettle = true
     // the operator stalls processes, and so do handlers that block
     if (fact.is === 'stalled') process.stalledUntil = Math.max(process.stalledUntil, fact.at + fact.ms)
-    if (fact.is === 'stalled' && fact.ms > hiccupMs) this.#wasEventful = true
-    if (fact.is === 'summed') this.#sum += fact.sum
+    if (fact.is === 'stalled' && fact.ms > maxHarmlessStallMs) this.#needsLongSettle = true
+    if (fact.is === 'summed') this.#checksum += fact.sum
     if (fact.is === 'summed' || fact.is === 'viewed' || fact.is === 'polled' || fact.is === 'stopping')
-      process.isAsked = false
+      process.isAwaitingResponse = false
   }
 
   /** Steps that take no time return no promise, so that a program can carry out several in one turn. */
@@ -88,12 +96,14 @@ export class Operator {
       case 'cycle':
         return this.#cycle(step.machine, step.ms)
       case 'run':
-        if ('count' in step.command && step.command.count > 20) this.#wasEventful = true
+        if ('count' in step.command && step.command.count > 20) this.#needsLongSettle = true
         return this.#send(step.machine, step.command)
       case 'wait':
         return stage.wait(step.ms)
       case 'ready':
-        return stage.wait(patienceMs * this.#slowness, () => this.#running().every(({ phase }) => phase === 'joined'))
+        return stage.wait(waitTimeoutMs * this.#slowness, () =>
+          this.#running().every(({ phase }) => phase === 'joined'),
+        )
       case 'settle':
         return this.#settle()
       case 'inspect':
@@ -109,11 +119,11 @@ export class Operator {
         for (const machine of this.#processes.keys()) this.#stall(machine, step.ms)
         return stage.wait(step.ms)
       default:
-        return this.#disturb(step)
+        return this.#applyNetworkStep(step)
     }
   }
 
-  #disturb(step: NetworkStep): void {
+  #applyNetworkStep(step: NetworkStep): void {
     const stage = this.#stage
     if (step.op === 'clog') this.#cloggedUntil = Math.max(this.#cloggedUntil, stage.now() + step.ms)
     if (step.op === 'heal') this.#report(0, { is: 'healed', from: Math.max(stage.now(), this.#cloggedUntil) })
@@ -123,9 +133,9 @@ export class Operator {
       const names = machinesOf(step).map((each) => stage.addressOf(each))
       if (step.op === 'throttle') this.#report(0, { is: 'throttled', names, bandwidth: step.bandwidth })
       else this.#report(0, { is: 'disturbed', how: step.op, names })
-      this.#wasEventful = true
+      this.#needsLongSettle = true
     }
-    stage.disturb(step)
+    stage.applyNetworkStep(step)
   }
 
   #start({
@@ -137,37 +147,37 @@ export class Operator {
     counterHandoff = false,
   }: StartStep): Promise<void> | undefined | void {
     const stage = this.#stage
-    const former = this.#processes.get(machine)
-    if (former !== undefined && former.phase !== 'stopped') return
-    if (former !== undefined) stage.kill(machine, false)
-    const abilities = this.#abilitiesOf(release)
-    const process: Process = {
+    const previous = this.#processes.get(machine)
+    if (previous !== undefined && previous.phase !== 'stopped') return
+    if (previous !== undefined) stage.kill(machine, false)
+    const capabilities = this.#getCapabilities(release)
+    const process: ManagedProcess = {
       number: this.#byNumber.length + 1,
       machine,
       seeds,
-      makesCalls: abilities.features.includes('calls'),
+      makesCalls: capabilities.features.includes('calls'),
       phase: 'joining',
       stalledUntil: 0,
-      isAsked: false,
+      isAwaitingResponse: false,
     }
     this.#byNumber.push(process)
     this.#processes.set(machine, process)
     const world = this.#world
     const limits = world.profiles[profile % world.profiles.length] ?? defaultLimits
-    const named = this.#publish()
+    const named = this.#updateDNS()
     const addresses = seeds === 'name' ? named : seeds.map((seed) => stage.addressOf(seed))
-    this.#report(process.number, { is: 'launched', name: stage.addressOf(machine), limits, listens, ...abilities })
-    const setup = { number: process.number, world, limits, listens, counterHandoff, seeds: addresses, ...abilities }
+    this.#report(process.number, { is: 'launched', name: stage.addressOf(machine), limits, listens, ...capabilities })
+    const setup = { number: process.number, world, limits, listens, counterHandoff, seeds: addresses, ...capabilities }
     const launching = stage.launch(machine, setup, release)
-    return launching === undefined ? this.#begin(process) : launching.then(() => this.#begin(process))
+    return launching === undefined ? this.#startPeer(process) : launching.then(() => this.#startPeer(process))
   }
 
-  #begin(process: Process): void {
+  #startPeer(process: ManagedProcess): void {
     process.phase = 'joining'
-    this.#wasEventful = true
-    this.#publish()
+    this.#needsLongSettle = true
+    this.#updateDNS()
     const seeds = this.#seedsOf(process).map((seed) => this.#stage.addressOf(seed))
-    const looksUp = process.seeds === 'name' && this.#stage.isExact
+    const looksUp = process.seeds === 'name' && this.#stage.hasExactTiming
     this.#report(process.number, { is: 'started', seeds, looksUp, wasSilent: this.#silent.delete(process.machine) })
     this.#stage.send(process.machine, { op: 'start' })
   }
@@ -175,7 +185,7 @@ export class Operator {
   #end(machine: number, how: Extract<Step, { op: 'end' }>['how']): Promise<void> | undefined {
     const process = this.#processes.get(machine)
     if (process === undefined) return undefined
-    this.#wasEventful = true
+    this.#needsLongSettle = true
     if (how === 'stop' || how === 'drain') return this.#stop(process, how).then(() => this.#remove(process, false))
     if (process.phase !== 'stopped') this.#report(process.number, { is: 'killed', silently: how === 'vanish' })
     else if (how === 'vanish') this.#report(process.number, { is: 'silenced' })
@@ -183,18 +193,18 @@ export class Operator {
     return undefined
   }
 
-  async #stop(process: Process, op: 'stop' | 'drain'): Promise<void> {
+  async #stop(process: ManagedProcess, op: 'stop' | 'drain'): Promise<void> {
     const stage = this.#stage
     if (process.stalledUntil > stage.now()) await stage.wait(process.stalledUntil - stage.now() + 1)
     stage.send(process.machine, { op })
-    await this.#await(`stop() of process ${process.number}`, () => process.phase === 'stopped')
+    await this.#waitFor(`stop() of process ${process.number}`, () => process.phase === 'stopped')
   }
 
-  #remove({ machine }: Process, silently: boolean): void {
+  #remove({ machine }: ManagedProcess, silently: boolean): void {
     this.#processes.delete(machine)
     if (silently) this.#silent.add(machine)
     this.#stage.kill(machine, silently)
-    this.#publish()
+    this.#updateDNS()
   }
 
   async #cycle(machine: number, ms: number): Promise<void> {
@@ -202,7 +212,7 @@ export class Operator {
     if (process === undefined || !isRunning(process)) return
     await this.#stop(process, 'stop')
     await this.#stage.wait(ms)
-    this.#begin(process)
+    this.#startPeer(process)
   }
 
   async #visit({ first, count, seed }: Extract<Step, { op: 'visit' }>): Promise<void> {
@@ -220,62 +230,62 @@ export class Operator {
     this.#stage.stall(machine, ms)
   }
 
-  #send(machine: number, order: Order): void {
+  #send(machine: number, order: OperatorCommand): void {
     const process = this.#processes.get(machine)
     if (process !== undefined && process.stalledUntil <= this.#stage.now()) this.#stage.send(machine, order)
   }
 
   async #settle(): Promise<void> {
     const stage = this.#stage
-    this.#disturb({ op: 'heal' })
+    this.#applyNetworkStep({ op: 'heal' })
     const faultsEnd = Math.max(this.#cloggedUntil, ...[...this.#processes.values()].map((each) => each.stalledUntil))
     await stage.wait(Math.max(0, faultsEnd - stage.now()) + 1)
-    await this.#ask('disarm')
+    await this.#commandAll('disarm')
     const processes = [...this.#processes.values()]
-    await this.#await('stop() in a handler', () => processes.every(({ phase }) => phase !== 'stopping'))
+    await this.#waitFor('stop() in a handler', () => processes.every(({ phase }) => phase !== 'stopping'))
     for (const process of processes) if (process.phase === 'stopped') this.#remove(process, false)
-    this.#connect()
-    for (let round = 0, before = NaN; round < roundsMax; round++, before = this.#sum) {
-      const [firstMs, furtherMs] = this.#wasEventful ? quietMs.long : quietMs.brief
-      await stage.wait((round === 0 ? firstMs : furtherMs) * this.#slowness)
-      await this.#ask('sum')
-      if (this.#sum === before) break
+    this.#reconnectGroups()
+    for (let round = 0, before = NaN; round < maxSettlePolls; round++, before = this.#checksum) {
+      const [firstMs, laterMs] = this.#needsLongSettle ? settleTimesMs.long : settleTimesMs.brief
+      await stage.wait((round === 0 ? firstMs : laterMs) * this.#slowness)
+      await this.#commandAll('sum')
+      if (this.#checksum === before) break
     }
-    await this.#ask('view')
-    this.#wasEventful = false
+    await this.#commandAll('view')
+    this.#needsLongSettle = false
     this.#report(0, { is: 'settled' })
     await this.#probe()
   }
 
   async #catchUp(): Promise<void> {
-    await this.#ask('disarm')
+    await this.#commandAll('disarm')
     for (;;) {
-      await this.#ask('poll')
+      await this.#commandAll('poll')
       this.#report(0, { is: 'compared' })
       if (!this.#isCatchingUp()) return
-      await this.#stage.wait(pollMs)
+      await this.#stage.wait(pollIntervalMs)
     }
   }
 
   /** Gives an order to all processes, and waits until they have carried it out. */
-  async #ask(op: 'disarm' | 'poll' | 'sum' | 'view'): Promise<void> {
+  async #commandAll(op: 'disarm' | 'poll' | 'sum' | 'view'): Promise<void> {
     const asked = this.#running()
-    this.#sum = 0
+    this.#checksum = 0
     for (const process of asked) {
-      process.isAsked = true
+      process.isAwaitingResponse = true
       this.#stage.send(process.machine, { op })
     }
-    await this.#await(`an answer to "${op}"`, () => asked.every(({ isAsked }) => !isAsked))
+    await this.#waitFor(`an answer to "${op}"`, () => asked.every(({ isAwaitingResponse }) => !isAwaitingResponse))
   }
 
   /**
    * Adds a seed to each group of processes whose seeds are all gone, as their operator would have to. That does not
    * last, because `addPeer` ignores a live peer.
    */
-  #connect(): void {
+  #reconnectGroups(): void {
     const running = this.#running()
-    const leadsTo = (from: Process, to: Process): boolean => this.#seedsOf(from).includes(to.machine)
-    const reached = new Set<Process>()
+    const leadsTo = (from: ManagedProcess, to: ManagedProcess): boolean => this.#seedsOf(from).includes(to.machine)
+    const reached = new Set<ManagedProcess>()
     for (const process of running) {
       if (reached.has(process)) continue
       const [first] = reached
@@ -294,32 +304,32 @@ export class Operator {
   async #probe(): Promise<void> {
     const callers = this.#running()
       .filter(({ makesCalls }) => makesCalls)
-      .slice(-probesMax)
+      .slice(-maxProbePeers)
     const targets = callers.map(({ machine }) => this.#stage.addressOf(machine))
-    const timeout = this.#stage.isExact ? 1_000 : 3_000
+    const timeout = this.#stage.hasExactTiming ? 1_000 : 3_000
     for (const { machine } of callers) this.#stage.send(machine, { op: 'probe', targets, timeout })
     if (callers.length > 0) await this.#stage.wait(timeout + 1)
   }
 
-  async #await(what: string, isDone: () => boolean): Promise<void> {
-    await this.#stage.wait(patienceMs * this.#slowness, isDone)
+  async #waitFor(what: string, isDone: () => boolean): Promise<void> {
+    await this.#stage.wait(waitTimeoutMs * this.#slowness, isDone)
     if (!isDone()) this.#report(0, { is: 'broke', how: 'hang', message: `waited in vain for ${what}` })
   }
 
-  #publish(): readonly string[] {
-    return this.#stage.publish(this.#running().map(({ machine }) => machine))
+  #updateDNS(): readonly string[] {
+    return this.#stage.setDNSRecords(this.#running().map(({ machine }) => machine))
   }
 
-  #seedsOf({ seeds }: Process): readonly number[] {
+  #seedsOf({ seeds }: ManagedProcess): readonly number[] {
     return seeds === 'name' ? this.#running().map(({ machine }) => machine) : seeds
   }
 
-  #running(): Process[] {
+  #running(): ManagedProcess[] {
     return [...this.#processes.values()].filter(isRunning)
   }
 
-  #report(by: number, happening: Happening): void {
-    this.#record({ at: this.#stage.now(), by, ...happening })
+  #report(by: number, data: FactData): void {
+    this.#record({ at: this.#stage.now(), by, ...data })
   }
 }
 
@@ -329,6 +339,6 @@ function machinesOf(step: NetworkStep): readonly number[] {
   return 'from' in step ? [step.from, step.to] : []
 }
 
-function isRunning({ phase }: Process): boolean {
+function isRunning({ phase }: ManagedProcess): boolean {
   return phase === 'joining' || phase === 'joined'
 }

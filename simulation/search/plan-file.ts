@@ -3,7 +3,7 @@ import type { Rule } from './model/rules.js'
 import type { Plan } from './plan.js'
 
 /** A plan that has a fault, and the rule that it breaks. */
-export interface KeptPlan extends Plan {
+export interface SavedPlan extends Plan {
   readonly rule: Rule
 }
 
@@ -13,6 +13,6 @@ export function formatPlan({ rule, world, steps }: { rule: string; world: object
   return `{\n  "rule": "${rule}",\n  "world": ${JSON.stringify(world)},\n  "steps": [\n${lines}\n  ]\n}\n`
 }
 
-export async function readPlan<P = KeptPlan>(file: string | URL): Promise<P> {
+export async function readPlan<P = SavedPlan>(file: string | URL): Promise<P> {
   return JSON.parse(await readFile(file, 'utf8')) as P
 }

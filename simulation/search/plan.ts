@@ -16,7 +16,7 @@ export interface World {
   /** Seed of the random numbers of the network and the peers. */
   readonly seed: number
   readonly features: readonly Feature[]
-  readonly pace: keyof typeof paces
+  readonly pace: keyof typeof timingPresets
   readonly udp: boolean
   /** Whether simulated peers have certificates, and so sign their logs. */
   readonly signed?: boolean
@@ -36,7 +36,7 @@ export const features = ['keys', 'beliefs', 'events', 'calls', 'maps', 'presence
 export type Feature = (typeof features)[number]
 
 /** Options of the peers, and how many times longer than by default they may take to notice something. */
-export const paces = {
+export const timingPresets = {
   local: { options: { preset: 'local' }, slowness: 1 },
   lan: { options: {}, slowness: 1 },
   wan: { options: { preset: 'wan' }, slowness: 3 },
@@ -45,11 +45,11 @@ export const paces = {
 } as const
 
 /** The `timeoutMS` of each stop, times the slowness. */
-export const stopMs = 10_000
+export const stopTimeoutMs = 10_000
 /** The time in which peers that reach each other agree, times the slowness. */
 export const agreementMs = 15_000
 /** The smallest MTU that peers must work with. */
-export const mtuMin = 1_280
+export const minMtu = 1_280
 /** Failed dials are counted over this time, at every pace. */
 export const dialWindowMs = 10_000
 
@@ -131,22 +131,22 @@ export type NetworkStep =
   | { readonly op: 'skew'; readonly machine: number; readonly ms: number }
 
 /** Where a key is: among the peer's own, in a shared map, or among those that all peers believe. */
-export type Space = 'keys' | 'maps' | 'beliefs'
+export type KeyScope = 'keys' | 'maps' | 'beliefs'
 
 /** What a program does. With a `count`, it repeats that until the first refusal, and numbers the keys. */
 export type Command =
-  | (Writing & { readonly op: 'set'; readonly space: Space; readonly key: string; readonly ttlMs?: number })
+  | (WriteOptions & { readonly op: 'set'; readonly space: KeyScope; readonly key: string; readonly ttlMs?: number })
   /** `setDefault` of a map. A release without it does nothing. */
-  | (Writing & { readonly op: 'default'; readonly space: 'maps'; readonly key: string })
+  | (WriteOptions & { readonly op: 'default'; readonly space: 'maps'; readonly key: string })
   | {
       readonly op: 'delete'
-      readonly space: Space
+      readonly space: KeyScope
       readonly key: string
       readonly count: number
       /** Leaves out keys that this process cannot read. */
       readonly ifPresent?: boolean
     }
-  | (Writing & {
+  | (WriteOptions & {
       readonly op: 'say'
       readonly durationMS: number
       readonly newcomers: boolean
@@ -157,25 +157,25 @@ export type Command =
   | { readonly op: 'untrack'; readonly count: number }
   | { readonly op: 'add'; readonly amount: number }
   /** Runs a command inside the next handler of a kind. */
-  | { readonly op: 'react'; readonly on: Handler; readonly command: Command }
+  | { readonly op: 'react'; readonly on: HandlerKind; readonly command: Command }
   | { readonly op: 'throw' }
   | { readonly op: 'stop' }
 
-interface Writing extends Payload {
+interface WriteOptions extends Payload {
   readonly count: number
   /** Whether the program waits for `drain` when a write returns false. */
   readonly heedsDrain: boolean
-  readonly pace?: Pace
+  readonly pace?: WriteRate
 }
 
 /** A steady load in place of a burst: one write in each interval, to so many keys in turn. */
-export interface Pace {
+export interface WriteRate {
   readonly everyMs: number
   readonly keys: number
   /** The distance from one key to the next; default 1. */
   readonly stride?: number
 }
 
-export const handlers = ['know', 'hear', 'change', 'join', 'serve', 'peer:start', 'peer:stop'] as const
+export const handlerKinds = ['know', 'hear', 'change', 'join', 'serve', 'peer:start', 'peer:stop'] as const
 
-export type Handler = (typeof handlers)[number]
+export type HandlerKind = (typeof handlerKinds)[number]

@@ -1,17 +1,17 @@
 /** One process of `real-stage.ts`. */
 import { inspect } from 'node:util'
 import { present } from '../release.js'
-import type { Happening } from './facts.js'
-import { prepare, takeCrossings } from './prepare.js'
-import { Program, type Order } from './program.js'
-import { sharedTime, type Launch } from './real-stage.js'
+import type { FactData } from './facts.js'
+import { applyGlobalSettings, takeThresholdCounts } from './prepare.js'
+import { SearchProgram, type OperatorCommand } from './program.js'
+import { sharedTime, type LaunchMessage } from './real-stage.js'
 
-process.once('message', ({ setup, address, port }: Launch) => {
-  const report = (happening: Happening): void => {
-    process.send?.({ at: sharedTime(), by: setup.number, ...happening })
+process.once('message', ({ setup, address, port }: LaunchMessage) => {
+  const report = (data: FactData): void => {
+    process.send?.({ at: sharedTime(), by: setup.number, ...data })
   }
-  prepare(setup.world, (error) => report({ is: 'broke', how: 'crash', message: inspect(error) }))
-  const program = new Program(setup, {
+  applyGlobalSettings(setup.world, (error) => report({ is: 'broke', how: 'crash', message: inspect(error) }))
+  const program = new SearchProgram(setup, {
     release: present,
     port,
     options: { address },
@@ -20,9 +20,9 @@ process.once('message', ({ setup, address, port }: Launch) => {
     block: (ms) => void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms),
     report,
   })
-  process.on('message', (order: Order) => {
-    report({ is: 'crossed', counts: takeCrossings() })
-    program.obey(order)
+  process.on('message', (order: OperatorCommand) => {
+    report({ is: 'crossed', counts: takeThresholdCounts() })
+    program.execute(order)
   })
 })
 process.on('disconnect', () => process.exit())

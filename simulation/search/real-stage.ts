@@ -4,17 +4,17 @@ import { createServer, type AddressInfo } from 'node:net'
 import { extname } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Fact } from './facts.js'
-import type { Order, Setup } from './program.js'
+import type { OperatorCommand, ProcessSetup } from './program.js'
 import type { Stage } from './stage.js'
 
 /** The first message to a process. Orders follow. */
-export interface Launch {
-  readonly setup: Setup
+export interface LaunchMessage {
+  readonly setup: ProcessSetup
   readonly address: string
   readonly port: number
 }
 
-const lookMs = 5
+const pollIntervalMs = 5
 
 /** Milliseconds on a clock that all processes of this computer share. */
 export function sharedTime(): number {
@@ -32,12 +32,12 @@ export async function freePort(): Promise<number> {
 
 /** Processes with real sockets. Each machine is an address of the loopback network, as Linux has them. */
 export class RealStage implements Stage {
-  readonly isExact = false
+  readonly hasExactTiming = false
   readonly #port: number
   readonly #record: (fact: Fact) => void
   readonly #children = new Map<number, ChildProcess>()
   /** By machine: resolves when its last process has ended, and all of its facts have arrived. */
-  readonly #ends = new Map<number, Promise<unknown>>()
+  readonly #exits = new Map<number, Promise<unknown>>()
   readonly #stalledUntil = new Map<ChildProcess, number>()
 
   constructor(port: number, record: (fact: Fact) => void) {
@@ -51,7 +51,7 @@ export class RealStage implements Stage {
 
   async wait(ms: number, isDone = (): boolean => false): Promise<void> {
     for (const until = this.now() + ms; this.now() < until && !isDone();) {
-      await sleep(Math.min(lookMs, until - this.now()))
+      await sleep(Math.min(pollIntervalMs, until - this.now()))
       for (const [child, at] of this.#stalledUntil) {
         if (at <= this.now() && this.#stalledUntil.delete(child)) child.kill('SIGCONT')
       }
@@ -63,26 +63,26 @@ export class RealStage implements Stage {
   }
 
   /** No name server knows these machines, so a peer gets the list of their addresses. */
-  publish(machines: readonly number[]): readonly string[] {
+  setDNSRecords(machines: readonly number[]): readonly string[] {
     return machines.map((machine) => this.addressOf(machine))
   }
 
-  async launch(machine: number, setup: Setup): Promise<void> {
-    await this.#ends.get(machine)
+  async launch(machine: number, setup: ProcessSetup): Promise<void> {
+    await this.#exits.get(machine)
     const file = new URL(`./real-process${extname(import.meta.url)}`, import.meta.url)
     const child = fork(file, { serialization: 'advanced' })
     this.#children.set(machine, child)
-    this.#ends.set(machine, once(child, 'close'))
+    this.#exits.set(machine, once(child, 'close'))
     child.on('exit', (code, signal) => {
       const message = `process ${setup.number} ended with ${code ?? signal}`
       if (signal !== 'SIGKILL') this.#record({ at: this.now(), by: 0, is: 'broke', how: 'crash', message })
     })
     await once(child, 'message')
     child.on('message', (fact: Fact) => this.#record(fact))
-    child.send({ setup, address: hostOf(machine), port: this.#port } satisfies Launch)
+    child.send({ setup, address: hostOf(machine), port: this.#port } satisfies LaunchMessage)
   }
 
-  send(machine: number, order: Order): void {
+  send(machine: number, order: OperatorCommand): void {
     // an order to a process that has crashed is lost, and the crash is reported
     this.#children.get(machine)?.send(order, () => {})
   }
@@ -100,11 +100,11 @@ export class RealStage implements Stage {
   }
 
   /** The loopback network has no faults. Plans for it have no such steps. */
-  disturb(): void {}
+  applyNetworkStep(): void {}
 
   async close(): Promise<void> {
     for (const machine of this.#children.keys()) this.kill(machine)
-    await Promise.all(this.#ends.values())
+    await Promise.all(this.#exits.values())
   }
 }
 

@@ -2,9 +2,9 @@ import type { OpenOptions, TransportHandlers } from '../../lib/net/transport.js'
 import { VirtualTransport } from '../world/transport.js'
 
 /** Sockets whose dials another peer can reject, as one with another key does. */
-export class RejectedTransport extends VirtualTransport {
+export class RejectableTransport extends VirtualTransport {
   /** If the peer at an address rejects a dial, this calls `reject` a moment later, and returns true. */
-  rejects: (address: string, reject: () => void) => boolean = () => false
+  tryReject: (address: string, reject: () => void) => boolean = () => false
   #handlers: TransportHandlers | undefined
 
   override open(options: OpenOptions, handlers: TransportHandlers): ReturnType<VirtualTransport['open']> {
@@ -18,6 +18,6 @@ export class RejectedTransport extends VirtualTransport {
       this.#handlers?.rejected(to, 'has another key', 'security')
       this.#handlers?.linkDown(to, 'unreachable')
     }
-    return this.rejects(to, reject) ? 0 : super.sendFrame(to, parts)
+    return this.tryReject(to, reject) ? 0 : super.sendFrame(to, parts)
   }
 }

@@ -7,17 +7,17 @@ import { defaultLimits, type Plan, type StartStep, type Step } from './plan.js'
 import {
   commands,
   commandsIn,
-  does,
-  excuseReleases,
-  has,
+  hasCommand,
+  excuseInPastReleases,
+  usesFeature,
   limits,
-  mostRunning,
-  rangeOf,
+  peakProcessCount,
+  limitRange,
   runningAfter,
   settle,
   steps,
   when,
-  type Rewrite,
+  type PlanRewrite,
   type Switch,
 } from './rewrite.js'
 import {
@@ -28,50 +28,50 @@ import {
   isStart,
   isStop,
   noStopInHandlers,
-  roomy,
+  withDefaultStateLimit,
   settleBeforeSleep,
-  shortStalls,
+  limitStalls,
   wait,
 } from './triggers.js'
 import { isNested } from './values.js'
 
 const dayMs = 86_400_000
-const hasShared = has('maps', 'counters', 'beliefs')
-const releasesDoNotListen = steps((step) =>
+const hasShared = usesFeature('maps', 'counters', 'beliefs')
+const disableListenersInPastReleases = steps((step) =>
   step.op === 'start' && step.release !== undefined ? { ...step, listens: false } : step,
 )
-const noCallKeys = commands((command) => {
+const removeRoutingKeys = commands((command) => {
   if (command.op !== 'call') return command
   const { key: _, ...rest } = command
   return rest
 })
 
 /** Bugs of the releases up to 1.8.0. */
-export const discoveryFaults: Readonly<Record<string, Switch>> = {
+export const discoveryBugs: Readonly<Record<string, Switch>> = {
   /** A joining peer reports the end of its partial copy as the end of the log, so others treat later events as new. */
   'concurrent-join-hears-old-events': 'concurrentJoin',
   /** With signed logs, a forgotten peer returns only on direct contact, which is rare unless it is a neighbor. */
   'signed-peers-return-slowly': when(
-    (plan) => plan.world.signed === true && mostRunning(plan.steps) > 5,
+    (plan) => plan.world.signed === true && peakProcessCount(plan.steps) > 5,
     limits(({ forgetAfterMS }) => ({ forgetAfterMS: Math.max(forgetAfterMS, defaultLimits.forgetAfterMS) })),
   ),
 }
 
 /** Bugs of the releases up to 1.7.0. Both are in the receiver. */
-export const silentGaps: Readonly<Record<string, Switch>> = {
+export const silentGapBugs: Readonly<Record<string, Switch>> = {
   /** `joined()` resolves without the keys that their writer updated during the copy. */
-  'joined-lacks-rewritten-keys': excuseReleases('joinedHotKeys'),
+  'joined-lacks-rewritten-keys': excuseInPastReleases('joinedHotKeys'),
   /** A member doesn't count lost events if their sender started, or was forgotten, while the member was away. */
-  'member-misses-events-in-silence': excuseReleases('eventCounted'),
+  'member-misses-events-in-silence': excuseInPastReleases('eventCounted'),
 }
 
 /** Faults of the releases up to 1.5.0. */
-export const recentFaults: Readonly<Record<string, Switch>> = {
+export const bugsThroughV15: Readonly<Record<string, Switch>> = {
   /** A peer that receives nothing stays alive, or flaps. Cut links do the same to it, but excuse the round. */
   'deaf-peer-stays-alive': steps((step, _, plan) => {
     if (step.op !== 'deafen') return step
     const running = runningAt(step, plan)
-    if (!running.some((each) => each.machine === step.machine && isReleased(each))) return step
+    if (!running.some((each) => each.machine === step.machine && isPastRelease(each))) return step
     const changes = { datagrams: false, streams: false }
     const others = running.filter(({ machine }) => machine !== step.machine)
     return others.map(({ machine }): Step => ({ op: 'link', from: machine, to: step.machine, changes }))
@@ -79,7 +79,7 @@ export const recentFaults: Readonly<Record<string, Switch>> = {
   /** Datagrams need an MTU of up to 1,428. Other peers must pass them on within the small one. */
   'batch-stuck-at-small-mtu': steps((step, _, plan) => {
     if (step.op !== 'narrow') return step
-    const released = runningAt(step, plan).filter(isReleased)
+    const released = runningAt(step, plan).filter(isPastRelease)
     return { ...step, spared: released.map(({ machine }) => machine) }
   }),
   /** A peer whose digest of all logs outgrows a datagram dials a missing seed without a pause. */
@@ -90,7 +90,7 @@ export const recentFaults: Readonly<Record<string, Switch>> = {
 }
 
 /** Faults of the releases up to 1.2.0. */
-export const releasedFaults: Readonly<Record<string, Switch>> = {
+export const bugsThroughV12: Readonly<Record<string, Switch>> = {
   /** A handler hangs with its slot and its source if the call ends while it waits for either. */
   'cancelled-download-leaks-slot': 'callFrees',
   /** A push that waits beyond its deadline, or until a stop, is dropped without a report. */
@@ -120,20 +120,20 @@ export const releasedFaults: Readonly<Record<string, Switch>> = {
   'lone-stop-is-silent': 'lastStop',
   /** A newcomer whose clock is behind hears earlier events that are not for newcomers. Seed 6067 of 1.2.0 found it. */
   'slow-clock-hears-old-event': when(
-    does((command) => command.op === 'say' && !command.newcomers),
+    hasCommand((command) => command.op === 'say' && !command.newcomers),
     steps((step) => (step.op === 'skew' ? [] : step)),
   ),
 }
 
 /** Faults of 1.0.0 and 1.1.0 alone. */
-export const earlyFaults: Readonly<Record<string, Switch>> = {
+export const bugsThroughV11: Readonly<Record<string, Switch>> = {
   'long-log-stops': commands((command) =>
     'count' in command ? { ...command, count: Math.min(command.count, 50_000) } : command,
   ),
-  'own-change-has-other-value': when(has('maps'), releasesDoNotListen),
+  'own-change-has-other-value': when(usesFeature('maps'), disableListenersInPastReleases),
   'expiry-goes-unreported': when(
-    does((command) => 'ttlMs' in command),
-    releasesDoNotListen,
+    hasCommand((command) => 'ttlMs' in command),
+    disableListenersInPastReleases,
   ),
   'refusal-hides-execution': commands((command) =>
     command.op === 'call' ? { ...command, idempotent: false } : command,
@@ -149,20 +149,20 @@ export const earlyFaults: Readonly<Record<string, Switch>> = {
   ),
   /** An entry above a receiver's limit blocks all later ones of its writer. */
   'lower-limit-blocks-log': limits((_, plan) => ({
-    maxKeyBytes: rangeOf(plan, 'maxKeyBytes')[0],
-    maxValueBytes: rangeOf(plan, 'maxValueBytes')[0],
-    maxStateBytes: rangeOf(plan, 'maxStateBytes')[0],
+    maxKeyBytes: limitRange(plan, 'maxKeyBytes')[0],
+    maxValueBytes: limitRange(plan, 'maxValueBytes')[0],
+    maxStateBytes: limitRange(plan, 'maxStateBytes')[0],
   })),
   /** At `maxStateBytes`, the dispatcher throws from a timer. */
-  'full-state-crashes-worker': when(has('calls'), roomy),
+  'full-state-crashes-worker': when(usesFeature('calls'), withDefaultStateLimit),
   /** Tombstones keep the room of their keys for a minute. */
   'deleting-makes-no-room': when(
-    does(({ op }) => op === 'delete' || op === 'untrack'),
-    roomy,
+    hasCommand(({ op }) => op === 'delete' || op === 'untrack'),
+    withDefaultStateLimit,
   ),
   /** `stop()` drops what waits to be sent, and the leave with it. */
   'stop-drops-last-writes': when(
-    does(isBulky),
+    hasCommand(isBulky),
     noStopInHandlers,
     steps((step, round) => {
       if (!isStop(step) || !commandsIn(round).some(isBulky)) return step
@@ -177,7 +177,7 @@ export const earlyFaults: Readonly<Record<string, Switch>> = {
   'write-after-restart-refused': steps((step) => (step.op === 'cycle' ? [step, wait(1)] : step)),
   /** What a peer writes right after `start()` is reported with an empty `by` or `peer`. */
   'own-name-empty-at-start': when(
-    has('presence', 'maps'),
+    usesFeature('presence', 'maps'),
     steps((step, round) => {
       const isStarting = round.findLast(({ op }) => op === 'start' || op === 'wait')?.op === 'start'
       return step.op === 'run' && isStarting ? [wait(1), step] : step
@@ -190,41 +190,41 @@ export const earlyFaults: Readonly<Record<string, Switch>> = {
   /** A peer that slept for over a minute lists one that crashed meanwhile for as long again. */
   'sleeper-keeps-dead-peer': when(
     (plan) => plan.steps.some(isCrash),
-    shortStalls(() => 30_000),
+    limitStalls(() => 30_000),
   ),
   /** A peer that slept passes on the keys and events of one that the others have forgotten. */
   'sleeper-passes-on-old-keys': when(
-    (plan) => has('keys', 'beliefs', 'events')(plan) && plan.steps.some(isEnd),
-    shortStalls((plan) => Math.min(rangeOf(plan, 'forgetAfterMS')[0], 30_000) / 2),
+    (plan) => usesFeature('keys', 'beliefs', 'events')(plan) && plan.steps.some(isEnd),
+    limitStalls((plan) => Math.min(limitRange(plan, 'forgetAfterMS')[0], 30_000) / 2),
   ),
   /** A receiver that has forgotten a sender hears its lasting events again. */
   'event-twice-after-forget': commands((command, plan) => {
-    const [forgetMs] = rangeOf(plan, 'forgetAfterMS')
+    const [forgetMs] = limitRange(plan, 'forgetAfterMS')
     return command.op === 'say' ? { ...command, durationMS: Math.min(command.durationMS, forgetMs) } : command
   }),
   /** So does one that stops and starts. */
   'event-twice-after-restart': when(
-    has('events'),
+    usesFeature('events'),
     steps((step) => (step.op === 'cycle' ? [] : step)),
   ),
   /** The deletion of a believed key holds for a day only. */
-  'believed-key-returns': when(has('beliefs'), settleBeforeSleep),
+  'believed-key-returns': when(usesFeature('beliefs'), settleBeforeSleep),
   /** Calls to a peer fail for good if its incarnation has risen by 25 to 49 days. */
   'calls-after-25-days': when(
-    has('calls'),
+    usesFeature('calls'),
     steps((step) => (step.op === 'suspend' || step.op === 'skew' ? { ...step, ms: step.ms % dayMs } : step)),
   ),
   /** Five failures in a row move the keys of a worker. */
   'key-moves-after-errors': when(
-    does((command) => command.op === 'call' && mayFail(command)),
-    noCallKeys,
+    hasCommand((command) => command.op === 'call' && mayFail(command)),
+    removeRoutingKeys,
   ),
   /** A call overtakes an earlier one of its key. */
   'key-order-lost': 'callOrder',
   /** A full queue moves a key too. */
-  'key-moves-when-busy': when(({ world: { calls } }) => calls.concurrency + calls.queue < 1_000, noCallKeys),
+  'key-moves-when-busy': when(({ world: { calls } }) => calls.concurrency + calls.queue < 1_000, removeRoutingKeys),
   /** Entries of peers that are gone count against the survivor's limit. */
-  'takeover-fills-survivor': when(hasShared, roomy),
+  'takeover-fills-survivor': when(hasShared, withDefaultStateLimit),
   /** Each peer adds the shares in another order. */
   'counter-peers-disagree': commands((command) =>
     command.op === 'add' ? { ...command, amount: Math.ceil(command.amount) } : command,
@@ -233,34 +233,36 @@ export const earlyFaults: Readonly<Record<string, Switch>> = {
   'shared-shrinks-at-stop': 'afterStop',
   /** `change` does not report what went while the peer was stopped. */
   'change-missed-while-stopped': when(
-    (plan) => has('maps')(plan) && plan.steps.some(({ op }) => op === 'cycle'),
+    (plan) => usesFeature('maps')(plan) && plan.steps.some(({ op }) => op === 'cycle'),
     steps((step) => (step.op === 'start' ? { ...step, listens: false } : step)),
   ),
   /** The deletion of a key that has not arrived yet writes nothing. */
   'later-delete-loses': commands((command) => (command.op === 'delete' ? { ...command, ifPresent: true } : command)),
   /** The log of a peer that has left brings a key back when the deletion ends. */
   'deleted-key-returns-after-deploy': when(
-    (plan) => has('maps')(plan) && plan.steps.some(isEnd),
+    (plan) => usesFeature('maps')(plan) && plan.steps.some(isEnd),
     limits(({ forgetAfterMS }, { world }) => ({ forgetAfterMS: Math.min(forgetAfterMS, world.deletionMS / 2) })),
   ),
   /** A value with a renewed lifetime expires without a deletion, so a peer that was away brings an old one back. */
-  'renewed-lifetime-revives-old-value': when((plan) => plan.steps.some(isAbsence), mapLifetimesFrom(30 * dayMs)),
+  'renewed-lifetime-revives-old-value': when((plan) => plan.steps.some(isAbsence), withMinMapTTL(30 * dayMs)),
   /** A value that expires on its way leaves the former one readable for seconds. */
   'old-value-lingers': when(
     (plan) => plan.world.pace === 'wan' || plan.steps.some(({ op }) => op === 'stall'),
-    mapLifetimesFrom(3_000),
+    withMinMapTTL(3_000),
   ),
   /** If a deletion ends while it is on its way, the peers disagree for good. */
-  'maps-disagree-after-sleep': when(has('maps'), settleBeforeSleep),
+  'maps-disagree-after-sleep': when(usesFeature('maps'), settleBeforeSleep),
   /** Entries are lost if peers are replaced faster than they take them over. */
   'restart-loses-entries': when(
     hasShared,
-    unsharedIfManyEnds,
+    dropSharedDataIfManyExits,
     when(
       hasShared,
       noStopInHandlers,
-      when(does(isBulky), withRealTakeover),
-      steps((step, round) => (isEnd(step) ? [...(round.some(isChange) ? [settle] : []), step, settle] : step)),
+      when(hasCommand(isBulky), withRealTakeover),
+      steps((step, round) =>
+        isEnd(step) ? [...(round.some(isMembershipChange) ? [settle] : []), step, settle] : step,
+      ),
     ),
   ),
   /** The entries of a killed writer wait for a quarter of `forgetAfterMS`, and that begins anew in each newcomer. */
@@ -274,7 +276,7 @@ export const earlyFaults: Readonly<Record<string, Switch>> = {
   ),
 }
 
-function isReleased({ release }: StartStep): boolean {
+function isPastRelease({ release }: StartStep): boolean {
   return release !== undefined
 }
 
@@ -287,13 +289,15 @@ function releaseMayLoseSeed(plan: Plan): boolean {
   const visit = plan.steps.findIndex(({ op }) => op === 'visit')
   if (visit < 0) return false
   const later = plan.steps.slice(visit).filter((step) => step.op === 'start')
-  const released = [...runningAfter(plan.steps.slice(0, visit)), ...later].filter(isReleased)
-  const staying = does(({ op }) => op === 'stop')(plan) ? [] : runningAfter(plan.steps).map(({ machine }) => machine)
+  const released = [...runningAfter(plan.steps.slice(0, visit)), ...later].filter(isPastRelease)
+  const staying = hasCommand(({ op }) => op === 'stop')(plan)
+    ? []
+    : runningAfter(plan.steps).map(({ machine }) => machine)
   return released.some(({ seeds }) => seeds !== 'name' && seeds.some((seed) => !staying.includes(seed)))
 }
 
 /** Settling takes CPU time, so a plan with many ends runs without shared data instead. */
-function unsharedIfManyEnds(plan: Plan): Plan {
+function dropSharedDataIfManyExits(plan: Plan): Plan {
   const ends = plan.steps.filter(isEnd).length
   if (ends * (plan.steps.filter(isStart).length - ends) <= 60) return plan
   const features = plan.world.features.filter((name) => !/maps|counters|beliefs/.test(name))
@@ -302,17 +306,17 @@ function unsharedIfManyEnds(plan: Plan): Plan {
 
 /** No view shows a takeover, so it must be over by the time that the cluster counts as settled. */
 function withRealTakeover(plan: Plan): Plan {
-  const { copiedMax: _, ...thresholds } = plan.world.thresholds
+  const { maxLegacyCopies: _, ...thresholds } = plan.world.thresholds
   return { ...plan, world: { ...plan.world, thresholds } }
 }
 
-function mapLifetimesFrom(ms: number): Rewrite {
+function withMinMapTTL(ms: number): PlanRewrite {
   return commands((command) => {
     const isShort = command.op === 'set' && command.space === 'maps' && (command.ttlMs ?? ms) < ms
     return isShort ? { ...command, ttlMs: ms } : command
   })
 }
 
-function isChange(step: Step): boolean {
+function isMembershipChange(step: Step): boolean {
   return isStart(step) || isEnd(step)
 }

@@ -1,17 +1,17 @@
 import { inspect } from 'node:util'
 import { present, type Release } from '../release.js'
-import type { Abilities, Fact } from './facts.js'
-import { Model } from './model/model.js'
+import type { ReleaseCapabilities, Fact } from './facts.js'
+import { SearchModel } from './model/model.js'
 import type { Finding, Rule } from './model/rules.js'
-import { Operator } from './operator.js'
+import { SearchOperator } from './operator.js'
 import type { Plan, Step, World } from './plan.js'
-import { prepare, takeCrossings } from './prepare.js'
+import { applyGlobalSettings, takeThresholdCounts } from './prepare.js'
 import { freePort, RealStage } from './real-stage.js'
 import { SimulatedStage } from './simulated-stage.js'
 import { isEarlyRelease, lacksPulls } from './switches.js'
 import { Tally } from './tally.js'
 
-const realRoundsMax = 5
+const maxRealRounds = 5
 
 export interface RunOptions {
   /** Earlier releases, for the steps that name one. */
@@ -24,47 +24,48 @@ export interface RunOptions {
   readonly trace?: ((fact: Fact) => void) | undefined
 }
 
-export interface Outcome {
+export interface SearchOutcome {
   /** Those of the first round that had any: what follows a fault is no longer of interest. */
   readonly findings: readonly Finding[]
   readonly tally: Tally
 }
 
 /** Carries out a plan and lets the cluster settle. One process can run one plan at a time. */
-export async function run({ world, steps }: Plan, options: RunOptions = {}): Promise<Outcome> {
+export async function run({ world, steps }: Plan, options: RunOptions = {}): Promise<SearchOutcome> {
   const { releases = [], isReal = false, unchecked = [], trace } = options
   const tally = new Tally()
   let facts: Fact[] = []
   const record = (fact: Fact): void => {
     facts.push(fact)
-    operator.notice(fact)
+    operator.onFact(fact)
   }
   const stage = isReal ? new RealStage(await freePort(), record) : new SimulatedStage(world, releases, record)
-  const abilitiesOf = (index: number | undefined): Abilities => abilities(world, releases[index ?? -1] ?? present)
-  const operator = new Operator(stage, world, abilitiesOf, record, () => {
-    judge()
+  const getCapabilities = (index: number | undefined): ReleaseCapabilities =>
+    detectCapabilities(world, releases[index ?? -1] ?? present)
+  const operator = new SearchOperator(stage, world, getCapabilities, record, () => {
+    checkFacts()
     return model.isCatchingUp
   })
-  const model = new Model(world, stage.isExact, unchecked)
-  const judge = (): void => {
+  const model = new SearchModel(world, stage.hasExactTiming, unchecked)
+  const checkFacts = (): void => {
     // facts of real processes arrive in any order
     for (const fact of facts.sort((a, b) => a.at - b.at)) {
       trace?.(fact)
       tally.addFact(fact)
-      model.take(fact)
+      model.onFact(fact)
     }
     facts = []
   }
   const crashed = (error: unknown): void => {
     record({ at: stage.now(), by: 0, is: 'broke', how: 'crash', message: inspect(error).split('\n', 6).join('\n') })
   }
-  const restore = prepare(world, crashed)
+  const restore = applyGlobalSettings(world, crashed)
   try {
     for (const step of [...(isReal ? firstRounds(steps) : steps), { op: 'settle' } as const]) {
       tally.addStep(step)
       const performing = operator.perform(step)
       if (performing !== undefined) await performing
-      if (step.op === 'settle' || (step.op === 'inspect' && !isReal)) judge()
+      if (step.op === 'settle' || (step.op === 'inspect' && !isReal)) checkFacts()
       if (model.findings.length > 0) break
     }
   } catch (error) {
@@ -73,8 +74,8 @@ export async function run({ world, steps }: Plan, options: RunOptions = {}): Pro
     await stage.close()
     restore()
   }
-  judge()
-  tally.addAll('thresholds', takeCrossings())
+  checkFacts()
+  tally.addAll('thresholds', takeThresholdCounts())
   tally.addAll('checks', model.checks)
   tally.addAll('excused', model.excused)
   return { findings: model.findings, tally }
@@ -83,10 +84,10 @@ export async function run({ world, steps }: Plan, options: RunOptions = {}): Pro
 /** A real cluster takes up to 20 s to settle, so it runs only the first rounds of a plan. */
 function firstRounds(steps: readonly Step[]): readonly Step[] {
   const ends = steps.flatMap(({ op }, index) => (op === 'settle' ? index : []))
-  return steps.slice(0, ends[realRoundsMax - 1])
+  return steps.slice(0, ends[maxRealRounds - 1])
 }
 
-function abilities(world: World, release: Release): Abilities {
+function detectCapabilities(world: World, release: Release): ReleaseCapabilities {
   const isReleased = release.Telepathine !== present.Telepathine
   const age = { isReleased, isEarlyRelease: isEarlyRelease(release), lacksPulls: lacksPulls(release) }
   if ('joined' in release.Telepathine.prototype) return { ...age, isFirstRelease: false, features: world.features }

@@ -1,29 +1,29 @@
-import { happens, pick, shuffle, type Random } from '../../lib/common/pure/random.js'
-import { Commands } from './commands.js'
-import { paces, type Command, type StartStep, type Step, type World } from './plan.js'
+import { randomChance, pick, shuffle, type Random } from '../../lib/common/pure/random.js'
+import { CommandGenerator } from './commands.js'
+import { timingPresets, type Command, type StartStep, type Step, type World } from './plan.js'
 
 const dayMs = 86_400_000
 /** After so many further starts, a run gets no more moves. */
-const restartsMax = 12
+const maxRestarts = 12
 
 /**
  * `huge`: the real thresholds, and millions of entries. `long`: 60 days with every heartbeat. `real`: what processes of
  * this computer can do in a minute or two.
  */
-export type Size = 'usual' | 'huge' | 'long' | 'real'
+export type RunSize = 'usual' | 'huge' | 'long' | 'real'
 
-interface Setting {
+interface GeneratorOptions {
   readonly world: World
-  readonly size: Size
+  readonly size: RunSize
   readonly peers: number
   readonly releases: number
 }
 
 /** Draws the steps of a plan: rounds of what operators, networks and programs do. */
-export class Script {
-  readonly #setting: Setting
+export class StepGenerator {
+  readonly #options: GeneratorOptions
   readonly #random: Random
-  readonly #commands: Commands
+  readonly #commands: CommandGenerator
   readonly #steps: Step[] = []
   /** Machines that should have a process, the oldest first. */
   #up: number[] = []
@@ -32,43 +32,43 @@ export class Script {
   #latest = 0
   /** How processes find each other: by one name, the first three addresses, the first alone, or any one process. */
   readonly #seeding: 'name' | 'list' | 'first' | 'one'
-  readonly #ends: readonly Extract<Step, { op: 'end' }>['how'][]
+  readonly #exitKinds: readonly Extract<Step, { op: 'end' }>['how'][]
   readonly #listeningShare: number
   /** Pauses between two commands. */
   readonly #gapsMs: readonly number[]
   /** Milliseconds of heartbeats that the run can still afford. */
-  #timeLeft: number
+  #timeBudgetMs: number
 
-  constructor(setting: Setting, random: Random) {
-    this.#setting = setting
+  constructor(options: GeneratorOptions, random: Random) {
+    this.#options = options
     this.#random = random
-    this.#commands = new Commands(setting.world, setting.peers, random.fork('commands'))
+    this.#commands = new CommandGenerator(options.world, options.peers, random.fork('commands'))
     this.#seeding = this.#oneOf('name', 'list', 'first', 'one')
-    this.#ends = this.#some(['stop', 'stop', 'drain', 'kill', 'vanish'])
+    this.#exitKinds = this.#pickSome(['stop', 'stop', 'drain', 'kill', 'vanish'])
     this.#listeningShare = this.#oneOf(1, 1, 0.5, 0)
     this.#gapsMs = this.#oneOf([0, 0, 1], [30, 1_500], [0, 0, 0, 1, 30, 1_500])
-    const peerSeconds = setting.size === 'real' ? 60 : this.#oneOf(200, 200, 800, 4_000)
-    this.#timeLeft = ((peerSeconds * 1_000) / setting.peers) * paces[setting.world.pace].slowness
+    const peerSeconds = options.size === 'real' ? 60 : this.#oneOf(200, 200, 800, 4_000)
+    this.#timeBudgetMs = ((peerSeconds * 1_000) / options.peers) * timingPresets[options.world.pace].slowness
   }
 
-  write(): Step[] {
-    const { size, peers } = this.#setting
+  generate(): Step[] {
+    const { size, peers } = this.#options
     this.#startAll()
     if (size === 'huge') return this.#writeMillions()
-    if (size === 'usual' && happens(this.#random, 0.2)) this.#sleep()
-    const moves = happens(this.#random, 0.1) ? [] : this.#some(this.#moves())
+    if (size === 'usual' && randomChance(this.#random, 0.2)) this.#sleep()
+    const actions = randomChance(this.#random, 0.1) ? [] : this.#pickSome(this.#availableActions())
     const rounds = 1 + this.#random.below(peers > 5 || size === 'real' ? 3 : 7)
     const oldAge = size === 'long' ? this.#random.below(rounds) : -1
     let agesAt: number | undefined
     for (let round = 0; round < rounds; round++) {
-      this.#use(this.#oneOf(0, 2, 8))
+      this.#addCommands(this.#oneOf(0, 2, 8))
       // Each peer dials a missing seed every second at any pace, which is five million times in 60 days.
       if (round <= oldAge && (round === 0 || this.#haveAllSeeds())) agesAt = this.#steps.length
-      for (let left = this.#oneOf(0, 1, 1, 2, 5); left > 0 && this.#starts < peers + restartsMax; left--) {
-        pick(this.#random, moves)?.()
-        this.#use(this.#oneOf(0, 1, 4))
+      for (let left = this.#oneOf(0, 1, 1, 2, 5); left > 0 && this.#starts < peers + maxRestarts; left--) {
+        pick(this.#random, actions)?.()
+        this.#addCommands(this.#oneOf(0, 1, 4))
       }
-      if (happens(this.#random, 0.1)) this.#wait(this.#afford(this.#long()))
+      if (randomChance(this.#random, 0.1)) this.#wait(this.#takeFromBudget(this.#pastRetentionMs()))
       this.#add({ op: 'settle' })
     }
     if (agesAt !== undefined) this.#steps.splice(agesAt, 0, { op: 'wait', ms: 60 * dayMs }, { op: 'settle' })
@@ -84,29 +84,39 @@ export class Script {
     })
   }
 
-  #moves(): (() => void)[] {
+  #availableActions(): (() => void)[] {
     const anywhere = [
       () => this.#deploy(),
-      () => this.#replace(this.#any(), this.#oneOf(0, 1, 3_000), happens(this.#random, 0.7)),
+      () => this.#replace(this.#pickMachine(), this.#oneOf(0, 1, 3_000), randomChance(this.#random, 0.7)),
       () => this.#grow(),
       () => this.#endSome(this.#oneOf(1, 1, 3, this.#up.length - 1)),
       () => this.#stopAfterBurst(),
-      () => this.#add({ op: 'cycle', machine: this.#any(), ms: this.#afford(this.#oneOf(0, 50, 5_000, this.#long())) }),
+      () =>
+        this.#add({
+          op: 'cycle',
+          machine: this.#pickMachine(),
+          ms: this.#takeFromBudget(this.#oneOf(0, 50, 5_000, this.#pastRetentionMs())),
+        }),
       () => this.#restartAll(),
       () => this.#restartSeeds(),
       () => this.#runScriptAlone(),
       () => this.#fillLimits(),
-      () => this.#add({ op: 'stall', machine: this.#any(), ms: this.#oneOf(10, 50, 100, 1_000, 6_000) }),
+      () => this.#add({ op: 'stall', machine: this.#pickMachine(), ms: this.#oneOf(10, 50, 100, 1_000, 6_000) }),
     ]
-    if (this.#setting.size === 'real') return anywhere
+    if (this.#options.size === 'real') return anywhere
     return [
       ...anywhere,
-      () => this.#away(),
-      () => this.#away(),
-      () => this.#add({ op: 'wait', ms: this.#afford(this.#long()) }),
+      () => this.#isolateProcess(),
+      () => this.#isolateProcess(),
+      () => this.#add({ op: 'wait', ms: this.#takeFromBudget(this.#pastRetentionMs()) }),
       () => this.#sleep(),
-      () => this.#add({ op: 'skew', machine: this.#any(), ms: this.#oneOf(1, -1) * this.#oneOf(5_000, 30 * dayMs) }),
-      () => this.#startInVain(),
+      () =>
+        this.#add({
+          op: 'skew',
+          machine: this.#pickMachine(),
+          ms: this.#oneOf(1, -1) * this.#oneOf(5_000, 30 * dayMs),
+        }),
+      () => this.#startWithFailingJoin(),
       () => this.#breakNetwork(),
       () => this.#breakNetwork(),
     ]
@@ -115,14 +125,14 @@ export class Script {
   // ---- operators
 
   #startAll(): void {
-    const machines = Array.from({ length: this.#setting.peers }, (_, machine) => machine)
+    const machines = Array.from({ length: this.#options.peers }, (_, machine) => machine)
     this.#machines = Math.max(this.#machines, machines.length)
     const gapMs = this.#oneOf(0, 0, 1, 300)
     for (const machine of shuffle(this.#random, machines)) {
       this.#start(machine)
       this.#wait(gapMs)
     }
-    if (happens(this.#random, 0.8)) this.#add({ op: 'settle' })
+    if (randomChance(this.#random, 0.8)) this.#add({ op: 'settle' })
   }
 
   #restartAll(): void {
@@ -135,16 +145,16 @@ export class Script {
     const count = this.#seeding === 'list' ? this.#oneOf(1, 3, 3) : this.#oneOf(1, 1, 2)
     const seeds = this.#up.filter((machine) => machine < count)
     const others = this.#up.filter((machine) => machine >= count)
-    if (happens(this.#random, 0.7)) this.#add({ op: 'settle' })
+    if (randomChance(this.#random, 0.7)) this.#add({ op: 'settle' })
     for (const machine of seeds) this.#end(machine)
     this.#wait(this.#oneOf(0, 300, 2_500, 8_000))
     for (const machine of seeds) {
       this.#start(machine)
       this.#wait(this.#oneOf(0, 1, 700))
     }
-    if (happens(this.#random, 0.7)) this.#add({ op: 'ready' })
+    if (randomChance(this.#random, 0.7)) this.#add({ op: 'ready' })
     else this.#wait(5)
-    if (happens(this.#random, 0.6)) for (const machine of others.slice(0, 4)) this.#replace(machine, 0, true)
+    if (randomChance(this.#random, 0.6)) for (const machine of others.slice(0, 4)) this.#replace(machine, 0, true)
   }
 
   /** A process writes and stops while the cluster is down. */
@@ -154,15 +164,15 @@ export class Script {
     this.#wait(1)
     this.#start(machine, seed)
     this.#wait(this.#oneOf(0, 100, 6_000))
-    this.#use(2)
+    this.#addCommands(2)
     this.#end(machine, 'stop')
     this.#startAll()
   }
 
   /** A process starts while its look-ups fail, or while the others reject it. */
-  #startInVain(): void {
+  #startWithFailingJoin(): void {
     const machine = this.#machines++
-    const failsToLookUp = this.#seeding === 'name' && happens(this.#random, 0.7)
+    const failsToLookUp = this.#seeding === 'name' && randomChance(this.#random, 0.7)
     this.#add(failsToLookUp ? { op: 'lookups' } : { op: 'reject', machines: [machine] })
     this.#start(machine)
     this.#wait(this.#oneOf(100, 3_000, 7_000, 7_000))
@@ -171,13 +181,13 @@ export class Script {
 
   /** Replaces every process, in any order and at any speed. */
   #deploy(): void {
-    const machines = happens(this.#random, 0.5) ? [...this.#up] : shuffle(this.#random, [...this.#up])
-    const inPlace = happens(this.#random, 0.5)
-    const [downMs, gapMs] = [this.#oneOf(0, 0, 200, 3_000), this.#oneOf(0, 0, 500, 5_000, this.#long() / 5)]
+    const machines = randomChance(this.#random, 0.5) ? [...this.#up] : shuffle(this.#random, [...this.#up])
+    const inPlace = randomChance(this.#random, 0.5)
+    const [downMs, gapMs] = [this.#oneOf(0, 0, 200, 3_000), this.#oneOf(0, 0, 500, 5_000, this.#pastRetentionMs() / 5)]
     for (const machine of machines.slice(0, 8)) {
       this.#replace(machine, downMs, inPlace)
-      this.#use(this.#oneOf(0, 0, 1))
-      this.#wait(this.#afford(gapMs))
+      this.#addCommands(this.#oneOf(0, 0, 1))
+      this.#wait(this.#takeFromBudget(gapMs))
     }
   }
 
@@ -187,51 +197,51 @@ export class Script {
       this.#wait(downMs)
     }
     this.#start(inPlace ? machine : this.#machines++)
-    if (happens(this.#random, 0.85)) this.#add({ op: 'ready' })
+    if (randomChance(this.#random, 0.85)) this.#add({ op: 'ready' })
     if (!inPlace) this.#end(machine)
   }
 
   /** Adds processes. With one seed each, a process joins through the one before it, which may still be joining. */
   #grow(): void {
-    for (let left = this.#oneOf(1, 2, 3); left > 0 && this.#up.length < this.#setting.peers + 3; left--) {
+    for (let left = this.#oneOf(1, 2, 3); left > 0 && this.#up.length < this.#options.peers + 3; left--) {
       this.#start(this.#machines++, this.#up.at(-1))
     }
   }
 
   #endSome(count: number): void {
-    const how = this.#oneOf(...this.#ends)
+    const how = this.#oneOf(...this.#exitKinds)
     for (const machine of shuffle(this.#random, this.#up.slice(0, -1)).slice(0, count)) this.#end(machine, how)
   }
 
   #stopAfterBurst(): void {
-    const machine = this.#any()
-    if (happens(this.#random, 0.5)) this.#add({ op: 'settle' })
+    const machine = this.#pickMachine()
+    if (randomChance(this.#random, 0.5)) this.#add({ op: 'settle' })
     this.#run(machine, this.#commands.burst())
     this.#wait(this.#oneOf(0, 0, 2))
     this.#end(machine, 'stop')
     this.#wait(this.#oneOf(0, 3_000))
-    this.#start(happens(this.#random, 0.3) ? machine : this.#machines++)
+    this.#start(randomChance(this.#random, 0.3) ? machine : this.#machines++)
   }
 
   /** One process sleeps or is cut off for longer than some retention time, while the others go on and change. */
-  #away(): void {
+  #isolateProcess(): void {
     const machine = pick(this.#random, this.#up) ?? 0
-    const ms = this.#afford(this.#oneOf(4_000, this.#long(), 3 * this.#long()))
-    const isCutOff = happens(this.#random, 0.5)
+    const ms = this.#takeFromBudget(this.#oneOf(4_000, this.#pastRetentionMs(), 3 * this.#pastRetentionMs()))
+    const isCutOff = randomChance(this.#random, 0.5)
     this.#add(isCutOff ? { op: 'partition', machines: [machine] } : { op: 'stall', machine, ms })
     for (const share of [0.8, 0.1]) {
-      this.#use(this.#oneOf(2, 8))
-      const other = this.#any()
-      if (other !== machine && happens(this.#random, 0.5)) this.#replace(other, 0, false)
+      this.#addCommands(this.#oneOf(2, 8))
+      const other = this.#pickMachine()
+      if (other !== machine && randomChance(this.#random, 0.5)) this.#replace(other, 0, false)
       this.#wait(ms * share)
     }
-    if (isCutOff && happens(this.#random, 0.2)) this.#add({ op: 'suspend', ms: this.#oneOf(1.1, 8) * dayMs })
+    if (isCutOff && randomChance(this.#random, 0.2)) this.#add({ op: 'suspend', ms: this.#oneOf(1.1, 8) * dayMs })
     this.#wait(ms * 0.1)
     if (isCutOff) this.#add({ op: 'heal' })
   }
 
   #start(machine: number, through = pick(this.#random, this.#up)): void {
-    const { world, releases } = this.#setting
+    const { world, releases } = this.#options
     const one = through === undefined ? [] : [through]
     const seeds = {
       name: 'name',
@@ -244,7 +254,7 @@ export class Script {
       machine,
       seeds: seeds[this.#seeding],
       profile: this.#random.below(world.profiles.length),
-      listens: happens(this.#random, this.#listeningShare),
+      listens: randomChance(this.#random, this.#listeningShare),
     }
     // drawn in any case, so that a seed has the same steps with and without releases
     const release = this.#random.below(2 * Math.max(1, releases))
@@ -254,7 +264,7 @@ export class Script {
     this.#setDefault(machine)
   }
 
-  #end(machine: number, how = this.#oneOf(...this.#ends)): void {
+  #end(machine: number, how = this.#oneOf(...this.#exitKinds)): void {
     this.#add({ op: 'end', machine, how })
     this.#up = this.#up.filter((other) => other !== machine)
   }
@@ -266,28 +276,28 @@ export class Script {
   // ---- networks
 
   #breakNetwork(): void {
-    const [from, to] = [this.#any(), this.#any()]
+    const [from, to] = [this.#pickMachine(), this.#pickMachine()]
     const weather = { loss: this.#oneOf(0.01, 0.1, 0.4), duplication: 0.05, reordering: this.#oneOf(0, 0.3) }
     const blocked = this.#oneOf({ datagrams: false }, { streams: false }, { datagrams: false, streams: false })
     this.#add(
       this.#oneOf<Step>(
-        { op: 'partition', machines: this.#up.filter(() => happens(this.#random, 0.5)) },
+        { op: 'partition', machines: this.#up.filter(() => randomChance(this.#random, 0.5)) },
         { op: 'link', from, to, changes: blocked },
         { op: 'clog', from, to, ms: this.#oneOf(100, 3_000, 15_000) },
         { op: 'weather', changes: weather },
         { op: 'weather', changes: { latencyMs: [1, this.#oneOf(50, 800)] } },
       ),
     )
-    this.#use(this.#oneOf(0, 4))
+    this.#addCommands(this.#oneOf(0, 4))
     this.#wait(this.#oneOf(0, 500, 4_000, 15_000))
-    if (happens(this.#random, 0.5)) this.#add({ op: 'heal' })
+    if (randomChance(this.#random, 0.5)) this.#add({ op: 'heal' })
   }
 
   // ---- programs
 
-  #use(count: number): void {
+  #addCommands(count: number): void {
     for (let i = 0; i < count; i++) {
-      this.#run(this.#any(), this.#commands.next())
+      this.#run(this.#pickMachine(), this.#commands.next())
       this.#wait(this.#oneOf(...this.#gapsMs))
       this.#setDefault(this.#up[i % this.#up.length] ?? 0)
     }
@@ -308,7 +318,7 @@ export class Script {
   #writeMillions(): Step[] {
     const writing = { shape: 'number', size: 0, heedsDrain: true } as const
     const [first = 0, second = 0] = this.#up
-    const count = (least: number, most: number): number => least + this.#random.below(most - least)
+    const count = (min: number, max: number): number => min + this.#random.below(max - min)
     const own: Command = { op: 'set', space: 'keys', key: 'a', count: count(350_000, 500_000), ...writing }
     const said = { durationMS: 20_000, newcomers: true, buffer: false }
     for (let round = 0; round < 2; round++) {
@@ -330,14 +340,14 @@ export class Script {
   // ---- drawing
 
   /** A little longer than one of the retention times. */
-  #long(): number {
-    const { profiles, deletionMS } = this.#setting.world
+  #pastRetentionMs(): number {
+    const { profiles, deletionMS } = this.#options.world
     return 1.1 * this.#oneOf(this.#oneOf(...profiles).forgetAfterMS, Math.min(deletionMS, 600_000), 60_000)
   }
 
-  #afford(ms: number): number {
-    const granted = Math.min(ms, Math.max(5_000, this.#timeLeft))
-    this.#timeLeft -= granted
+  #takeFromBudget(ms: number): number {
+    const granted = Math.min(ms, Math.max(5_000, this.#timeBudgetMs))
+    this.#timeBudgetMs -= granted
     return Math.round(granted)
   }
 
@@ -350,13 +360,13 @@ export class Script {
   }
 
   /** A fault finds most on the machine that has just done something. */
-  #any(): number {
-    const isSame = this.#up.includes(this.#latest) && happens(this.#random, 0.5)
+  #pickMachine(): number {
+    const isSame = this.#up.includes(this.#latest) && randomChance(this.#random, 0.5)
     return (this.#latest = isSame ? this.#latest : (pick(this.#random, this.#up) ?? 0))
   }
 
   /** One or more of the items. */
-  #some<T>(items: T[]): T[] {
+  #pickSome<T>(items: T[]): T[] {
     return shuffle(this.#random, items).slice(0, 1 + this.#random.below(this.#oneOf(3, items.length)))
   }
 

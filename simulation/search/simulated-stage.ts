@@ -4,22 +4,22 @@ import { Machine } from '../world/machine.js'
 import { Network } from '../world/network.js'
 import { present, type Release } from '../release.js'
 import { VirtualTime } from '../world/time.js'
-import { certificatesOf } from './certificates.js'
-import { CountedTransport } from './counted-transport.js'
+import { createTLSOptions } from './certificates.js'
+import { DialCountingTransport } from './counted-transport.js'
 import type { Fact } from './facts.js'
 import type { NetworkStep, World } from './plan.js'
-import { Program, type Order, type Setup } from './program.js'
+import { SearchProgram, type OperatorCommand, type ProcessSetup } from './program.js'
 import type { Stage } from './stage.js'
 
 const host = 'peers.test'
 /** Time for a handshake that fails. */
-const rejectMs = 20
+const rejectDelayMs = 20
 /** So many events at one instant mean that time no longer advances. */
-const eventsAtOnceMax = 2_000_000
+const maxEventsPerInstant = 2_000_000
 
 /** Machines on virtual time and a virtual network. */
 export class SimulatedStage implements Stage {
-  readonly isExact = true
+  readonly hasExactTiming = true
   readonly #world: World
   readonly #releases: readonly Release[]
   readonly #record: (fact: Fact) => void
@@ -27,7 +27,7 @@ export class SimulatedStage implements Stage {
   readonly #random: Random
   readonly #network: Network
   readonly #machines: Machine[] = []
-  readonly #programs = new Map<number, Program>()
+  readonly #programs = new Map<number, SearchProgram>()
   /** Whether code has run since promises last had a chance to settle. */
   #hasRun = false
   /** The machines that the host name stands for, unless look-ups fail. */
@@ -41,8 +41,8 @@ export class SimulatedStage implements Stage {
     this.#releases = releases
     this.#record = record
     this.#random = seededRandom(world.seed)
-    const unheard = { sent: () => {}, delivered: () => {} }
-    this.#network = new Network(this.#time, this.#random.fork('network'), unheard, { latencyMs: world.latencyMs })
+    const noopListener = { sent: () => {}, delivered: () => {} }
+    this.#network = new Network(this.#time, this.#random.fork('network'), noopListener, { latencyMs: world.latencyMs })
   }
 
   now(): number {
@@ -52,13 +52,13 @@ export class SimulatedStage implements Stage {
   async wait(ms: number, isDone = (): boolean => false): Promise<void> {
     const time = this.#time
     const untilUs = time.nowUs + Math.round(ms * 1_000)
-    await turn()
+    await nextImmediate()
     for (let atUs = time.nowUs, events = 0; !isDone() && time.step(untilUs); atUs = time.nowUs) {
       events = time.nowUs === atUs ? events + 1 : 0
-      if (events > eventsAtOnceMax) throw new Error(`${events} events ran while no time passed`)
+      if (events > maxEventsPerInstant) throw new Error(`${events} events ran while no time passed`)
       if (!this.#hasRun) continue
       this.#hasRun = false
-      await turn()
+      await nextImmediate()
     }
   }
 
@@ -66,36 +66,36 @@ export class SimulatedStage implements Stage {
     return this.#machine(machine).name
   }
 
-  publish(machines: readonly number[]): readonly string[] {
+  setDNSRecords(machines: readonly number[]): readonly string[] {
     this.#published = machines.map((index) => this.#machine(index).index)
     this.#network.setName(host, this.#doLookupsFail ? [] : this.#published)
     return [`${host}:${this.#machine(0).port}`]
   }
 
-  launch(index: number, setup: Setup, release: number | undefined): undefined {
+  launch(index: number, setup: ProcessSetup, release: number | undefined): undefined {
     const machine = this.#machine(index)
     const clock = machine.boot()
     const { epoch, host: address, port } = machine
-    const transport = new CountedTransport(machine, this.#network)
+    const transport = new DialCountingTransport(machine, this.#network)
     transport.now = () => this.now()
-    transport.counted = (to, count, ms) =>
+    transport.onNewPeak = (to, count, ms) =>
       this.#record({ at: this.now(), by: setup.number, is: 'dialled', address: to, count, ms })
-    transport.rejects = (to, reject) => {
+    transport.tryReject = (to, reject) => {
       const other = this.#isRejecting ? this.#network.machine(to) : undefined
       if (other?.socket === undefined || other.group === machine.group) return false
-      clock.after(rejectMs, () => {
+      clock.after(rejectDelayMs, () => {
         if (transport.isClosed) return
         this.#record({ at: this.now(), by: setup.number, is: 'turned away' })
         reject()
       })
       return true
     }
-    const security = this.#world.signed === true && { tls: certificatesOf(address) }
+    const security = this.#world.signed === true && { tls: createTLSOptions(address) }
     // The `tls` option requires a transport that can renew its connections. Virtual ones already know their peer.
     if (security) Object.assign(transport, { renew: () => {} })
     this.#programs.set(
       index,
-      new Program(setup, {
+      new SearchProgram(setup, {
         release: this.#releases[release ?? -1] ?? present,
         port,
         options: { address, clock, transport, random: this.#random.fork(`process ${setup.number}`), ...security },
@@ -104,16 +104,16 @@ export class SimulatedStage implements Stage {
         block: (ms) => {
           if (machine.epoch === epoch) machine.pause(ms)
         },
-        report: (happening) => {
+        report: (data) => {
           // promises of a killed process still settle
-          if (machine.epoch === epoch) this.#record({ at: this.now(), by: setup.number, ...happening })
+          if (machine.epoch === epoch) this.#record({ at: this.now(), by: setup.number, ...data })
         },
       }),
     )
   }
 
-  send(machine: number, order: Order): void {
-    this.#programs.get(machine)?.obey(order)
+  send(machine: number, order: OperatorCommand): void {
+    this.#programs.get(machine)?.execute(order)
   }
 
   kill(machine: number, silently: boolean): void {
@@ -125,13 +125,13 @@ export class SimulatedStage implements Stage {
     this.#machine(machine).pause(ms)
   }
 
-  disturb(step: NetworkStep): void {
+  applyNetworkStep(step: NetworkStep): void {
     const network = this.#network
     const indexOf = (machine: number): number => this.#machine(machine).index
     switch (step.op) {
       case 'lookups':
         this.#doLookupsFail = true
-        return void this.publish(this.#published)
+        return void this.setDNSRecords(this.#published)
       case 'partition':
       case 'reject':
         this.#isRejecting = step.op === 'reject'
@@ -155,7 +155,7 @@ export class SimulatedStage implements Stage {
         return
       case 'heal':
         this.#doLookupsFail = this.#isRejecting = false
-        this.publish(this.#published)
+        this.setDNSRecords(this.#published)
         network.set({ ...localNetwork, latencyMs: this.#world.latencyMs })
         return network.heal()
       case 'skew':
@@ -165,7 +165,7 @@ export class SimulatedStage implements Stage {
 
   async close(): Promise<void> {
     for (const machine of this.#programs.keys()) this.kill(machine, true)
-    await turn()
+    await nextImmediate()
   }
 
   #others(index: number): number[] {
@@ -185,6 +185,6 @@ export class SimulatedStage implements Stage {
 }
 
 /** Lets promises settle. */
-function turn(): Promise<void> {
+function nextImmediate(): Promise<void> {
   return new Promise((resolve) => setImmediate(resolve))
 }

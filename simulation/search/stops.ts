@@ -4,7 +4,7 @@ import type { Telepathine } from '../../lib/index.js'
 import type { Dispatcher } from '../../lib/work/index.js'
 
 /** One call of the peer if it has `drainMS`, and else one of the dispatcher. */
-export interface Stop {
+export interface StopStep {
   readonly op: 'stop'
   readonly grace: number
   readonly drainMS?: number | undefined
@@ -12,7 +12,7 @@ export interface Stop {
   readonly second?: { readonly afterMs: number; readonly grace?: number } | undefined
 }
 
-const seconds: readonly Stop['second'][] = [
+const secondStopVariants: readonly StopStep['second'][] = [
   undefined,
   { afterMs: 0 },
   { afterMs: 50, grace: 0 },
@@ -27,15 +27,15 @@ const seconds: readonly Stop['second'][] = [
  *
  * @param mayShorten whether the second may end the grace early
  */
-export function varied<S extends Stop>(stop: S, index: number, mayShorten = true): S {
+export function varyStop<S extends StopStep>(stop: S, index: number, mayShorten = true): S {
   const drainMS = [undefined, 0, 100][index % 3]
-  const second = seconds[index % seconds.length]
+  const second = secondStopVariants[index % secondStopVariants.length]
   const hasSecond = second !== undefined && (mayShorten || (second.grace ?? Infinity) >= stop.grace)
   return { ...stop, ...(drainMS !== undefined && { drainMS }), ...(hasSecond && { second }) }
 }
 
 /** A process that stops. */
-export interface Stopping {
+export interface StoppingProcess {
   readonly peer: Telepathine
   readonly work: Dispatcher
   readonly clock: Pick<Clock, 'after'>
@@ -44,7 +44,7 @@ export interface Stopping {
 }
 
 /** Resolves when both calls have ended. */
-export async function runStop({ grace, drainMS, second }: Stop, process: Stopping): Promise<void> {
+export async function runStop({ grace, drainMS, second }: StopStep, process: StoppingProcess): Promise<void> {
   const { peer, work, clock } = process
   let joined: Promise<void> | undefined
   const overlap = (): void => {

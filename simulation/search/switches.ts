@@ -1,17 +1,17 @@
 import type { Release } from '../release.js'
 import type { Rule } from './model/rules.js'
-import { openFaults } from './open-faults.js'
+import { knownIssues } from './open-faults.js'
 import type { Plan } from './plan.js'
-import { discoveryFaults, earlyFaults, recentFaults, releasedFaults, silentGaps } from './released-faults.js'
+import { discoveryBugs, bugsThroughV11, bugsThroughV15, bugsThroughV12, silentGapBugs } from './released-faults.js'
 import type { Switch } from './rewrite.js'
 
 const switches = {
-  ...earlyFaults,
-  ...releasedFaults,
-  ...recentFaults,
-  ...silentGaps,
-  ...discoveryFaults,
-  ...openFaults,
+  ...bugsThroughV11,
+  ...bugsThroughV12,
+  ...bugsThroughV15,
+  ...silentGapBugs,
+  ...discoveryBugs,
+  ...knownIssues,
 }
 
 /** Whether a release is 1.0.0 or 1.1.0. */
@@ -20,12 +20,12 @@ export function isEarlyRelease({ Telepathine }: Release): boolean {
 }
 
 /** Whether a release is 1.2.0 or earlier, and so has the `releasedFaults`. */
-export function isOldRelease({ Telepathine }: Release): boolean {
+export function hasBugsThroughV12({ Telepathine }: Release): boolean {
   return !('isFounder' in Telepathine.prototype)
 }
 
 /** Whether a release is 1.5.0 or earlier, and so has the `recentFaults`. */
-export function hasRecentFaults({ Gossip }: Release): boolean {
+export function hasBugsThroughV15({ Gossip }: Release): boolean {
   return !('flushAtExit' in Gossip.prototype)
 }
 
@@ -40,25 +40,25 @@ export function hasSilentGaps({ Telepathine }: Release): boolean {
 }
 
 /** Whether a release is 1.8.0 or earlier, and so has the `discoveryFaults`. No part of the API shows that. */
-export function hasDiscoveryFaults({ version = '' }: Release): boolean {
+export function hasDiscoveryBugs({ version = '' }: Release): boolean {
   return /^1\.[0-8]\./.test(version)
 }
 
 /** The names of the faults that a run must avoid. */
 export function switchesFor(
-  isBesideRecentFaults: boolean,
-  isBesideOldRelease = isBesideRecentFaults,
-  isBesideEarlyRelease = isBesideOldRelease,
-  isBesideSilentGaps = isBesideRecentFaults,
-  isBesideDiscoveryFaults = isBesideSilentGaps,
+  includeThroughV15: boolean,
+  includeThroughV12 = includeThroughV15,
+  includeThroughV11 = includeThroughV12,
+  includeSilentGaps = includeThroughV15,
+  includeDiscoveryBugs = includeSilentGaps,
 ): string[] {
   return Object.keys({
-    ...(isBesideEarlyRelease && earlyFaults),
-    ...(isBesideOldRelease && releasedFaults),
-    ...(isBesideRecentFaults && recentFaults),
-    ...(isBesideSilentGaps && silentGaps),
-    ...(isBesideDiscoveryFaults && discoveryFaults),
-    ...openFaults,
+    ...(includeThroughV11 && bugsThroughV11),
+    ...(includeThroughV12 && bugsThroughV12),
+    ...(includeThroughV15 && bugsThroughV15),
+    ...(includeSilentGaps && silentGapBugs),
+    ...(includeDiscoveryBugs && discoveryBugs),
+    ...knownIssues,
   })
 }
 

@@ -1,6 +1,6 @@
 import type { Fact } from './facts.js'
 import type { Step } from './plan.js'
-import { isIdHappening, type IdHappening } from './writer-ids.js'
+import { isWriterIdEvent, type WriterIdEvent } from './writer-ids.js'
 
 const groups = ['steps', 'faults', 'thresholds', 'checks', 'excused', 'writerIds'] as const
 
@@ -33,15 +33,15 @@ export class Tally {
     else if (fact.is === 'refused') this.#add('faults', `${fact.op}:${fact.code}`)
     else if (fact.is === 'failed') this.#add('faults', `call:${fact.code}`)
     else if (fact.is === 'peer:stop') this.#add('faults', `peer:${fact.reason}`)
-    else if (isIdHappening(fact)) this.addIdHappening(fact)
+    else if (isWriterIdEvent(fact)) this.addWriterIdEvent(fact)
     else if (/^(held|missed|threw|peer:forgotten|peer:rejected)$/.test(fact.is)) this.#add('faults', fact.is)
   }
 
   /** Counts the IDs that were created, the handoffs, and the additions under an ID from another process. */
-  addIdHappening(happening: IdHappening): void {
-    if (happening.is === 'id:created') this.#add('writerIds', 'created')
-    else if (happening.is === 'id:received') this.#add('writerIds', 'received')
-    else if (happening.is === 'id:used' && happening.isInherited) this.#add('writerIds', 'continued')
+  addWriterIdEvent(event: WriterIdEvent): void {
+    if (event.is === 'id:created') this.#add('writerIds', 'created')
+    else if (event.is === 'id:received') this.#add('writerIds', 'received')
+    else if (event.is === 'id:used' && event.isInherited) this.#add('writerIds', 'continued')
   }
 
   addAll(group: Group, counts: Readonly<Record<string, number>>): void {

@@ -1,21 +1,21 @@
 /** What the switches of several faults look for in a plan, and how they change it. */
 import { defaultLimits, type Command, type Plan, type Step } from './plan.js'
-import { commands, limits, settle, steps, type Rewrite } from './rewrite.js'
-import { bytesOf } from './values.js'
+import { commands, limits, settle, steps, type PlanRewrite } from './rewrite.js'
+import { maxEncodedBytes } from './values.js'
 
 export const wait = (ms: number): Step => ({ op: 'wait', ms })
-export const roomy = limits(() => ({ maxStateBytes: defaultLimits.maxStateBytes }))
+export const withDefaultStateLimit = limits(() => ({ maxStateBytes: defaultLimits.maxStateBytes }))
 export const noStopInHandlers = commands((command) => (command.op === 'stop' ? undefined : command))
 export const settleBeforeSleep = steps((step, round) =>
   step.op === 'suspend' && round.length > 1 ? [settle, step] : step,
 )
 
-export function shortStalls(msMax: (plan: Plan) => number): Rewrite {
-  return steps((step, _, plan) => (step.op === 'stall' ? { ...step, ms: Math.min(step.ms, msMax(plan)) } : step))
+export function limitStalls(maxMs: (plan: Plan) => number): PlanRewrite {
+  return steps((step, _, plan) => (step.op === 'stall' ? { ...step, ms: Math.min(step.ms, maxMs(plan)) } : step))
 }
 
 export function isBulky(command: Command): boolean {
-  return 'count' in command && command.count * (100 + ('shape' in command ? bytesOf(command) : 0)) > 2_000
+  return 'count' in command && command.count * (100 + ('shape' in command ? maxEncodedBytes(command) : 0)) > 2_000
 }
 
 export function isStart({ op }: Step): boolean {

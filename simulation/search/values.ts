@@ -15,22 +15,22 @@ export interface Payload {
 /** Each process numbers its values from its own number times this. */
 export const idsPerProcess = 100_000_000
 /** The number of a value that no program made. */
-export const damaged = -1
+export const corruptId = -1
 
 const headBytes = 12
 
-export function makeValue(id: number, { shape, size }: Payload): unknown {
+export function createValue(id: number, { shape, size }: Payload): unknown {
   switch (shape) {
     case 'number':
       return id
     case 'text':
-      return text(id, size, 'x')
+      return createString(id, size, 'x')
     case 'umlauts':
-      return text(id, size >> 1, 'ü')
+      return createString(id, size >> 1, 'ü')
     case 'bytes':
-      return bytes(id, size)
+      return createBuffer(id, size)
     case 'record':
-      return { at: new Date(id), body: bytes(id, size) }
+      return { at: new Date(id), body: createBuffer(id, size) }
     default: {
       let value: unknown = id
       for (let depth = 0; depth < size; depth++) value = wrappers[shape](value)
@@ -44,29 +44,29 @@ export function idOf(value: unknown): number {
   if (typeof value === 'number') return value
   if (typeof value === 'string') {
     const [id = NaN, length = NaN] = value.split(' ', 2).map(Number)
-    const isIntact = length <= value.length && value === text(id, length, value.includes('ü') ? 'ü' : 'x')
-    return isIntact ? id : damaged
+    const isIntact = length <= value.length && value === createString(id, length, value.includes('ü') ? 'ü' : 'x')
+    return isIntact ? id : corruptId
   }
   if (Buffer.isBuffer(value)) {
-    if (value.length < headBytes) return damaged
+    if (value.length < headBytes) return corruptId
     const id = value.readDoubleBE(0)
-    return value.equals(bytes(id, value.length)) ? id : damaged
+    return value.equals(createBuffer(id, value.length)) ? id : corruptId
   }
   if (Array.isArray(value)) return idOf(value[0])
   if (value instanceof Map || value instanceof Set) return idOf(value.values().next().value)
   const { inner, at, body } = Object(value) as Record<string, unknown>
   if (inner !== undefined) return idOf(inner)
-  return at instanceof Date && at.getTime() === idOf(body) ? at.getTime() : damaged
+  return at instanceof Date && at.getTime() === idOf(body) ? at.getTime() : corruptId
 }
 
 /** Overwrites a value, as a program does that uses its buffers again. */
-export function spoil(value: unknown): void {
+export function overwriteBuffers(value: unknown): void {
   if (Buffer.isBuffer(value)) value.fill(0)
-  else if (typeof value === 'object' && value !== null && 'body' in value) spoil(value.body)
+  else if (typeof value === 'object' && value !== null && 'body' in value) overwriteBuffers(value.body)
 }
 
 /** An upper bound of the encoded size. */
-export function bytesOf({ shape, size }: Payload): number {
+export function maxEncodedBytes({ shape, size }: Payload): number {
   if (shape === 'number') return 9
   return shape in wrappers ? 16 * size + 9 : size + 64
 }
@@ -82,11 +82,11 @@ const wrappers = {
   sets: (inner: unknown) => new Set([inner]),
 }
 
-function text(id: number, length: number, filler: string): string {
+function createString(id: number, length: number, filler: string): string {
   return `${id} ${length} `.padEnd(length, filler)
 }
 
-function bytes(id: number, size: number): Buffer {
+function createBuffer(id: number, size: number): Buffer {
   const buffer = Buffer.alloc(Math.max(headBytes, size), id % 251)
   buffer.writeDoubleBE(id, 0)
   buffer.writeUInt32BE(buffer.length, 8)

@@ -1,26 +1,26 @@
 import type { SharedMap } from '../../lib/maps/map.js'
 import type { Telepathine } from '../../lib/telepathine.js'
-import type { View } from './facts.js'
+import type { PeerSnapshot } from './facts.js'
 import type { Feature } from './plan.js'
 import { idOf, idsPerProcess } from './values.js'
 
 /** What the keys begin with that all peers believe. */
-export const believed = 'believed:'
+export const beliefPrefix = 'believed:'
 
 /** Reads all that a peer holds. `kept` has values from handlers, with the numbers that they had then. */
 export function readView(
   peer: Telepathine,
   sharedMaps: readonly SharedMap[],
   features: readonly Feature[],
-  kept: readonly (readonly [value: unknown, id: number])[],
-): View {
+  retained: readonly (readonly [value: unknown, id: number])[],
+): PeerSnapshot {
   const keys = new Map<string, Map<string, number>>()
   const beliefs = new Map<string, number>()
   for (const owner of [peer.name, ...peer.allPeers()]) {
     const ids = new Map<string, number>()
     for (const key of peer.getRemoteKeys(owner)) {
-      if (!key.startsWith(believed)) ids.set(key, idOf(peer.getRemote(owner, key)))
-      else if (owner === peer.name) beliefs.set(key.slice(believed.length), idOf(peer.get(key)))
+      if (!key.startsWith(beliefPrefix)) ids.set(key, idOf(peer.getRemote(owner, key)))
+      else if (owner === peer.name) beliefs.set(key.slice(beliefPrefix.length), idOf(peer.get(key)))
     }
     keys.set(owner, ids)
   }
@@ -35,12 +35,12 @@ export function readView(
     mapSize: sharedMaps.reduce((sum, { size }) => sum + size, 0),
     presence: entries.map((entry) => [idOf(entry.meta), entry.peer]),
     counter: features.includes('counters') ? peer.counter('total').value : 0,
-    altered: kept.filter(([value, id]) => idOf(value) !== id).map(([, id]) => id),
+    altered: retained.filter(([value, id]) => idOf(value) !== id).map(([, id]) => id),
   }
 }
 
 /** A number that changes with the view. */
-export function sumOf({ live, keys, beliefs, maps, presence, counter }: View): number {
+export function viewChecksum({ live, keys, beliefs, maps, presence, counter }: PeerSnapshot): number {
   let sum = live.length + presence.length + counter
   for (const ids of [...keys.values(), beliefs, maps]) for (const id of ids.values()) sum += (id % idsPerProcess) + 1
   return sum

@@ -1,28 +1,28 @@
 import type { Gossip } from '../../lib/gossip/gossip.js'
-import { Shared } from '../../lib/maps/shared.js'
+import { SharedRegistry } from '../../lib/maps/shared.js'
 import { shareAt } from '../../lib/maps/share-sums.js'
-import { portOf } from '../../lib/peer/port.js'
+import { getPeerPort } from '../../lib/peer/port.js'
 import type { Telepathine } from '../../lib/telepathine.js'
 
 /** A change to the writer IDs of a process. `share` is the ID's part of the counter `total` in that process. */
-export type IdHappening =
+export type WriterIdEvent =
   | { readonly is: 'id:created' | 'id:released'; readonly id: string }
   | { readonly is: 'id:received'; readonly id: string; readonly share: number }
   | { readonly is: 'id:used'; readonly id: string; readonly amount: number; readonly isInherited: boolean }
 
-export function isIdHappening(happening: { readonly is: string }): happening is IdHappening {
-  return happening.is.startsWith('id:')
+export function isWriterIdEvent(event: { readonly is: string }): event is WriterIdEvent {
+  return event.is.startsWith('id:')
 }
 
 /** Reports the writer IDs of a peer, which the public API doesn't show. Earlier releases don't have them. */
 export class WriterIdWatcher {
   readonly #gossip: Gossip
-  readonly #report: (happening: IdHappening) => void
+  readonly #report: (event: WriterIdEvent) => void
   readonly #created = new Set<string>()
   #held = new Set<string>()
 
-  constructor(peer: Telepathine, report: (happening: IdHappening) => void) {
-    this.#gossip = (portOf(peer).owned(Shared) as Shared).tables.peer.gossip
+  constructor(peer: Telepathine, report: (event: WriterIdEvent) => void) {
+    this.#gossip = (getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry).tables.peer.gossip
     this.#report = report
     const ids = this.#gossip.writerIds
     // Polling would miss an ID that a peer receives and forwards in one turn, so every method is wrapped.
@@ -38,7 +38,7 @@ export class WriterIdWatcher {
   }
 
   /** Call this after each addition to the counter `total`. */
-  added(amount: number): void {
+  recordIncrement(amount: number): void {
     const id = this.#gossip.writerIds.use()
     this.#report({ is: 'id:used', id, amount, isInherited: !this.#created.has(id) })
   }

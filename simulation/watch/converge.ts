@@ -1,12 +1,12 @@
 import { defaultConfig } from '../../lib/gossip/config.js'
-import { identify } from '../../lib/gossip/identity.js'
+import { getIdentity } from '../../lib/gossip/identity.js'
 import { Reader } from '../../lib/gossip/wire/bytes.js'
 import { readEntries } from '../../lib/gossip/wire/digest.js'
 import { clusterTag, readHeader } from '../../lib/gossip/wire/message.js'
 import type { Cue } from '../scenarios/cues.js'
-import { counted, type CellState, type Episode } from './film.js'
-import { Take, type Recorder } from './take.js'
-import { Wiretap, type Passage } from './wiretap.js'
+import { formatCount, type CellState, type Episode } from './film.js'
+import { EpisodeBuilder, type Recorder } from './take.js'
+import { Wiretap, type TappedMessage } from './wiretap.js'
 
 const states = {
   origin: { glyph: '★', tone: 'info', label: 'writer' },
@@ -20,41 +20,41 @@ const states = {
 export class ConvergeRecorder implements Recorder {
   readonly title = 'How a value spreads, and how a loss is repaired'
   /** The updates that are still spreading, by key. */
-  readonly #open = new Map<string, Update>()
-  #slowest: Update | undefined
+  readonly #inFlight = new Map<string, RecordedUpdate>()
+  #slowest: RecordedUpdate | undefined
   #count = 0
 
   cue(cue: Cue): void {
     if (cue.kind !== 'set') return
     this.#close((update) => update.isOver)
-    this.#open.set(cue.key, new Update(cue, ++this.#count))
+    this.#inFlight.set(cue.key, new RecordedUpdate(cue, ++this.#count))
     cue.world.tap ??= new Wiretap(cue.world, {
-      sent: (message) => this.#open.forEach((update) => update.sent(message)),
-      lost: (message) => this.#open.forEach((update) => update.lost(message)),
-      delivered: (message) => this.#open.forEach((update) => update.delivered(message)),
+      sent: (message) => this.#inFlight.forEach((update) => update.sent(message)),
+      lost: (message) => this.#inFlight.forEach((update) => update.lost(message)),
+      delivered: (message) => this.#inFlight.forEach((update) => update.delivered(message)),
       noticed: (peer, notice, carrier) => {
-        if (notice.kind === 'set') this.#open.get(notice.key)?.reached(peer.index, carrier)
+        if (notice.kind === 'set') this.#inFlight.get(notice.key)?.reached(peer.index, carrier)
       },
     })
   }
 
   finish(): Episode {
     this.#close(() => true)
-    return (this.#slowest as Update).episode(this.#count)
+    return (this.#slowest as RecordedUpdate).episode(this.#count)
   }
 
-  #close(isOver: (update: Update) => boolean): void {
-    for (const [key, update] of this.#open) {
+  #close(isOver: (update: RecordedUpdate) => boolean): void {
+    for (const [key, update] of this.#inFlight) {
       if (!isOver(update)) continue
-      this.#open.delete(key)
+      this.#inFlight.delete(key)
       if (update.tookMs > (this.#slowest?.tookMs ?? -1)) this.#slowest = update
     }
   }
 }
 
 /** A heartbeat that lists the writer's log with the update, at a peer that lacks it. */
-interface Hint {
-  readonly heartbeat: Passage
+interface HeartbeatHint {
+  readonly heartbeat: TappedMessage
   readonly listedVersion: number
   readonly heldVersion: number
 }
@@ -63,48 +63,48 @@ interface Hint {
 interface Repair {
   readonly peer: number
   /** The digests and deltas between it and its partner. The last one has the value. */
-  readonly exchange: readonly Passage[]
-  readonly hint: Hint | undefined
+  readonly exchange: readonly TappedMessage[]
+  readonly hint: HeartbeatHint | undefined
   /** The datagrams with the value that were lost on their way to it. */
-  readonly losses: readonly Passage[]
+  readonly losses: readonly TappedMessage[]
 }
 
 /** One value on its way to all peers. Its bytes are random, so a message that contains them carries it. */
-class Update {
+class RecordedUpdate {
   readonly #cue: Cue & { kind: 'set' }
   readonly #number: number
-  readonly #take: Take
+  readonly #builder: EpisodeBuilder
   readonly #value: Buffer
   /** Id of the writer's log, and the update's version in it. */
-  readonly #log: number
+  readonly #logId: number
   readonly #version: number
   readonly #lacking: Set<number>
   /** The messages of the broadcast: all that were sent, and those that were lost or have arrived. */
-  readonly #sent: Passage[] = []
-  readonly #lost: Passage[] = []
-  readonly #arrived: Passage[] = []
+  readonly #sent: TappedMessage[] = []
+  readonly #lost: TappedMessage[] = []
+  readonly #arrived: TappedMessage[] = []
   #broadcastEndMs = 0
   /** The latest hint, by `receiver sender`. */
-  readonly #hints = new Map<string, Hint>()
+  readonly #hints = new Map<string, HeartbeatHint>()
   readonly #repairs: Repair[] = []
   readonly #reachedMs: number[] = []
   /** When messages were lost that would have led to a repair. */
-  readonly #setbacksMs: number[] = []
+  readonly #repairLossesMs: number[] = []
 
   constructor(cue: Cue & { kind: 'set' }, number: number) {
     const { origin, peers, value } = cue
     this.#cue = cue
     this.#number = number
-    this.#take = new Take(cue)
+    this.#builder = new EpisodeBuilder(cue)
     this.#value = Buffer.from(value)
-    this.#log = identify(origin.name, origin.gossip.view.incarnation).id
+    this.#logId = getIdentity(origin.name, origin.gossip.view.incarnation).id
     this.#version = (origin.view(origin.name)?.maxVersion ?? 0) + 1
     this.#lacking = new Set(peers.filter((peer) => peer !== origin).map(({ index }) => index))
-    this.#take.change(origin.index, states.origin)
+    this.#builder.change(origin.index, states.origin)
   }
 
   get tookMs(): number {
-    return this.#lacking.size > 0 ? Infinity : this.#take.changedMs - this.#take.beganMs
+    return this.#lacking.size > 0 ? Infinity : this.#builder.lastChangeMs - this.#builder.startMs
   }
 
   get isOver(): boolean {
@@ -117,36 +117,37 @@ class Update {
 
   // ---- recording
 
-  sent(message: Passage): void {
+  sent(message: TappedMessage): void {
     if (this.#isInBroadcast(message)) this.#sent.push(message)
   }
 
-  lost(message: Passage): void {
-    if (this.#isForRepair(message)) this.#setbacksMs.push(message.sentMs)
+  lost(message: TappedMessage): void {
+    if (this.#isForRepair(message)) this.#repairLossesMs.push(message.sentMs)
     if (!this.#isInBroadcast(message)) return
     this.#lost.push(message)
-    this.#broadcastEndMs = this.#take.nowMs
-    this.#take.draw(message, 'bad')
-    if (this.#lacking.has(message.to)) this.#take.change(message.to, states.lost)
+    this.#broadcastEndMs = this.#builder.nowMs
+    this.#builder.draw(message, 'bad')
+    if (this.#lacking.has(message.to)) this.#builder.change(message.to, states.lost)
   }
 
-  delivered(message: Passage): void {
-    if (message.kind === 'heartbeat' && this.#lacking.has(message.to)) this.#noteHint(message)
+  delivered(message: TappedMessage): void {
+    if (message.kind === 'heartbeat' && this.#lacking.has(message.to)) this.#recordHint(message)
     if (!this.#isInBroadcast(message)) return
     this.#arrived.push(message)
-    this.#broadcastEndMs = this.#take.nowMs
-    this.#take.draw(message, 'good')
+    this.#broadcastEndMs = this.#builder.nowMs
+    this.#builder.draw(message, 'good')
   }
 
-  reached(peer: number, carrier: Passage | undefined): void {
+  reached(peer: number, carrier: TappedMessage | undefined): void {
     if (!this.#lacking.delete(peer)) return
-    this.#reachedMs.push(this.#take.nowMs)
-    this.#take.change(peer, carrier?.kind === 'delta' ? states.repaired : states.broadcast)
+    this.#reachedMs.push(this.#builder.nowMs)
+    this.#builder.change(peer, carrier?.kind === 'delta' ? states.repaired : states.broadcast)
     if (carrier?.kind !== 'delta') return
-    const exchange: Passage[] = []
-    for (let step: Passage | undefined = carrier; step !== undefined; step = step.answers) exchange.unshift(step)
-    for (const message of exchange) this.#take.draw(message, 'warn')
-    if (!this.#carries(carrier)) return
+    const exchange: TappedMessage[] = []
+    for (let step: TappedMessage | undefined = carrier; step !== undefined; step = step.inResponseTo)
+      exchange.unshift(step)
+    for (const message of exchange) this.#builder.draw(message, 'warn')
+    if (!this.#containsValue(carrier)) return
     const [first = carrier] = exchange
     const hint = this.#hints.get(`${peer} ${carrier.from}`)
     const isHinted = first.from === peer && (hint?.heartbeat.arrivedMs ?? Infinity) <= first.sentMs
@@ -154,42 +155,42 @@ class Update {
     this.#repairs.push({ peer, exchange, hint: isHinted ? hint : undefined, losses })
   }
 
-  #noteHint(heartbeat: Passage): void {
+  #recordHint(heartbeat: TappedMessage): void {
     const { origin, peers } = this.#cue
-    const listedVersion = versionIn(heartbeat.bytes, this.#log)
+    const listedVersion = readListedVersion(heartbeat.bytes, this.#logId)
     if (listedVersion < this.#version) return
     const heldVersion = peers[heartbeat.to]?.view(origin.name)?.maxVersion ?? 0
     this.#hints.set(`${heartbeat.to} ${heartbeat.from}`, { heartbeat, listedVersion, heldVersion })
   }
 
-  #isForRepair(message: Passage): boolean {
+  #isForRepair(message: TappedMessage): boolean {
     const { kind, from, to, bytes } = message
-    if (kind === 'heartbeat') return this.#lacking.has(to) && versionIn(bytes, this.#log) >= this.#version
+    if (kind === 'heartbeat') return this.#lacking.has(to) && readListedVersion(bytes, this.#logId) >= this.#version
     const isRequest = this.#lacking.has(from) && this.#hints.has(`${from} ${to}`)
-    return kind === 'delta' && (isRequest || (this.#lacking.has(to) && this.#carries(message)))
+    return kind === 'delta' && (isRequest || (this.#lacking.has(to) && this.#containsValue(message)))
   }
 
-  #isInBroadcast(message: Passage): boolean {
-    return message.kind === 'news' && this.#carries(message)
+  #isInBroadcast(message: TappedMessage): boolean {
+    return message.kind === 'news' && this.#containsValue(message)
   }
 
-  #carries({ bytes }: Passage): boolean {
+  #containsValue({ bytes }: TappedMessage): boolean {
     return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).includes(this.#value)
   }
 
   // ---- captions
 
   episode(updates: number): Episode {
-    const take = this.#take
+    const builder = this.#builder
     this.#describeBroadcast()
     const repair = this.#clearestRepair()
     if (repair !== undefined) this.#describeRepair(repair)
-    const [broadcast, repaired] = [take.count(states.broadcast), take.count(states.repaired)]
+    const [broadcast, repaired] = [builder.count(states.broadcast), builder.count(states.repaired)]
     const who = this.#lacking.size === 0 ? 'All' : `Only ${this.#reachedMs.length}`
-    if (who === 'All' && repaired === 0) take.conclude('All have it by broadcast. To see a repair, raise --loss.')
-    else take.conclude(`${who} have it: ${broadcast} by broadcast, ${repaired} by anti-entropy.`)
+    if (who === 'All' && repaired === 0) builder.conclude('All have it by broadcast. To see a repair, raise --loss.')
+    else builder.conclude(`${who} have it: ${broadcast} by broadcast, ${repaired} by anti-entropy.`)
     const part = `update ${this.#number} of ${updates}${updates > 1 ? ', the slowest' : ''}`
-    return take.episode(part, states, states.waiting)
+    return builder.episode(part, states, states.waiting)
   }
 
   /** The usual repair explains most: datagrams get lost, and after the broadcast a heartbeat leads to a request. */
@@ -201,79 +202,81 @@ class Update {
   }
 
   #describeBroadcast(): void {
-    const take = this.#take
+    const builder = this.#builder
     const { index } = this.#cue.origin
     const own = this.#sent.filter(({ from }) => from === index)
     const first = own.filter(({ sentMs }) => sentMs === own[0]?.sentMs)
-    const heads = counted(new Set(first.map(({ to }) => to)).size, 'peer')
+    const heads = formatCount(new Set(first.map(({ to }) => to)).size, 'peer')
     const set = `Peer ${index} sets a key, version ${this.#version} of its log. It goes to ${heads}.`
-    take.say('set', set, [index], take.beganMs)
+    builder.addCaption('set', set, [index], builder.startMs)
     const relayed = this.#sent.filter(({ from }) => from !== index)
-    const relays = counted(new Set(relayed.map(({ from }) => from)).size, 'relay')
+    const relays = formatCount(new Set(relayed.map(({ from }) => from)).size, 'relay')
     const repeat = own[first.length]
     if (repeat !== undefined) {
       const route = relayed.length > 0 ? ` through ${relays}` : ''
-      take.say('copy', `A second copy follows${route}, in case the first got lost.`, [index], repeat.sentMs)
+      builder.addCaption('copy', `A second copy follows${route}, in case the first got lost.`, [index], repeat.sentMs)
     } else if (relayed[0] !== undefined) {
-      take.say('copy', `It travels on through ${relays}, by two routes to each peer.`, [], relayed[0].sentMs)
+      builder.addCaption('copy', `It travels on through ${relays}, by two routes to each peer.`, [], relayed[0].sentMs)
     }
     if (!this.#isBroadcastOver || this.#sent.length === 0) return
     // A copy that took a connection can arrive seconds late, when the repairs have long begun.
     const repairsMs = this.#repairs.map(({ hint, exchange }) => (hint?.heartbeat ?? exchange[0])?.sentMs ?? Infinity)
     const atMs = Math.min(this.#broadcastEndMs, ...repairsMs)
-    const countOf = (messages: readonly Passage[]): number => messages.filter(({ sentMs }) => sentMs <= atMs).length
-    const lost = `${countOf(this.#lost)} of ${counted(countOf(this.#sent), 'datagram')} lost`
+    const countOf = (messages: readonly TappedMessage[]): number =>
+      messages.filter(({ sentMs }) => sentMs <= atMs).length
+    const lost = `${countOf(this.#lost)} of ${formatCount(countOf(this.#sent), 'datagram')} lost`
     const when = atMs < this.#broadcastEndMs ? 'So far' : 'The broadcast ends'
-    take.say('over', `${when}: ${lost}. No sender notices.`, [], atMs)
+    builder.addCaption('over', `${when}: ${lost}. No sender notices.`, [], atMs)
   }
 
   #describeRepair({ peer, exchange, hint, losses }: Repair): void {
-    const take = this.#take
+    const builder = this.#builder
     const { index } = this.#cue.origin
-    const last = exchange.at(-1) as Passage
-    const beganMs = (hint?.heartbeat ?? exchange[0] ?? last).sentMs
-    const missedMs = Math.min(this.#broadcastEndMs, beganMs)
+    const last = exchange.at(-1) as TappedMessage
+    const startMs = (hint?.heartbeat ?? exchange[0] ?? last).sentMs
+    const missedMs = Math.min(this.#broadcastEndMs, startMs)
     const lost = losses.filter(({ sentMs }) => sentMs <= missedMs)
-    let why = lost.length > 0 ? `${counted(lost.length, 'datagram')} to it got lost` : 'no datagram has arrived'
+    let why = lost.length > 0 ? `${formatCount(lost.length, 'datagram')} to it got lost` : 'no datagram has arrived'
     if (lost.length === 1) why += ', and no other arrived'
     if (this.#arrived.some(({ to, arrivedMs = 0 }) => to === peer && arrivedMs <= missedMs)) {
       why = 'it must first get the earlier entries'
     }
-    take.say('missed', `Peer ${peer} lacks it: ${why}.`, [peer], missedMs)
-    for (const message of lost) take.draw(message, 'bad', 'lost')
+    builder.addCaption('missed', `Peer ${peer} lacks it: ${why}.`, [peer], missedMs)
+    for (const message of lost) builder.draw(message, 'bad', 'lost')
     if (hint !== undefined) {
       const { heartbeat, listedVersion, heldVersion } = hint
       const lists = `Peer ${heartbeat.from}'s heartbeat lists ${index}'s log at version ${listedVersion}`
-      take.explain('hint', `${lists}; ${peer} is at ${heldVersion}.`, heartbeat, 'info')
+      builder.captionMessage('hint', `${lists}; ${peer} is at ${heldVersion}.`, heartbeat, 'info')
     }
     for (const [i, message] of exchange.entries()) {
       const label = message.kind === 'delta' && message !== last ? 'request' : message.kind
-      take.explain(`step ${i}`, this.#describe(message, last), message, 'warn', label)
+      builder.captionMessage(`step ${i}`, this.#describe(message, last), message, 'warn', label)
     }
     const repairedMs = last.arrivedMs as number
     const left = this.#lacking.size + this.#reachedMs.filter((ms) => ms > repairedMs).length
     if (left === 0) return
-    const setbacks = this.#setbacksMs.filter((ms) => ms > repairedMs).length
+    const setbacks = this.#repairLossesMs.filter((ms) => ms > repairedMs).length
     const others = left === 1 ? 'The last peer waits longer' : 'The others wait longer'
-    const rest = setbacks > 0 ? `${others}: ${setbacks} more got lost` : `Still without it: ${counted(left, 'peer')}`
-    take.say('rest', `Peer ${peer} has it. ${rest}.`, [peer], repairedMs)
+    const rest =
+      setbacks > 0 ? `${others}: ${setbacks} more got lost` : `Still without it: ${formatCount(left, 'peer')}`
+    builder.addCaption('rest', `Peer ${peer} has it. ${rest}.`, [peer], repairedMs)
   }
 
-  #describe(message: Passage, last: Passage): string {
-    const { kind, from, to, answers } = message
+  #describe(message: TappedMessage, last: TappedMessage): string {
+    const { kind, from, to, inResponseTo } = message
     if (message === last) {
       const source = from === this.#cue.origin.index ? 'its log' : 'its copy'
-      const sends = answers === undefined ? 'sends' : 'answers with'
+      const sends = inResponseTo === undefined ? 'sends' : 'answers with'
       return `Peer ${from} ${sends} a delta: the missing entries, from ${source}.`
     }
     if (kind === 'delta') return `Anti-entropy: peer ${from} sees the gap, and asks peer ${to} to fill it.`
-    if (answers !== undefined) return `Peer ${from} finds a difference, and responds with its own digest.`
+    if (inResponseTo !== undefined) return `Peer ${from} finds a difference, and responds with its own digest.`
     return `Peer ${from} sends peer ${to} a digest: its version of each log.`
   }
 }
 
 /** The version at which a heartbeat lists a log; 0: it does not list it. */
-function versionIn(heartbeat: Uint8Array, log: number): number {
+function readListedVersion(heartbeat: Uint8Array, log: number): number {
   const reader = new Reader(heartbeat)
   readHeader(reader, clusterTag(defaultConfig.cluster))
   // the echo flag and the summary

@@ -2,9 +2,9 @@ import { defaultConfig } from '../../lib/gossip/config.js'
 import type { Notice } from '../../lib/gossip/effects.js'
 import type { BarePeer } from '../peers/bare-peer.js'
 import type { Cue } from '../scenarios/cues.js'
-import { counted, timeOf, type CellState, type Episode } from './film.js'
-import { nounOf, Take, type Recorder } from './take.js'
-import { Wiretap, type Passage } from './wiretap.js'
+import { formatCount, formatTime, type CellState, type Episode } from './film.js'
+import { messageLabel, EpisodeBuilder, type Recorder } from './take.js'
+import { Wiretap, type TappedMessage } from './wiretap.js'
 
 const states = {
   victim: { glyph: '×', tone: 'bad', label: 'crashed' },
@@ -15,7 +15,7 @@ const states = {
 } satisfies Record<string, CellState>
 
 /** Interval at which the observers' phi is read. */
-const sampleMs = 20
+const sampleIntervalMs = 20
 
 /** From this phi on, the silence is visible on a gauge. */
 const risingPhi = 0.6
@@ -23,52 +23,54 @@ const risingPhi = 0.6
 /** Records the first crash of `crash`. */
 export class CrashRecorder implements Recorder {
   readonly title = 'How a dead peer is detected'
-  #first: Crash | undefined
+  #first: RecordedCrash | undefined
   #count = 0
 
   cue(cue: Cue): void {
     if (cue.kind !== 'crash') return
     this.#count++
-    this.#first ??= new Crash(cue)
+    this.#first ??= new RecordedCrash(cue)
   }
 
   finish(): Episode {
-    return (this.#first as Crash).episode(this.#count)
+    return (this.#first as RecordedCrash).episode(this.#count)
   }
 }
 
 /** One crash, until all know of it or its peer restarts. */
-class Crash {
+class RecordedCrash {
   readonly #cue: Cue & { kind: 'crash' }
-  readonly #take: Take
+  readonly #builder: EpisodeBuilder
   /** The observers, each with the function that records its phi. */
   readonly #observers = new Map<BarePeer, (phi: number) => void>()
   #suspectedMs: number | undefined
 
   constructor(cue: Cue & { kind: 'crash' }) {
     const { victim, peers, world } = cue
-    const take = new Take(cue)
+    const builder = new EpisodeBuilder(cue)
     this.#cue = cue
-    this.#take = take
-    take.change(victim.index, states.victim)
+    this.#builder = builder
+    builder.change(victim.index, states.victim)
     for (const observer of observersOf(victim, peers)) {
       const gauge = { peer: observer.index, label: `phi at peer ${observer.index}`, max: defaultConfig.phiThreshold }
-      this.#observers.set(observer, take.gauge({ ...gauge, decimals: 1 }))
+      this.#observers.set(observer, builder.gauge({ ...gauge, decimals: 1 }))
     }
-    for (const peer of peers) if (peer !== victim) this.#show(peer)
-    const observers = counted(this.#observers.size, 'observer')
-    take.say('crash', `Peer ${victim.index} falls silent. Its heartbeats went to ${observers}.`, [victim.index])
+    for (const peer of peers) if (peer !== victim) this.#updateCell(peer)
+    const observers = formatCount(this.#observers.size, 'observer')
+    builder.addCaption('crash', `Peer ${victim.index} falls silent. Its heartbeats went to ${observers}.`, [
+      victim.index,
+    ])
     world.tap = new Wiretap(world, {
-      noticed: ({ index }, notice, carrier) => this.#noticed(peers[index] as BarePeer, notice, carrier),
+      noticed: ({ index }, notice, carrier) => this.#onNotice(peers[index] as BarePeer, notice, carrier),
     })
     world.time.after(0, { run: () => this.#sample() })
   }
 
   episode(crashes: number): Episode {
-    const [knowing, others] = [this.#take.count(states.knows), this.#cue.peers.length - 1]
+    const [knowing, others] = [this.#builder.count(states.knows), this.#cue.peers.length - 1]
     const who = knowing === others ? 'Every survivor knows' : `Only ${knowing} of ${others} survivors know`
-    this.#take.conclude(`${who} that peer ${this.#cue.victim.index} is dead.`)
-    return this.#take.episode(`crash 1 of ${crashes}`, states, states.unaware)
+    this.#builder.conclude(`${who} that peer ${this.#cue.victim.index} is dead.`)
+    return this.#builder.episode(`crash 1 of ${crashes}`, states, states.unaware)
   }
 
   #sample(): void {
@@ -78,62 +80,64 @@ class Crash {
       return
     }
     for (const [observer, record] of this.#observers) {
-      if (this.#take.stateOf(observer.index) === states.knows) continue
+      if (this.#builder.stateOf(observer.index) === states.knows) continue
       const phi = this.#phiAt(observer)
       record(phi)
       if (phi < risingPhi) continue
-      this.#take.say('rising', 'No heartbeat arrives. Phi measures how unlikely that is, and rises.', [victim.index])
+      this.#builder.addCaption('rising', 'No heartbeat arrives. Phi measures how unlikely that is, and rises.', [
+        victim.index,
+      ])
     }
-    world.time.after(sampleMs * 1_000, { run: () => this.#sample() })
+    world.time.after(sampleIntervalMs * 1_000, { run: () => this.#sample() })
   }
 
-  #noticed(peer: BarePeer, notice: Notice, carrier: Passage | undefined): void {
-    const take = this.#take
+  #onNotice(peer: BarePeer, notice: Notice, carrier: TappedMessage | undefined): void {
+    const builder = this.#builder
     const { victim } = this.#cue
     if (victim.isUp || !('peer' in notice) || notice.peer !== victim.name) return
-    this.#show(peer)
+    this.#updateCell(peer)
     const isDead = notice.kind === 'peer:stop'
     if (!isDead && notice.kind !== 'suspected') return
     if (carrier !== undefined) {
-      take.draw(carrier, isDead ? 'good' : 'warn')
-      const text = `A ${nounOf(carrier)} from peer ${carrier.from} spreads the ${isDead ? 'death' : 'suspicion'}.`
-      take.say(`spread ${notice.kind}`, text, [carrier.from], carrier.sentMs)
-    } else if (isDead) this.#declared(peer)
-    else this.#suspected(peer)
+      builder.draw(carrier, isDead ? 'good' : 'warn')
+      const text = `A ${messageLabel(carrier)} from peer ${carrier.from} spreads the ${isDead ? 'death' : 'suspicion'}.`
+      builder.addCaption(`spread ${notice.kind}`, text, [carrier.from], carrier.sentMs)
+    } else if (isDead) this.#onDeclaredDead(peer)
+    else this.#onSuspected(peer)
   }
 
-  #suspected(peer: BarePeer): void {
+  #onSuspected(peer: BarePeer): void {
     const phi = this.#phiAt(peer)
     this.#observers.get(peer)?.(phi)
-    this.#suspectedMs ??= this.#take.nowMs
+    this.#suspectedMs ??= this.#builder.nowMs
     const reading = `Phi is ${phi.toFixed(1)} at peer ${peer.index}, past the threshold ${defaultConfig.phiThreshold}`
-    this.#take.say('suspected', `${reading}: it suspects ${this.#cue.victim.index}.`, [peer.index])
+    this.#builder.addCaption('suspected', `${reading}: it suspects ${this.#cue.victim.index}.`, [peer.index])
   }
 
-  #declared(peer: BarePeer): void {
-    const take = this.#take
+  #onDeclaredDead(peer: BarePeer): void {
+    const builder = this.#builder
     const { victim, peers } = this.#cue
-    const waited = timeOf(take.nowMs - (this.#suspectedMs ?? take.beganMs))
+    const waited = formatTime(builder.nowMs - (this.#suspectedMs ?? builder.startMs))
     const text = `No refutation for ${waited}: peer ${peer.index} declares it dead.`
-    if (!take.say('declared', text, [peer.index])) return
+    if (!builder.addCaption('declared', text, [peer.index])) return
     const suspicions = peer.gossip.view
-      .membershipMessages(take.nowMs)
-      .filter(({ about, verdict, at }) => about === victim.name && verdict === 'suspect' && at >= take.beganMs)
+      .membershipMessages(builder.nowMs)
+      .filter(({ about, verdict, at }) => about === victim.name && verdict === 'suspect' && at >= builder.startMs)
     const names = new Set(suspicions.map(({ by }) => by))
     if (names.size < 2) return
     const observers = peers.filter(({ name }) => names.has(name)).map(({ index }) => index)
     const confirmed = `${names.size} observers agree. A live peer would refute them with a heartbeat.`
-    take.say('confirmed', confirmed, observers, Math.max(...suspicions.map(({ at }) => at)))
+    builder.addCaption('confirmed', confirmed, observers, Math.max(...suspicions.map(({ at }) => at)))
   }
 
-  #show(peer: BarePeer): void {
+  #updateCell(peer: BarePeer): void {
     const state = peer.view(this.#cue.victim.name)?.state
     const trusting = this.#observers.has(peer) ? states.observer : states.unaware
-    this.#take.change(peer.index, state === 'dead' ? states.knows : state === 'suspect' ? states.suspects : trusting)
+    this.#builder.change(peer.index, state === 'dead' ? states.knows : state === 'suspect' ? states.suspects : trusting)
   }
 
   #phiAt(observer: BarePeer): number {
-    return observer.gossip.view.peer(this.#cue.victim.name, this.#take.nowMs)?.phi ?? 0
+    return observer.gossip.view.peer(this.#cue.victim.name, this.#builder.nowMs)?.phi ?? 0
   }
 }
 

@@ -1,5 +1,5 @@
 /** The recording of one episode of a run, as plain data. All times are virtual milliseconds since its beginning. */
-import { withUnit } from '../report/labels.js'
+import { formatWithUnit } from '../report/labels.js'
 
 /** Colour of a state or a message. */
 export type Tone = 'dim' | 'info' | 'good' | 'warn' | 'bad'
@@ -12,7 +12,7 @@ export interface CellState {
 }
 
 /** The peer with the index `peer` enters a state. */
-export interface Change {
+export interface StateChange {
   readonly atMs: number
   readonly peer: number
   readonly state: CellState
@@ -58,7 +58,7 @@ export interface Episode {
   readonly states: readonly CellState[]
   /** State of each peer before its first change. */
   readonly initial: CellState
-  readonly changes: readonly Change[]
+  readonly changes: readonly StateChange[]
   readonly captions: readonly Caption[]
   readonly arrows: readonly Arrow[]
   readonly gauges: readonly Gauge[]
@@ -87,16 +87,16 @@ export function valueAt({ samples }: Gauge, atMs: number): number {
 }
 
 /** Writes a value of a gauge. */
-export function readingOf({ decimals }: Gauge, value: number): string {
+export function formatReading({ decimals }: Gauge, value: number): string {
   return value.toLocaleString('en', { minimumFractionDigits: decimals, maximumFractionDigits: decimals })
 }
 
 /** Writes a time. */
-export function timeOf(ms: number): string {
-  return ms < 100 ? `${ms.toFixed(1)} ms` : withUnit(ms, 'ms')
+export function formatTime(ms: number): string {
+  return ms < 100 ? `${ms.toFixed(1)} ms` : formatWithUnit(ms, 'ms')
 }
 
 /** Writes a count with its noun: `1 peer`, `2,000 peers`. */
-export function counted(count: number, noun: string): string {
-  return withUnit(count, count === 1 ? noun : `${noun}s`)
+export function formatCount(count: number, noun: string): string {
+  return formatWithUnit(count, count === 1 ? noun : `${noun}s`)
 }

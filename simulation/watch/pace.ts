@@ -1,16 +1,16 @@
 import type { Film } from './film.js'
 
 /** Real duration of every film. */
-export const playMs = 20_000
+export const playbackMs = 20_000
 
 /** The busiest caption stays longer than one without events, by this share. The last one does too. */
-const busyShare = 0.6
+const busyCaptionBonus = 0.6
 
 /** Share of a caption's real time that is divided among its events. The rest follows virtual time evenly. */
-const eventsShare = 0.7
+const eventTimeFraction = 0.7
 
 /** Maps real time to virtual time. Each caption stays long enough to be read, and busy moments play slowly. */
-export class Pace {
+export class PlaybackTiming {
   /** Real time at which each caption appears. */
   readonly captionsAtMs: number[] = []
   /** Corners of the mapping. Both lists rise or stay. */
@@ -18,23 +18,23 @@ export class Pace {
   readonly #virtualMs = [0]
 
   constructor(film: Film) {
-    const events = eventsOf(film)
+    const events = getEventTimes(film)
     const chapters = film.captions.map(({ atMs: fromMs }, i) => {
       const toMs = film.captions[i + 1]?.atMs ?? fromMs
       return { fromMs, toMs, stops: [...events.filter((ms) => ms > fromMs && ms < toMs), toMs] }
     })
     const busiest = Math.max(...chapters.map(({ stops }) => stops.length))
     const weights = chapters.map(({ stops }, i) => {
-      return 1 + busyShare * (i === chapters.length - 1 ? 1 : Math.sqrt(stops.length / busiest))
+      return 1 + busyCaptionBonus * (i === chapters.length - 1 ? 1 : Math.sqrt(stops.length / busiest))
     })
     const total = weights.reduce((sum, weight) => sum + weight)
     for (const [i, { fromMs, toMs, stops }] of chapters.entries()) {
-      const beginsMs = this.#realMs.at(-1) as number
-      this.captionsAtMs.push(beginsMs)
+      const startMs = this.#realMs.at(-1) as number
+      this.captionsAtMs.push(startMs)
       for (const [stop, ms] of stops.entries()) {
         const byTime = toMs === fromMs ? 1 : (ms - fromMs) / (toMs - fromMs)
-        const share = (eventsShare * (stop + 1)) / stops.length + (1 - eventsShare) * byTime
-        this.#realMs.push(beginsMs + (share * playMs * (weights[i] as number)) / total)
+        const share = (eventTimeFraction * (stop + 1)) / stops.length + (1 - eventTimeFraction) * byTime
+        this.#realMs.push(startMs + (share * playbackMs * (weights[i] as number)) / total)
         this.#virtualMs.push(ms)
       }
     }
@@ -57,7 +57,7 @@ export class Pace {
 }
 
 /** The times at which the picture changes, sorted, each once. */
-function eventsOf({ changes, arrows, gauges }: Film): number[] {
+function getEventTimes({ changes, arrows, gauges }: Film): number[] {
   const times = new Set([
     ...changes.map(({ atMs }) => atMs),
     ...arrows.flatMap(({ label, sentMs, arrivedMs = sentMs }) => (label === undefined ? [] : [sentMs, arrivedMs])),

@@ -1,26 +1,26 @@
 /** Draws a film as an SVG image. Its elements are the last frame; CSS animations alone make them move. */
-import { escaped } from '../report/chart.js'
-import { readingOf, timeOf, valueAt, type Arrow, type CellState, type Film, type Tone } from './film.js'
-import { Pace, playMs } from './pace.js'
+import { escapeXML } from '../report/chart.js'
+import { formatReading, formatTime, valueAt, type Arrow, type CellState, type Film, type Tone } from './film.js'
+import { PlaybackTiming, playbackMs } from './pace.js'
 import { Timeline } from './timeline.js'
 
 const [width, height] = [960, 500]
 /** The disc of the peers. */
-const [centreX, centreY, radius] = [210, 264, 172]
+const [centerX, centerY, radius] = [210, 264, 172]
 /** The column of the captions. */
 const [timesX, textX, captionsY, lineHeight] = [488, 500, 130, 34]
 
 /** More peers fill the disc instead of its rim, and lose their numbers. */
-const rimMax = 50
+const maxPeersOnRim = 50
 /** Of more messages, an even sample is drawn. */
-const arrowsMax = 200
+const maxArrows = 200
 /** Real time between two readings of the clock and the gauges. */
 const tickMs = 200
 /** Real time in which a lost datagram travels. */
-const lostMs = 700
+const lostDatagramMs = 700
 
 /** Each stands out against both backgrounds. */
-const colours: Readonly<Record<Tone, string>> = {
+const colors: Readonly<Record<Tone, string>> = {
   dim: '#8b949e',
   info: '#2f81f7',
   good: '#24a148',
@@ -42,32 +42,32 @@ const cross = 'l-4-4 8 8-4-4 4-4-8 8'
 type Point = readonly [x: number, y: number]
 
 /** Returns the text of an SVG file that plays a film in a loop. */
-export function picture(film: Film): string {
-  return new Picture(film).toString()
+export function renderFilmSVG(film: Film): string {
+  return new FilmRenderer(film).toString()
 }
 
-class Picture {
+class FilmRenderer {
   readonly #film: Film
-  readonly #pace: Pace
+  readonly #timing: PlaybackTiming
   readonly #timeline = new Timeline()
   /** Centre of each peer, by index. */
-  readonly #places: Point[] = []
+  readonly #positions: Point[] = []
   readonly #cellRadius: number
   /** Where the network is cut. */
   readonly #cutX: number
 
   constructor(film: Film) {
     this.#film = film
-    this.#pace = new Pace(film)
+    this.#timing = new PlaybackTiming(film)
     const peers = film.groups.flat()
-    const places = placesFor(peers.length)
+    const places = layoutPeers(peers.length)
     if (film.groups.length > 1) places.sort(([a], [b]) => a - b)
-    for (const [i, peer] of peers.entries()) this.#places[peer] = places[i] as Point
-    if (film.groups.length === 1) this.#spreadNamed()
+    for (const [i, peer] of peers.entries()) this.#positions[peer] = places[i] as Point
+    if (film.groups.length === 1) this.#spreadLabeledPeers()
     const first = film.groups[0]?.length ?? 0
     this.#cutX = ((places[first - 1]?.[0] ?? 0) + (places[first]?.[0] ?? 0)) / 2
-    const room = peers.length <= rimMax ? (Math.PI * radius) / peers.length : radius / Math.sqrt(peers.length)
-    this.#cellRadius = Math.min(12.5, room * (peers.length <= rimMax ? 0.85 : 0.62))
+    const room = peers.length <= maxPeersOnRim ? (Math.PI * radius) / peers.length : radius / Math.sqrt(peers.length)
+    this.#cellRadius = Math.min(12.5, room * (peers.length <= maxPeersOnRim ? 0.85 : 0.62))
   }
 
   toString(): string {
@@ -76,7 +76,7 @@ class Picture {
       this.#cut(),
       this.#arrows(),
       this.#cells(),
-      this.#namedArrows(),
+      this.#labeledArrows(),
       this.#numbers(),
       this.#captions(),
       this.#readings(),
@@ -84,13 +84,13 @@ class Picture {
     return [
       `<svg xmlns="http://www.w3.org/2000/svg" width="${width}" height="${height}" viewBox="0 0 ${width} ${height}"` +
         ' role="img" font-family="system-ui,Helvetica,Arial,sans-serif" font-size="12.5">',
-      `<title>${escaped(title)}</title>`,
-      `<desc>${escaped(captions.map(({ text }) => text).join(' '))}</desc>`,
+      `<title>${escapeXML(title)}</title>`,
+      `<desc>${escapeXML(captions.map(({ text }) => text).join(' '))}</desc>`,
       `<style>${style}\n${this.#timeline.toString()}</style>`,
       `<defs>${states.map((state, i) => `<g id="s${i}">${shapeOf(state, this.#cellRadius)}</g>`).join('')}</defs>`,
       `<rect class="card" x=".5" y=".5" width="${width - 1}" height="${height - 1}" rx="10"/>`,
-      `<text class="ink" x="20" y="31" font-size="18" font-weight="600">${escaped(title)}</text>`,
-      `<text class="soft" x="20" y="50">A simulated run: ${escaped(subtitle)}</text>`,
+      `<text class="ink" x="20" y="31" font-size="18" font-weight="600">${escapeXML(title)}</text>`,
+      `<text class="soft" x="20" y="50">A simulated run: ${escapeXML(subtitle)}</text>`,
       ...body.flat(),
       ...this.#legend(),
       '</svg>\n',
@@ -98,8 +98,8 @@ class Picture {
   }
 
   /** Places have no meaning. So the peers of labelled arrows swap theirs, each for one far from those before it. */
-  #spreadNamed(): void {
-    const places = this.#places
+  #spreadLabeledPeers(): void {
+    const places = this.#positions
     const named = this.#film.arrows.filter(({ label }) => label !== undefined)
     // the ends of an exchange come first: they need most room
     const [first, ...others] = new Set(named.toReversed().flatMap(({ from, to }) => [to, from]))
@@ -117,28 +117,25 @@ class Picture {
   #cut(): string[] {
     const { healedMs } = this.#film
     if (healedMs === undefined) return []
-    const line = `d="M${short(this.#cutX)} ${centreY - radius - 16}v${2 * radius + 32}" stroke-dasharray="6 5"`
-    const shown = this.#timeline.shown(0, this.#pace.realAt(healedMs))
-    return [
-      `<path ${line} stroke="${colours.dim}"/>`,
-      `<path ${line} stroke="${colours.bad}" stroke-width="3"${shown}/>`,
-    ]
+    const line = `d="M${roundToTenth(this.#cutX)} ${centerY - radius - 16}v${2 * radius + 32}" stroke-dasharray="6 5"`
+    const shown = this.#timeline.showBetween(0, this.#timing.realAt(healedMs))
+    return [`<path ${line} stroke="${colors.dim}"/>`, `<path ${line} stroke="${colors.bad}" stroke-width="3"${shown}/>`]
   }
 
   /** Lines that grow while their messages travel, and then fade. */
   #arrows(): string[] {
     const all = this.#film.arrows.filter(({ label }) => label === undefined)
-    const every = Math.ceil(all.length / arrowsMax)
+    const every = Math.ceil(all.length / maxArrows)
     const lines = all.flatMap((arrow, i) => {
       if (i % every !== 0) return []
-      const [start, end] = this.#endsOf(arrow)
+      const [start, end] = this.#endpoints(arrow)
       return this.#line(arrow, `M${pointText(start)}L${pointText(end)}${arrow.arrivedMs === undefined ? cross : ''}`)
     })
     return [`<g ${lineStyle} stroke-width="1.2">`, ...lines, '</g>']
   }
 
   /** The messages that the captions are about. They stay, with a label. */
-  #namedArrows(): string[] {
+  #labeledArrows(): string[] {
     const named = this.#film.arrows.filter(({ label }) => label !== undefined)
     const lines: string[] = []
     const labels: string[] = []
@@ -147,9 +144,9 @@ class Picture {
       const rank = named.slice(0, i).filter((other) => pairOf(other) === pairOf(arrow)).length
       const [path, [x, y]] = this.#curveOf(arrow, rank)
       lines.push(this.#line(arrow, path))
-      const place = `x="${short(x)}" y="${short(y + 4)}" fill="${colours[arrow.tone]}"`
-      const shown = this.#timeline.shown(this.#pace.realAt(arrow.sentMs))
-      labels.push(`<g${shown}><text class="halo" ${place}>${escaped(arrow.label ?? '')}</text></g>`)
+      const place = `x="${roundToTenth(x)}" y="${roundToTenth(y + 4)}" fill="${colors[arrow.tone]}"`
+      const shown = this.#timeline.showBetween(this.#timing.realAt(arrow.sentMs))
+      labels.push(`<g${shown}><text class="halo" ${place}>${escapeXML(arrow.label ?? '')}</text></g>`)
     }
     return [
       `<g ${lineStyle} stroke-width="2.2">${lines.join('')}</g>`,
@@ -159,43 +156,43 @@ class Picture {
 
   /** The path of a named arrow, and the place for its label. */
   #curveOf(arrow: Arrow, rank: number): [path: string, label: Point] {
-    const [from, to] = this.#endsOf(arrow)
+    const [from, to] = this.#endpoints(arrow)
     const gap = this.#cellRadius + 3
     if (arrow.arrivedMs === undefined) {
-      return [`M${pointText(turned(from, to, 0, gap))}L${pointText(to)}${cross}`, [to[0], to[1] - 15]]
+      return [`M${pointText(pointTowards(from, to, 0, gap))}L${pointText(to)}${cross}`, [to[0], to[1] - 15]]
     }
     const middle = between(from, to, 0.5)
-    const control = turned(middle, arrow.from < arrow.to ? to : from, Math.PI / 2, 90 * (rank - 1))
-    const [start, tip] = [turned(from, control, 0, gap), turned(to, control, 0, gap)]
-    const [left, right] = [0.45, -0.45].map((angle) => pointText(turned(tip, control, angle, 9)))
+    const control = pointTowards(middle, arrow.from < arrow.to ? to : from, Math.PI / 2, 90 * (rank - 1))
+    const [start, tip] = [pointTowards(from, control, 0, gap), pointTowards(to, control, 0, gap)]
+    const [left, right] = [0.45, -0.45].map((angle) => pointText(pointTowards(tip, control, angle, 9)))
     const path = `M${pointText(start)}Q${pointText(control)} ${pointText(tip)}L${left} ${pointText(tip)} ${right}`
     const share = 0.5 + 0.15 * (rank - 1) * (arrow.from < arrow.to ? 1 : -1)
     return [path, between(between(start, control, share), between(control, tip, share), share)]
   }
 
   /** A lost datagram ends at the cut, or else shortly before its receiver. */
-  #endsOf({ from, to, arrivedMs }: Arrow): [Point, Point] {
-    const [start, target] = [this.#places[from] as Point, this.#places[to] as Point]
+  #endpoints({ from, to, arrivedMs }: Arrow): [Point, Point] {
+    const [start, target] = [this.#positions[from] as Point, this.#positions[to] as Point]
     if (arrivedMs !== undefined) return [start, target]
     const share = this.#film.healedMs === undefined ? 0.6 : (this.#cutX - start[0]) / (target[0] - start[0] || 1)
     return [start, between(start, target, share)]
   }
 
   #line({ sentMs, arrivedMs, tone, label }: Arrow, path: string): string {
-    const fromMs = this.#pace.realAt(sentMs)
-    const untilMs = arrivedMs === undefined ? fromMs + lostMs : this.#pace.realAt(arrivedMs)
-    return `<path d="${path}" stroke="${colours[tone]}"${this.#timeline.drawn(fromMs, untilMs, label !== undefined)}/>`
+    const fromMs = this.#timing.realAt(sentMs)
+    const untilMs = arrivedMs === undefined ? fromMs + lostDatagramMs : this.#timing.realAt(arrivedMs)
+    return `<path d="${path}" stroke="${colors[tone]}"${this.#timeline.drawBetween(fromMs, untilMs, label !== undefined)}/>`
   }
 
   /** One element for each state that a peer is in, shown until the next. */
   #cells(): string[] {
     const { changes, initial, states } = this.#film
-    const spans = this.#places.map(() => [{ state: initial, fromMs: 0 }])
-    for (const { peer, state, atMs } of changes) spans[peer]?.push({ state, fromMs: this.#pace.realAt(atMs) })
+    const spans = this.#positions.map(() => [{ state: initial, fromMs: 0 }])
+    for (const { peer, state, atMs } of changes) spans[peer]?.push({ state, fromMs: this.#timing.realAt(atMs) })
     return spans.map((ofPeer, peer) => {
-      const [x, y] = (this.#places[peer] as Point).map(short)
+      const [x, y] = (this.#positions[peer] as Point).map(roundToTenth)
       const uses = ofPeer.map(({ state, fromMs }, i) => {
-        const shown = this.#timeline.shown(fromMs, ofPeer[i + 1]?.fromMs)
+        const shown = this.#timeline.showBetween(fromMs, ofPeer[i + 1]?.fromMs)
         return shown === undefined ? '' : `<use href="#s${states.indexOf(state)}" x="${x}" y="${y}"${shown}/>`
       })
       return uses.join('')
@@ -204,11 +201,11 @@ class Picture {
 
   /** The numbers of all peers on the rim, or else of those that the captions name. */
   #numbers(): string[] {
-    const isOnRim = this.#places.length <= rimMax
+    const isOnRim = this.#positions.length <= maxPeersOnRim
     const named = new Set(this.#film.captions.flatMap(({ about }) => about))
-    const numbers = this.#places.flatMap((place, peer) => {
+    const numbers = this.#positions.flatMap((place, peer) => {
       if (!isOnRim && !named.has(peer)) return []
-      const [x, y] = turned(place, [centreX, centreY], Math.PI, this.#cellRadius + 11).map(Math.round) as [
+      const [x, y] = pointTowards(place, [centerX, centerY], Math.PI, this.#cellRadius + 11).map(Math.round) as [
         number,
         number,
       ]
@@ -221,35 +218,35 @@ class Picture {
 
   #captions(): string[] {
     const { captions, gauges } = this.#film
-    const { captionsAtMs } = this.#pace
+    const { captionsAtMs } = this.#timing
     const step = Math.min(lineHeight, (height - 60 - captionsY - gauges.length * 20) / captions.length)
     return captions.map(({ atMs, text }, i) => {
       const y = Math.round(captionsY + i * step)
       const fromMs = captionsAtMs[i] as number
       const box = `x="${timesX - 66}" y="${y - 17}" width="${width - timesX + 56}" height="25" rx="5"`
       return [
-        `<rect ${box} fill="${colours.info}" fill-opacity=".16"${this.#timeline.shown(fromMs, captionsAtMs[i + 1])}/>`,
-        `<g${this.#timeline.shown(fromMs)}>`,
-        `<text class="soft" x="${timesX}" y="${y}" text-anchor="end" font-size="11">${timeOf(atMs)}</text>`,
-        `<text class="ink" x="${textX}" y="${y}">${escaped(text)}</text></g>`,
+        `<rect ${box} fill="${colors.info}" fill-opacity=".16"${this.#timeline.showBetween(fromMs, captionsAtMs[i + 1])}/>`,
+        `<g${this.#timeline.showBetween(fromMs)}>`,
+        `<text class="soft" x="${timesX}" y="${y}" text-anchor="end" font-size="11">${formatTime(atMs)}</text>`,
+        `<text class="ink" x="${textX}" y="${y}">${escapeXML(text)}</text></g>`,
       ].join('')
     })
   }
 
   /** The clock and the gauges. */
   #readings(): string[] {
-    const clock = this.#changing((ms) => `<text x="${textX + 82}" y="92">${timeOf(ms)}</text>`)
+    const clock = this.#drawAtEachTick((ms) => `<text x="${textX + 82}" y="92">${formatTime(ms)}</text>`)
     const gauges = this.#film.gauges.flatMap((gauge, i, { length }) => {
       const y = height - 56 - (length - 1 - i) * 20
       const corner = `x="${textX + 108}" y="${y - 9}"`
       const bar = (share: number, tone: Tone, more = ''): string =>
-        `<rect ${corner} width="${short(share * 240)}" height="10" fill="${colours[tone]}"${more}/>`
-      const values = this.#changing((ms) => {
+        `<rect ${corner} width="${roundToTenth(share * 240)}" height="10" fill="${colors[tone]}"${more}/>`
+      const values = this.#drawAtEachTick((ms) => {
         const value = valueAt(gauge, ms)
-        const reading = `<text class="ink" x="${textX + 356}" y="${y}">${readingOf(gauge, value)}</text>`
+        const reading = `<text class="ink" x="${textX + 356}" y="${y}">${formatReading(gauge, value)}</text>`
         return bar(Math.min(1, value / gauge.max), 'info') + reading
       })
-      const label = `<text class="soft" x="${textX}" y="${y}">${escaped(gauge.label)}</text>`
+      const label = `<text class="soft" x="${textX}" y="${y}">${escapeXML(gauge.label)}</text>`
       return [label, bar(1, 'dim', ' opacity=".25"'), ...values]
     })
     const label = `<text class="soft" x="${textX}" y="92">virtual time</text>`
@@ -257,19 +254,19 @@ class Picture {
   }
 
   /** Draws something at each tick. Each drawing is shown until a different one follows. */
-  #changing(draw: (virtualMs: number) => string): string[] {
-    const ticks = Array.from({ length: playMs / tickMs + 1 }, (_, tick) => tick * tickMs)
-      .map((realMs) => ({ realMs, drawing: draw(this.#pace.virtualAt(realMs)) }))
+  #drawAtEachTick(draw: (virtualMs: number) => string): string[] {
+    const ticks = Array.from({ length: playbackMs / tickMs + 1 }, (_, tick) => tick * tickMs)
+      .map((realMs) => ({ realMs, drawing: draw(this.#timing.virtualAt(realMs)) }))
       .filter(({ drawing }, i, all) => drawing !== all[i - 1]?.drawing)
     return ticks.map(
-      ({ realMs, drawing }, i) => `<g${this.#timeline.shown(realMs, ticks[i + 1]?.realMs)}>${drawing}</g>`,
+      ({ realMs, drawing }, i) => `<g${this.#timeline.showBetween(realMs, ticks[i + 1]?.realMs)}>${drawing}</g>`,
     )
   }
 
   #legend(): string[] {
     let x = 28
     return this.#film.states.map((state) => {
-      const label = `<text class="soft" x="13" y="4">${escaped(state.label)}</text>`
+      const label = `<text class="soft" x="13" y="4">${escapeXML(state.label)}</text>`
       const entry = `<g transform="translate(${x} ${height - 19})">${shapeOf(state, 6.5)}${label}</g>`
       x += 40 + state.label.length * 6.6
       return entry
@@ -278,27 +275,27 @@ class Picture {
 }
 
 /** Even places on the rim of the disc, clockwise from the top, or all over it as the seeds of a sunflower. */
-function placesFor(peers: number): Point[] {
+function layoutPeers(peers: number): Point[] {
   return Array.from({ length: peers }, (_, i) => {
-    const angle = peers <= rimMax ? (2 * Math.PI * (i + 0.25)) / peers : i * Math.PI * (3 - Math.sqrt(5))
-    const distance = peers <= rimMax ? radius - 8 : radius * Math.sqrt((i + 0.5) / peers)
-    return [centreX + distance * Math.sin(angle), centreY - distance * Math.cos(angle)]
+    const angle = peers <= maxPeersOnRim ? (2 * Math.PI * (i + 0.25)) / peers : i * Math.PI * (3 - Math.sqrt(5))
+    const distance = peers <= maxPeersOnRim ? radius - 8 : radius * Math.sqrt((i + 0.5) / peers)
+    return [centerX + distance * Math.sin(angle), centerY - distance * Math.cos(angle)]
   })
 }
 
 /** The glyph of a state as a shape, which needs no font. */
 function shapeOf({ glyph, tone }: CellState, r: number): string {
-  const colour = colours[tone]
-  const ring = `<circle class="paper" r="8.5" stroke="${colour}" stroke-width="${tone === 'dim' ? 1.2 : 2.6}"/>`
+  const color = colors[tone]
+  const ring = `<circle class="paper" r="8.5" stroke="${color}" stroke-width="${tone === 'dim' ? 1.2 : 2.6}"/>`
   const shapes: Readonly<Record<string, string>> = {
     '●': '<circle r="9"/>',
     '◆': '<path d="M0-12 12 0 0 12-12 0z"/>',
     '★': '<path d="M0-13 3.8-5.3 12.4-4 6.2 2 7.6 10.5 0 6.5-7.6 10.5-6.2 2-12.4-4-3.8-5.3z"/>',
-    '×': `${ring}<path d="M-4-4 4 4M4-4-4 4" stroke="${colour}" stroke-width="2.6"/>`,
+    '×': `${ring}<path d="M-4-4 4 4M4-4-4 4" stroke="${color}" stroke-width="2.6"/>`,
     '◐': `${ring}<path d="M0-9a9 9 0 0 0 0 18z"/>`,
     '?': `${ring}<circle r="3.5"/>`,
   }
-  return `<g fill="${colour}" transform="scale(${(r / 10).toFixed(2)})">${shapes[glyph] ?? ring}</g>`
+  return `<g fill="${color}" transform="scale(${(r / 10).toFixed(2)})">${shapes[glyph] ?? ring}</g>`
 }
 
 function pairOf({ from, to, arrivedMs }: Arrow): string {
@@ -310,7 +307,7 @@ function between([fromX, fromY]: Point, [toX, toY]: Point, share: number): Point
 }
 
 /** The point at a distance from `from`, in the direction of `towards` turned by an angle. */
-function turned([x, y]: Point, towards: Point, angle: number, distance: number): Point {
+function pointTowards([x, y]: Point, towards: Point, angle: number, distance: number): Point {
   const direction = Math.atan2(towards[1] - y, towards[0] - x) + angle
   return [x + distance * Math.cos(direction), y + distance * Math.sin(direction)]
 }
@@ -319,6 +316,6 @@ function pointText([x, y]: Point): string {
   return `${Math.round(x)} ${Math.round(y)}`
 }
 
-function short(value: number): number {
+function roundToTenth(value: number): number {
   return Math.round(value * 10) / 10
 }

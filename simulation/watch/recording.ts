@@ -1,4 +1,4 @@
-import { withUnit } from '../report/labels.js'
+import { formatWithUnit } from '../report/labels.js'
 import type { CueListener } from '../scenarios/cues.js'
 import type { Outcome } from '../scenarios/scenario.js'
 import { ConvergeRecorder } from './converge.js'
@@ -35,8 +35,8 @@ export class Recording {
   film(seed: number, { figures }: Outcome): Film {
     const episode = this.#recorder.finish()
     const settings = [
-      withUnit(Number(figures.peers), 'peers'),
-      withUnit(Number(figures.loss), '% loss'),
+      formatWithUnit(Number(figures.peers), 'peers'),
+      formatWithUnit(Number(figures.loss), '% loss'),
       `random seed ${seed}`,
     ]
     return { ...episode, title: this.#recorder.title, subtitle: `${settings.join(', ')}; ${episode.part}` }

@@ -1,7 +1,7 @@
 import type { Cue } from '../scenarios/cues.js'
 import type { World } from '../world/world.js'
-import type { Arrow, Caption, CellState, Change, Episode, Gauge, Tone } from './film.js'
-import type { Passage } from './wiretap.js'
+import type { Arrow, Caption, CellState, StateChange, Episode, Gauge, Tone } from './film.js'
+import type { TappedMessage } from './wiretap.js'
 
 /** Records one episode of a scenario. */
 export interface Recorder {
@@ -13,11 +13,11 @@ export interface Recorder {
 }
 
 /** The parts of an episode, while a recorder collects them. Its methods take times since the start of the run. */
-export class Take {
-  readonly beganMs: number
+export class EpisodeBuilder {
+  readonly startMs: number
   readonly #world: World
   readonly #peers: number
-  readonly #changes: Change[] = []
+  readonly #changes: StateChange[] = []
   readonly #states = new Map<number, CellState>()
   readonly #captions = new Map<string, Caption>()
   readonly #arrows: Arrow[] = []
@@ -26,7 +26,7 @@ export class Take {
   constructor({ world, peers }: Cue) {
     this.#world = world
     this.#peers = peers.length
-    this.beganMs = world.time.nowMs
+    this.startMs = world.time.nowMs
   }
 
   get nowMs(): number {
@@ -34,8 +34,8 @@ export class Take {
   }
 
   /** Time of the latest change. */
-  get changedMs(): number {
-    return this.beganMs + (this.#changes.at(-1)?.atMs ?? 0)
+  get lastChangeMs(): number {
+    return this.startMs + (this.#changes.at(-1)?.atMs ?? 0)
   }
 
   /** The current state of a peer; undefined: the initial one. */
@@ -51,19 +51,19 @@ export class Take {
   change(peer: number, state: CellState): void {
     if (this.#states.get(peer) === state) return
     this.#states.set(peer, state)
-    this.#changes.push({ atMs: this.nowMs - this.beganMs, peer, state })
+    this.#changes.push({ atMs: this.nowMs - this.startMs, peer, state })
   }
 
   /** Adds a caption, unless its topic has one. Returns whether it did. */
-  say(topic: string, text: string, about: readonly number[] = [], atMs = this.nowMs): boolean {
+  addCaption(topic: string, text: string, about: readonly number[] = [], atMs = this.nowMs): boolean {
     if (this.#captions.has(topic)) return false
-    this.#captions.set(topic, { atMs: Math.max(0, atMs - this.beganMs), text, about })
+    this.#captions.set(topic, { atMs: Math.max(0, atMs - this.startMs), text, about })
     return true
   }
 
   /** Adds a caption about a message, from the time that it was sent. */
-  explain(topic: string, text: string, message: Passage, tone: Tone, label = nounOf(message)): void {
-    if (this.say(topic, text, [message.from, message.to], message.sentMs)) this.draw(message, tone, label)
+  captionMessage(topic: string, text: string, message: TappedMessage, tone: Tone, label = messageLabel(message)): void {
+    if (this.addCaption(topic, text, [message.from, message.to], message.sentMs)) this.draw(message, tone, label)
   }
 
   /** Adds the last caption, after all changes and all other captions. */
@@ -73,9 +73,9 @@ export class Take {
     this.#captions.set('end', { atMs, text, about: [] })
   }
 
-  draw({ from, to, sentMs, arrivedMs }: Passage, tone: Tone, label?: string): void {
-    const arrived = arrivedMs === undefined ? undefined : arrivedMs - this.beganMs
-    this.#arrows.push({ from, to, sentMs: sentMs - this.beganMs, arrivedMs: arrived, tone, label })
+  draw({ from, to, sentMs, arrivedMs }: TappedMessage, tone: Tone, label?: string): void {
+    const arrived = arrivedMs === undefined ? undefined : arrivedMs - this.startMs
+    this.#arrows.push({ from, to, sentMs: sentMs - this.startMs, arrivedMs: arrived, tone, label })
   }
 
   /** Adds a gauge. Returns the function that records its current value. */
@@ -84,7 +84,7 @@ export class Take {
     this.#gauges.push({ ...gauge, samples })
     return (exact) => {
       const value = Number(exact.toFixed(gauge.decimals))
-      const atMs = this.nowMs - this.beganMs
+      const atMs = this.nowMs - this.startMs
       if (samples.at(-1)?.[0] === atMs) samples.pop()
       if (samples.at(-1)?.[1] !== value) samples.push([atMs, value])
     }
@@ -105,6 +105,6 @@ export class Take {
 }
 
 /** A message's kind, in the words of the captions. */
-export function nounOf({ kind }: Passage): string {
+export function messageLabel({ kind }: TappedMessage): string {
   return kind === 'news' ? 'broadcast' : kind
 }

@@ -1,4 +1,4 @@
-import { playMs } from './pace.js'
+import { playbackMs } from './pace.js'
 
 /** The last frame stays for this long before the loop begins again. */
 const holdMs = 5_000
@@ -13,20 +13,20 @@ const fadeMs = 900
  */
 export class Timeline {
   /** Class names by their keyframes and timing. Elements with the same times share one. */
-  readonly #names = new Map<string, string>()
+  readonly #classNames = new Map<string, string>()
 
   /** Shows an element from `fromMs` until `untilMs`, or until the end. Undefined: too briefly to be seen. */
-  shown(fromMs: number, untilMs?: number): string | undefined {
+  showBetween(fromMs: number, untilMs?: number): string | undefined {
     const [from, until] = [percentOf(fromMs), untilMs === undefined ? undefined : percentOf(untilMs)]
     if (from === until) return undefined
     if (from === 0 && until === undefined) return ''
     const frames = `${from === 0 ? '' : '0%{opacity:0}'}${from}%{opacity:1}`
-    if (until === undefined) return ` class="s ${this.#nameOf(frames)}"`
-    return ` opacity="0" class="s ${this.#nameOf(`${frames}${until}%{opacity:0}`)}"`
+    if (until === undefined) return ` class="s ${this.#getClassName(frames)}"`
+    return ` opacity="0" class="s ${this.#getClassName(`${frames}${until}%{opacity:0}`)}"`
   }
 
   /** Draws a path from its beginning at `fromMs` to its end at `untilMs`. It then fades, unless it `stays`. */
-  drawn(fromMs: number, untilMs: number, stays: boolean): string {
+  drawBetween(fromMs: number, untilMs: number, stays: boolean): string {
     const from = percentOf(fromMs)
     const until = Math.max(percentOf(untilMs), percentOf(fromMs + 200))
     // the gap is longer than the path, because a round cap would show as a dot at its end
@@ -34,28 +34,28 @@ export class Timeline {
     const end = stays
       ? '{stroke-dashoffset:0}'
       : `{stroke-dashoffset:0;opacity:.8}${percentOf(untilMs + fadeMs)}%{opacity:0}`
-    return ` pathLength="1"${stays ? '' : ' opacity="0"'} class="d ${this.#nameOf(frames + end)}"`
+    return ` pathLength="1"${stays ? '' : ' opacity="0"'} class="d ${this.#getClassName(frames + end)}"`
   }
 
   /** The style sheet. */
   toString(): string {
-    const loop = `${(playMs + holdMs) / 1_000}s ${(openingMs - playMs - holdMs) / 1_000}s infinite`
+    const loop = `${(playbackMs + holdMs) / 1_000}s ${(openingMs - playbackMs - holdMs) / 1_000}s infinite`
     return [
       '@media(prefers-reduced-motion:no-preference){',
       `.s{animation:${loop} step-end}.d{animation:${loop} linear;stroke-dasharray:1 2}`,
-      ...[...this.#names].map(([frames, name]) => `.${name}{animation-name:${name}}@keyframes ${name}{${frames}}`),
+      ...[...this.#classNames].map(([frames, name]) => `.${name}{animation-name:${name}}@keyframes ${name}{${frames}}`),
       '}',
     ].join('\n')
   }
 
-  #nameOf(frames: string): string {
-    const name = this.#names.get(frames) ?? `k${this.#names.size}`
-    this.#names.set(frames, name)
+  #getClassName(frames: string): string {
+    const name = this.#classNames.get(frames) ?? `k${this.#classNames.size}`
+    this.#classNames.set(frames, name)
     return name
   }
 }
 
 /** A time as a share of the loop, in steps of 50 ms. */
 function percentOf(ms: number): number {
-  return Math.round((ms / (playMs + holdMs)) * 500) / 5
+  return Math.round((ms / (playbackMs + holdMs)) * 500) / 5
 }

@@ -1,10 +1,10 @@
 import type { Notice } from '../../lib/gossip/effects.js'
 import { kindName } from '../../lib/gossip/wire/message.js'
 import type { Machine } from '../world/machine.js'
-import type { SimulatedPeer, Tap, World } from '../world/world.js'
+import type { SimulatedPeer, WorldObserver, World } from '../world/world.js'
 
 /** A message from one peer to another. Times are virtual milliseconds since the start of the run. */
-export interface Passage {
+export interface TappedMessage {
   readonly kind: ReturnType<typeof kindName>
   readonly from: number
   readonly to: number
@@ -13,29 +13,29 @@ export interface Passage {
   /** Undefined: it has not arrived. */
   readonly arrivedMs: number | undefined
   /** The digest or delta that it answers. */
-  readonly answers: Passage | undefined
+  readonly inResponseTo: TappedMessage | undefined
 }
 
 /** Receives what a {@link Wiretap} sees. */
 export interface WiretapListener {
-  sent?(message: Passage): void
+  sent?(message: TappedMessage): void
   /** A datagram gets lost, at the time that it is sent. */
-  lost?(message: Passage): void
+  lost?(message: TappedMessage): void
   /** A message arrives. Its receiver has not read it yet. */
-  delivered?(message: Passage): void
+  delivered?(message: TappedMessage): void
   /** `carrier` is the message that caused the notice; undefined: a timer did. */
-  noticed(peer: SimulatedPeer, notice: Notice, carrier: Passage | undefined): void
+  noticed(peer: SimulatedPeer, notice: Notice, carrier: TappedMessage | undefined): void
 }
 
 /**
  * As the tap of a world, observes it from outside and links effects to their causes. A peer handles a message within
  * one step of virtual time, so that message caused all that the peer sends and reports in this step.
  */
-export class Wiretap implements Tap {
+export class Wiretap implements WorldObserver {
   readonly #world: World
   readonly #listener: WiretapListener
-  readonly #departures = new WeakMap<Uint8Array, Passage>()
-  #latest: Passage | undefined
+  readonly #sentMessages = new WeakMap<Uint8Array, TappedMessage>()
+  #latest: TappedMessage | undefined
   #latestStep = -1
 
   constructor(world: World, listener: WiretapListener) {
@@ -46,37 +46,37 @@ export class Wiretap implements Tap {
   sent(from: Machine, address: string, bytes: Uint8Array): void {
     const to = this.#world.network.machine(address)
     if (to === undefined) return
-    const carrier = this.#carrier()
-    const isAnswer = (carrier?.kind === 'digest' || carrier?.kind === 'delta') && carrier.from === to.index
-    const message = { ...this.#passage(from, to, bytes), answers: isAnswer ? carrier : undefined }
-    this.#departures.set(bytes, message)
+    const carrier = this.#currentMessage()
+    const isResponse = (carrier?.kind === 'digest' || carrier?.kind === 'delta') && carrier.from === to.index
+    const message = { ...this.#createMessage(from, to, bytes), inResponseTo: isResponse ? carrier : undefined }
+    this.#sentMessages.set(bytes, message)
     this.#listener.sent?.(message)
   }
 
   lost(from: Machine, to: Machine, bytes: Uint8Array): void {
-    this.#listener.lost?.(this.#passage(from, to, bytes))
+    this.#listener.lost?.(this.#createMessage(from, to, bytes))
   }
 
   delivered(from: Machine, to: Machine, bytes: Uint8Array): void {
     const { nowMs, steps } = this.#world.time
     // several receivers can share the same bytes
-    const departure = this.#departures.get(bytes) ?? this.#passage(from, to, bytes)
-    this.#latest = { ...departure, to: to.index, arrivedMs: nowMs }
+    const sentMessage = this.#sentMessages.get(bytes) ?? this.#createMessage(from, to, bytes)
+    this.#latest = { ...sentMessage, to: to.index, arrivedMs: nowMs }
     this.#latestStep = steps
     this.#listener.delivered?.(this.#latest)
   }
 
   noticed(peer: SimulatedPeer, notices: readonly Notice[]): void {
-    for (const notice of notices) this.#listener.noticed(peer, notice, this.#carrier())
+    for (const notice of notices) this.#listener.noticed(peer, notice, this.#currentMessage())
   }
 
-  #carrier(): Passage | undefined {
+  #currentMessage(): TappedMessage | undefined {
     return this.#latestStep === this.#world.time.steps ? this.#latest : undefined
   }
 
-  #passage(from: Machine, to: Machine, bytes: Uint8Array): Passage {
+  #createMessage(from: Machine, to: Machine, bytes: Uint8Array): TappedMessage {
     const sentMs = this.#world.time.nowMs
     const kind = kindName(bytes)
-    return { kind, from: from.index, to: to.index, bytes, sentMs, arrivedMs: undefined, answers: undefined }
+    return { kind, from: from.index, to: to.index, bytes, sentMs, arrivedMs: undefined, inResponseTo: undefined }
   }
 }

@@ -1,4 +1,4 @@
-import { describe } from '../../lib/common/arguments.js'
+import { describeValue } from '../../lib/common/arguments.js'
 
 /** A machine's bandwidth limits in bytes per second, including headers. Omitted or `undefined` limits are unchanged. */
 export interface Bandwidth {
@@ -9,7 +9,7 @@ export interface Bandwidth {
 }
 
 /** Datagrams that would wait longer behind other datagrams are lost. */
-const datagramQueueUs = 50_000
+const maxDatagramQueueUs = 50_000
 
 /** One direction of a machine's narrow link. Datagrams go first, and TCP segments take the remaining time in turn. */
 export class Bottleneck {
@@ -24,7 +24,7 @@ export class Bottleneck {
 
   /** Whether it would drop a datagram. */
   isFull(nowUs: number): boolean {
-    return this.#datagramsUntilUs - nowUs > datagramQueueUs
+    return this.#datagramsUntilUs - nowUs > maxDatagramQueueUs
   }
 
   /** Queues a packet. Returns the microseconds until it has passed. */
@@ -42,12 +42,12 @@ export function checkBandwidth(bandwidth: Bandwidth): Bandwidth {
   for (const name of ['sendBytesPerSecond', 'receiveBytesPerSecond'] as const) {
     const value = bandwidth[name]
     if (value === undefined || (typeof value === 'number' && value >= 1)) continue
-    throw new RangeError(`${name} must be a number of at least 1, or Infinity, got ${describe(value)}`)
+    throw new RangeError(`${name} must be a number of at least 1, or Infinity, got ${describeValue(value)}`)
   }
   return bandwidth
 }
 
 /** The bottleneck for a limit. Undefined: there is no limit. */
-export function bottleneckOf(bytesPerSecond: number): Bottleneck | undefined {
+export function createBottleneck(bytesPerSecond: number): Bottleneck | undefined {
   return bytesPerSecond === Infinity ? undefined : new Bottleneck(bytesPerSecond)
 }

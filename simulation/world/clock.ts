@@ -43,7 +43,7 @@ export class VirtualClock implements Clock {
     const isAlive = (): boolean => machine.epoch === this.#epoch
     return (this.#simulated = {
       clock,
-      outside: outsideOf(machine),
+      outside: createExternalClock(machine),
       onCrash: (run) => (isAlive() ? void machine.onCrash.push(run) : run()),
       directory: (path) => machine.disk.directory(path, { isAlive, after: (ms, run) => clock.after(ms, run) }),
     })
@@ -59,11 +59,11 @@ export class VirtualClock implements Clock {
 
   after(ms: number, run: () => void): () => void {
     // at least a microsecond: otherwise a timer that renews itself with no delay would stop virtual time
-    return this.#set(Math.max(1, Math.min(ms, maxDelayMs) * 1_000), 'timer', run)
+    return this.#schedule(Math.max(1, Math.min(ms, maxDelayMs) * 1_000), 'timer', run)
   }
 
   soon(run: () => void): () => void {
-    return this.#set(0, 'soon', run)
+    return this.#schedule(0, 'soon', run)
   }
 
   awaited(promise: Promise<void>): Promise<void> {
@@ -81,7 +81,7 @@ export class VirtualClock implements Clock {
     })
   }
 
-  #set(delayUs: number, phase: 'timer' | 'soon', run: () => void): () => void {
+  #schedule(delayUs: number, phase: 'timer' | 'soon', run: () => void): () => void {
     const machine = this.#machine
     if (machine.epoch !== this.#epoch) return () => {}
     let isPending = true
@@ -106,7 +106,7 @@ export class VirtualClock implements Clock {
 }
 
 /** A clock on the same virtual time that does not depend on the state of the machine. */
-function outsideOf(machine: ClockOwner): Clock {
+function createExternalClock(machine: ClockOwner): Clock {
   const { time } = machine
   const set = (delayUs: number, run: () => void): (() => void) => {
     let isPending = true

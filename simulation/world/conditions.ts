@@ -1,4 +1,4 @@
-import { describe } from '../../lib/common/arguments.js'
+import { describeValue } from '../../lib/common/arguments.js'
 
 /** The network conditions in one direction of a link between two machines. */
 export interface Conditions {
@@ -30,7 +30,7 @@ export type ConditionChanges = { readonly [Name in keyof Conditions]?: Condition
 export const packetHeaderBytes = 28
 
 /** Every IPv4 link carries packets of this size (RFC 791). */
-const mtuMin = 68
+const minMtu = 68
 
 /** A good local network. */
 export const localNetwork: Conditions = {
@@ -52,16 +52,16 @@ export const localNetwork: Conditions = {
 export function checkConditions(conditions: Conditions): Conditions {
   for (const chance of ['loss', 'duplication', 'reordering', 'corruption'] as const) {
     const value = conditions[chance]
-    if (!(value >= 0 && value <= 1)) throw new RangeError(`${chance} must be from 0 to 1, got ${describe(value)}`)
+    if (!(value >= 0 && value <= 1)) throw new RangeError(`${chance} must be from 0 to 1, got ${describeValue(value)}`)
   }
-  const [least, most] = conditions.latencyMs
-  if (!(least >= 0 && most >= least && most < Infinity)) {
-    const got = `[${describe(least)}, ${describe(most)}]`
+  const [min, max] = conditions.latencyMs
+  if (!(min >= 0 && max >= min && max < Infinity)) {
+    const got = `[${describeValue(min)}, ${describeValue(max)}]`
     throw new RangeError(`latencyMs must be [min, max] with 0 <= min <= max, got ${got}`)
   }
   const { mtu = Infinity } = conditions
-  if (mtu !== Infinity && !(Number.isInteger(mtu) && mtu >= mtuMin)) {
-    throw new RangeError(`mtu must be an integer of at least ${mtuMin}, or Infinity, got ${describe(mtu)}`)
+  if (mtu !== Infinity && !(Number.isInteger(mtu) && mtu >= minMtu)) {
+    throw new RangeError(`mtu must be an integer of at least ${minMtu}, or Infinity, got ${describeValue(mtu)}`)
   }
   return conditions
 }

@@ -13,7 +13,7 @@ export interface LinkOwner extends Socket {
   /** Undefined for a raw socket, which talks to any cluster. */
   readonly cluster: string | undefined
   /** Reads the hello of the other end. Returns false, and reports it, if that end is of another cluster. */
-  admits(other: LinkOwner): boolean
+  checkCluster(other: LinkOwner): boolean
   accept(dialler: Link): Link
   opened(link: Link): void
   frameArrives(bytes: Uint8Array, from: string): void
@@ -32,14 +32,14 @@ const retransmitMs = 200
 const stallTimeoutMs = 10_000
 
 /** Limit for the bytes that wait for one peer. Further frames are dropped. */
-const linkBytesMax = 32 << 20
+const maxQueuedBytes = 32 << 20
 
 /** Send and receive buffers of both kernels. Only bytes beyond them wait in the process. */
-export const kernelBufferBytes = (queuedBytesHigh = thresholds.queuedBytesHigh): number => 4 * queuedBytesHigh
+export const kernelBufferBytes = (highWaterMarkBytes = thresholds.highWaterMarkBytes): number => 4 * highWaterMarkBytes
 
 /** Once its backlog has reached the high mark, a link reports `drained` below the low mark. */
-const highWaterBytes = (): number => thresholds.queuedBytesHigh / 2
-const lowWaterBytes = (): number => thresholds.queuedBytesHigh / 8
+const highWaterBytes = (): number => thresholds.highWaterMarkBytes / 2
+const lowWaterBytes = (): number => thresholds.highWaterMarkBytes / 8
 
 /**
  * One end of a simulated TCP connection. Frames arrive in order or not at all. Lost segments are retransmitted, so loss
@@ -51,7 +51,7 @@ export class Link {
   readonly peer: string
   readonly #network: Network
   #state: 'dialling' | 'up' | 'down' = 'dialling'
-  #other: Link | undefined
+  #remote: Link | undefined
   /** Exists once a frame has met a limit of bandwidth. All later frames pass through it, which orders them. */
   #pacer: Pacer | undefined
   /** Frames that are not sent yet. */
@@ -59,7 +59,7 @@ export class Link {
   /** Bytes that the other end has not received yet. */
   #bytes = 0
   #wasHigh = false
-  #arrivesUs = 0
+  #lastArrivalUs = 0
   #stalledAtUs: number | undefined
   #dialledAtUs = 0
   #hasDialled = false
@@ -80,7 +80,7 @@ export class Link {
 
   /** Whether a frame of the other end is passing a limit of bandwidth. */
   get isReceiving(): boolean {
-    const other = this.#other
+    const other = this.#remote
     return other !== undefined && other.#pacer?.isSending === true
   }
 
@@ -91,9 +91,9 @@ export class Link {
 
   /** Sends a frame. False: too many bytes are waiting, and the frame was dropped. */
   send(frame: Uint8Array): boolean {
-    if (this.#bytes > 0 && this.#bytes + frame.length > linkBytesMax) return false
+    if (this.#bytes > 0 && this.#bytes + frame.length > maxQueuedBytes) return false
     this.#bytes += frame.length
-    this.#pacer ??= this.#neededPacer()
+    this.#pacer ??= this.#createPacerIfThrottled()
     if (this.#pacer === undefined) this.#forward(frame)
     else this.#pacer.add(frame)
     this.#wasHigh ||= this.backlogBytes >= highWaterBytes()
@@ -111,7 +111,7 @@ export class Link {
   close(silent = false): void {
     if (this.#state === 'down') return
     this.#state = 'down'
-    const other = this.#other
+    const other = this.#remote
     if (other === undefined || silent || this.#waiting.length > 0) this.#pacer?.clear()
     if (other === undefined || silent) return
     if (this.#pacer === undefined) this.#sendEnd(other)
@@ -121,44 +121,44 @@ export class Link {
   /** Continues a stalled stream at its next retransmission. The longer the stall, the later that is (TCP backoff). */
   networkChanged(): void {
     this.#pacer?.networkChanged()
-    const other = this.#other
+    const other = this.#remote
     if (this.#hasDialled && other !== undefined && this.#network.refuses(this.owner.machine, other.owner.machine)) {
-      for (const end of [this, other]) end.#answer(this.owner.machine, () => end.#fail('closed'))
+      for (const end of [this, other]) end.#respond(this.owner.machine, () => end.#fail('closed'))
     }
     const stalledAtUs = this.#stalledAtUs
-    if (stalledAtUs === undefined || !this.#passes()) return
+    if (stalledAtUs === undefined || !this.#isPathOpen()) return
     const backoffUs = Math.min(this.#network.time.nowUs - stalledAtUs, 2_000_000)
     this.#network.time.after((retransmitMs * 1_000 + backoffUs) * this.#network.unit(), {
       run: () => {
-        if (this.#stalledAtUs === stalledAtUs && this.#passes()) this.#flush()
+        if (this.#stalledAtUs === stalledAtUs && this.#isPathOpen()) this.#flush()
       },
     })
   }
 
-  #neededPacer(): Pacer | undefined {
+  #createPacerIfThrottled(): Pacer | undefined {
     const from = this.owner.machine
-    const to = this.#other?.owner.machine ?? this.#network.machine(this.peer)
+    const to = this.#remote?.owner.machine ?? this.#network.machine(this.peer)
     if (to === undefined || (from.sending === undefined && to.receiving === undefined)) return undefined
     return new Pacer(this.#network, from, to, {
       isBlocked: () => this.#waiting.length > 0,
       forward: (frame) => this.#forward(frame),
-      shrunk: () => this.#reportDrain(),
+      onBacklogReduced: () => this.#reportDrain(),
     })
   }
 
   #forward(frame: Uint8Array): void {
     // a frame that the handler of `opened` sends must not overtake those that waited for the dial
     const isNext = this.#state !== 'dialling' && this.#stalledAtUs === undefined && this.#waiting.length === 0
-    if (isNext && this.#passes()) this.#transmit(frame)
+    if (isNext && this.#isPathOpen()) this.#transmit(frame)
     else this.#wait(frame)
   }
 
   #sendEnd(other: Link): void {
     const travelUs = this.#network.travelUs(this.owner.machine, other.owner.machine, 0)
     this.#network.time.at(
-      Math.max(this.#arrivesUs, this.#network.time.nowUs + Math.ceil(travelUs)),
-      this.#inputOf(other.owner, () => {
-        if (this.#passes()) other.#fail('closed')
+      Math.max(this.#lastArrivalUs, this.#network.time.nowUs + Math.ceil(travelUs)),
+      this.#createInputEvent(other.owner, () => {
+        if (this.#isPathOpen()) other.#fail('closed')
       }),
     )
   }
@@ -168,41 +168,41 @@ export class Link {
     const from = this.owner.machine
     const to = this.#network.machine(this.peer)
     const leftUs = this.#dialledAtUs + dialTimeoutMs * 1_000 - time.nowUs
-    const again = (): void => {
+    const retry = (): void => {
       if (this.#state !== 'dialling') return
       if (time.nowUs >= this.#dialledAtUs + dialTimeoutMs * 1_000) this.#fail('unreachable')
       else this.#attempt(retryMs * 2)
     }
-    time.after(Math.min(retryMs * 1_000, leftUs), this.#inputOf(this.owner, again))
-    if (to === undefined || !this.#passes() || this.#network.chance(this.#network.conditions(from, to).loss)) return
+    time.after(Math.min(retryMs * 1_000, leftUs), this.#createInputEvent(this.owner, retry))
+    if (to === undefined || !this.#isPathOpen() || this.#network.chance(this.#network.conditions(from, to).loss)) return
     // TCP handshake, then the first message of the protocol
     const travelUs = this.#travelUs(from, to, 0) + this.#travelUs(to, from, 0) + this.#travelUs(from, to, 100)
     const syn: ScheduledEvent = {
       run: () => {
-        if (this.#state !== 'dialling' || this.#other !== undefined || to.isSilent || to.defers('input', syn)) return
+        if (this.#state !== 'dialling' || this.#remote !== undefined || to.isSilent || to.defers('input', syn)) return
         if (to.socket === undefined || this.#network.refuses(from, to))
-          return this.#answer(to, () => this.#fail('refused'))
+          return this.#respond(to, () => this.#fail('refused'))
         to.beforeRun()
         const acceptor = to.socket as LinkOwner
-        if (!acceptor.admits(this.owner)) {
-          return this.#answer(to, () => {
-            if (!this.owner.admits(acceptor)) this.#fail('unreachable')
+        if (!acceptor.checkCluster(this.owner)) {
+          return this.#respond(to, () => {
+            if (!this.owner.checkCluster(acceptor)) this.#fail('unreachable')
           })
         }
-        this.#other = acceptor.accept(this)
-        this.#answer(to, () => this.#open())
+        this.#remote = acceptor.accept(this)
+        this.#respond(to, () => this.#open())
       },
     }
     time.after(travelUs, syn)
   }
 
-  #answer(from: Machine, then: () => void): void {
-    this.#network.time.after(this.#travelUs(from, this.owner.machine, 100), this.#inputOf(this.owner, then))
+  #respond(from: Machine, then: () => void): void {
+    this.#network.time.after(this.#travelUs(from, this.owner.machine, 100), this.#createInputEvent(this.owner, then))
   }
 
   /** Connects this end to the other, which has dialled. */
   accepted(other: Link): void {
-    this.#other = other
+    this.#remote = other
     this.#open()
   }
 
@@ -236,30 +236,30 @@ export class Link {
     this.#stalledAtUs = stalledAtUs
     const broken = (): void => {
       if (this.#stalledAtUs !== stalledAtUs || this.#state !== 'up') return
-      const other = this.#other
+      const other = this.#remote
       this.#fail('closed')
       if (other !== undefined)
         this.#network.time.after(
           0,
-          this.#inputOf(other.owner, () => other.#fail('closed')),
+          this.#createInputEvent(other.owner, () => other.#fail('closed')),
         )
     }
-    this.#network.time.after(stallTimeoutMs * 1_000, this.#inputOf(this.owner, broken))
+    this.#network.time.after(stallTimeoutMs * 1_000, this.#createInputEvent(this.owner, broken))
   }
 
   #transmit(frame: Uint8Array): void {
-    const other = this.#other
+    const other = this.#remote
     if (other === undefined) return
     const from = this.owner.machine
     const to = other.owner.machine
     this.#network.frameSent(from, this.peer, frame)
     const { time } = this.#network
     const travelUs = this.#travelUs(from, to, frame.length) + this.#retransmissionUs(from, to, frame.length)
-    this.#arrivesUs = Math.max(this.#arrivesUs, time.nowUs + Math.ceil(travelUs))
+    this.#lastArrivalUs = Math.max(this.#lastArrivalUs, time.nowUs + Math.ceil(travelUs))
     const arrival: ScheduledEvent = {
       run: () => {
-        if (to.isSilent || !this.#passes()) return this.#wait(frame)
-        if (other.#state === 'down') return this.#answer(to, () => this.#fail('closed'))
+        if (to.isSilent || !this.#isPathOpen()) return this.#wait(frame)
+        if (other.#state === 'down') return this.#respond(to, () => this.#fail('closed'))
         if (to.defers('input', arrival)) return
         to.beforeRun()
         other.#open()
@@ -268,7 +268,7 @@ export class Link {
         other.owner.frameArrives(frame, this.owner.machine.name)
       },
     }
-    time.at(this.#arrivesUs, arrival)
+    time.at(this.#lastArrivalUs, arrival)
   }
 
   #delivered(bytes: number): void {
@@ -281,7 +281,7 @@ export class Link {
     this.#wasHigh = false
     this.#network.time.after(
       0,
-      this.#inputOf(this.owner, () => this.owner.drained(this)),
+      this.#createInputEvent(this.owner, () => this.owner.drained(this)),
     )
   }
 
@@ -303,15 +303,15 @@ export class Link {
   }
 
   /** Whether both directions are open: a stream needs both. */
-  #passes(): boolean {
+  #isPathOpen(): boolean {
     const from = this.owner.machine
-    const to = this.#other?.owner.machine ?? this.#network.machine(this.peer)
+    const to = this.#remote?.owner.machine ?? this.#network.machine(this.peer)
     if (to === undefined) return false
     return this.#network.passes(from, to, 'stream') && this.#network.passes(to, from, 'stream')
   }
 
   /** An event for the process of `owner`. It waits while the event loop is stalled, and is lost after a crash. */
-  #inputOf(owner: LinkOwner, run: () => void): ScheduledEvent {
+  #createInputEvent(owner: LinkOwner, run: () => void): ScheduledEvent {
     const event: ScheduledEvent = {
       run: () => {
         if (owner.isClosed || owner.machine.defers('input', event)) return

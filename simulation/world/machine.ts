@@ -4,7 +4,7 @@ import { VirtualClock } from './clock.js'
 import { Disk } from './disk.js'
 import type { ScheduledEvent } from './queue.js'
 import type { VirtualTime } from './time.js'
-import { noTraffic, type Count, type TrafficClass } from './traffic.js'
+import { createTrafficCounters, type Count, type TrafficClass } from './traffic.js'
 
 /** Phases of a turn of the event loop. A stalled loop catches up in this order. */
 const phases = ['timer', 'input', 'soon'] as const
@@ -14,7 +14,7 @@ export type Phase = (typeof phases)[number]
 /** What listens on the port of a machine. */
 export interface Socket {
   /** A datagram arrives. */
-  arrives(bytes: Uint8Array, from: Machine): void
+  receiveDatagram(bytes: Uint8Array, from: Machine): void
   networkChanged(): void
   /** Its process was killed. */
   sever(): void
@@ -24,7 +24,7 @@ export interface Socket {
 const port = 9_000
 
 /** Name of the peer on the machine with this index. */
-export function nameOf(index: number): string {
+export function peerNameForIndex(index: number): string {
   return `${hostOf(index)}:${port}`
 }
 
@@ -32,7 +32,7 @@ function hostOf(index: number): string {
   return `10.${(index >> 16) & 255}.${(index >> 8) & 255}.${index & 255}`
 }
 
-function nothing(): void {}
+function noop(): void {}
 
 /** Receive buffer of a UDP socket: `rmem_default` on Linux. Further datagrams are lost. */
 const receiveBufferBytes = 212_992
@@ -65,13 +65,13 @@ export class Machine {
   sending: Bottleneck | undefined
   receiving: Bottleneck | undefined
   /** Messages that it has sent. */
-  readonly sent: Readonly<Record<TrafficClass, Count>> = noTraffic()
+  readonly sent: Readonly<Record<TrafficClass, Count>> = createTrafficCounters()
   /** Called before any code runs on this machine. The simulation then lets promises settle. */
-  beforeRun: () => void = nothing
+  beforeRun: () => void = noop
   /** What its program waits for, such as the end of `stop()`. Each function ends one wait. */
   readonly awaited = new Set<() => void>()
   /** Called when such a wait begins. */
-  onAwaited: () => void = nothing
+  onAwaited: () => void = noop
   /** Functions that are called once, when its process is killed. */
   readonly onCrash: (() => void)[] = []
   /** Replaces its own disk with one that other machines can use too. A crash doesn't damage that disk. */
@@ -81,8 +81,8 @@ export class Machine {
   #pausedUntilUs = 0
   #pausedAtUs = 0
   #stalledUs = 0
-  #held: Record<Phase, ScheduledEvent[]> = { timer: [], input: [], soon: [] }
-  #heldBytes = 0
+  #deferred: Record<Phase, ScheduledEvent[]> = { timer: [], input: [], soon: [] }
+  #deferredBytes = 0
 
   constructor(time: VirtualTime, index: number, seed = 0) {
     this.#seed = seed
@@ -90,7 +90,7 @@ export class Machine {
     this.index = index
     this.host = hostOf(index)
     this.port = port
-    this.name = nameOf(index)
+    this.name = peerNameForIndex(index)
   }
 
   /** Survives crashes and boots. It has its own random source, so using it doesn't shift any other sequence. */
@@ -139,16 +139,16 @@ export class Machine {
   /** While the event loop is stalled, keeps the event until the stall ends. False: the event can run now. */
   defers(phase: Phase, event: ScheduledEvent): boolean {
     if (!this.isPaused) return false
-    this.#held[phase].push(event)
+    this.#deferred[phase].push(event)
     return true
   }
 
   /** Like {@link defers}, for a datagram. If the receive buffer is full, the datagram is lost. */
   defersDatagram(bytes: number, event: ScheduledEvent): boolean {
     if (!this.isPaused) return false
-    if (this.#heldBytes < receiveBufferBytes) {
-      this.#heldBytes += bytes + datagramOverheadBytes
-      this.#held.input.push(event)
+    if (this.#deferredBytes < receiveBufferBytes) {
+      this.#deferredBytes += bytes + datagramOverheadBytes
+      this.#deferred.input.push(event)
     }
     return true
   }
@@ -157,22 +157,22 @@ export class Machine {
     if (this.isPaused || this.#pausedUntilUs === 0) return
     this.#pausedUntilUs = 0
     this.#stalledUs += this.time.nowUs - this.#pausedAtUs
-    const held = this.#takeHeld()
-    for (const phase of phases) for (const event of held[phase]) this.time.after(0, event)
+    const deferred = this.#takeDeferred()
+    for (const phase of phases) for (const event of deferred[phase]) this.time.after(0, event)
   }
 
   #nextEpoch(): void {
     this.epoch++
     this.#pausedUntilUs = 0
-    this.#takeHeld()
+    this.#takeDeferred()
     for (const end of this.awaited) end()
     for (const run of this.onCrash.splice(0)) run()
   }
 
-  #takeHeld(): Record<Phase, ScheduledEvent[]> {
-    const held = this.#held
-    this.#held = { timer: [], input: [], soon: [] }
-    this.#heldBytes = 0
-    return held
+  #takeDeferred(): Record<Phase, ScheduledEvent[]> {
+    const deferred = this.#deferred
+    this.#deferred = { timer: [], input: [], soon: [] }
+    this.#deferredBytes = 0
+    return deferred
   }
 }

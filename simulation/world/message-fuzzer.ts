@@ -1,14 +1,14 @@
-import { sumBytes, sumStart } from '../../lib/common/pure/hash.js'
+import { updateChecksum, initialChecksum } from '../../lib/common/pure/hash.js'
 import { pick, type Random } from '../../lib/common/pure/random.js'
 import { VirtualTransport } from './transport.js'
 import type { World } from './world.js'
 
 /** Number of recorded messages. */
-const recordedMax = 64
+const maxRecorded = 64
 
 /** Position of the cluster tag in a message. */
-const tagAt = 3
-const tagEnds = 11
+const tagOffset = 3
+const tagEndOffset = 11
 
 /** Checksum at the end of a datagram. */
 const checksumBytes = 4
@@ -65,12 +65,12 @@ export class MessageFuzzer {
     if (mutation === 'cut') return this.#send(peer, { via, bytes: bytes.subarray(0, this.#random.below(bytes.length)) })
     // frames have no checksum, so a peer cannot detect these two mutations in them
     if (via === 'stream') return
-    this.#send(peer, { via, bytes: mutation === 'flip' ? this.#flipped(bytes) : foreign(bytes) })
+    this.#send(peer, { via, bytes: mutation === 'flip' ? this.#flipped(bytes) : withForeignClusterTag(bytes) })
   }
 
   #record(via: 'datagram' | 'stream', bytes: Uint8Array): void {
-    const at = this.#recorded.length < recordedMax ? this.#recorded.length : this.#random.below(recordedMax * 8)
-    if (at < recordedMax) this.#recorded[at] = { via, bytes: bytes.slice() }
+    const at = this.#recorded.length < maxRecorded ? this.#recorded.length : this.#random.below(maxRecorded * 8)
+    if (at < maxRecorded) this.#recorded[at] = { via, bytes: bytes.slice() }
   }
 
   #send(peer: string, { via, bytes }: RecordedMessage): void {
@@ -92,10 +92,10 @@ export class MessageFuzzer {
 }
 
 /** The message as a peer of another cluster would send it, with a valid checksum. */
-function foreign(bytes: Uint8Array): Uint8Array {
+function withForeignClusterTag(bytes: Uint8Array): Uint8Array {
   const copy = bytes.slice()
-  for (let at = tagAt; at < tagEnds && at < copy.length; at++) copy[at] = (copy[at] ?? 0) ^ 0x55
+  for (let at = tagOffset; at < tagEndOffset && at < copy.length; at++) copy[at] = (copy[at] ?? 0) ^ 0x55
   const ends = copy.length - checksumBytes
-  if (ends >= tagEnds) new DataView(copy.buffer).setUint32(ends, sumBytes(sumStart, copy, 0, ends))
+  if (ends >= tagEndOffset) new DataView(copy.buffer).setUint32(ends, updateChecksum(initialChecksum, copy, 0, ends))
   return copy
 }

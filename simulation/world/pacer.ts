@@ -20,7 +20,7 @@ interface PacedLink {
   /** Takes a frame whose last segment has passed. */
   forward(frame: Uint8Array): void
   /** Called when the backlog has fallen. */
-  shrunk(): void
+  onBacklogReduced(): void
 }
 
 /**
@@ -78,10 +78,10 @@ export class Pacer {
     if (segment === undefined) return
     if (segment.sending === this.#from.sending && segment.receiving === this.#to.receiving) return
     this.#sentBytes = Math.max(0, this.#sentBytes - segment.bytes)
-    this.#end(segment)
+    this.#finishSegment(segment)
   }
 
-  #end(segment: Segment): void {
+  #finishSegment(segment: Segment): void {
     if (this.#segment !== segment) return
     this.#segment = undefined
     this.resume()
@@ -97,12 +97,12 @@ export class Pacer {
       if (us > 0) {
         this.#sentBytes += bytes
         const segment = (this.#segment = { bytes, sending: this.#from.sending, receiving: this.#to.receiving })
-        this.#network.time.after(us, { run: () => this.#end(segment) })
+        this.#network.time.after(us, { run: () => this.#finishSegment(segment) })
       } else {
         this.#sentBytes = 0
         this.#queue.shift()
         if (chunk.frame !== undefined) this.#link.forward(chunk.frame)
-        this.#link.shrunk()
+        this.#link.onBacklogReduced()
       }
     }
   }

@@ -15,7 +15,7 @@ export class EventQueue {
   #events: (ScheduledEvent | undefined)[] = []
   #size = 0
   /** Number of events ever added: the order of the next one. */
-  #added = 0
+  #nextOrder = 0
 
   /** Number of events in the queue. */
   get size(): number {
@@ -30,7 +30,7 @@ export class EventQueue {
   /** Adds an event. `atUs` must be an integer. */
   push(atUs: number, event: ScheduledEvent): void {
     if (this.#size === this.#atUs.length) this.#grow()
-    const order = this.#added++
+    const order = this.#nextOrder++
     let hole = this.#size++
     while (hole > 0) {
       const parent = (hole - 1) >> 1
@@ -52,11 +52,11 @@ export class EventQueue {
     const order = this.#order[last] as number
     const event = this.#events[last] as ScheduledEvent
     this.#events[last] = undefined
-    if (last > 0) this.#sink(atUs, order, event)
+    if (last > 0) this.#siftDown(atUs, order, event)
     return first
   }
 
-  #sink(atUs: number, order: number, event: ScheduledEvent): void {
+  #siftDown(atUs: number, order: number, event: ScheduledEvent): void {
     let hole = 0
     for (;;) {
       let child = 2 * hole + 1

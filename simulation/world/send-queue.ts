@@ -1,16 +1,16 @@
-import { chunkBytesMax } from '../../lib/net/tcp/frame.js'
+import { maxChunkBytes } from '../../lib/net/tcp/frame.js'
 
 /** Largest TCP segment. */
 export const segmentBytes = 1_400
 
 /** A chunk in whole segments, because TCP does not begin a new segment for each. */
-const cutBytes = Math.ceil(chunkBytesMax / segmentBytes) * segmentBytes
+const alignedChunkBytes = Math.ceil(maxChunkBytes / segmentBytes) * segmentBytes
 
 /** Most bytes of small frames in one write, as in `lib/net/tcp/frame-queue.ts`. */
-const batchBytesMax = 256 << 10
+const maxBatchBytes = 256 << 10
 
 /** Linux sizes a send buffer by the congestion window. At 2 Mbit/s with a queue of 100 ms, it holds about one chunk. */
-const sendBufferBytes = cutBytes
+const sendBufferBytes = alignedChunkBytes
 
 /** A small frame, or a part of a large one. */
 export interface Chunk {
@@ -27,7 +27,7 @@ export class SendQueue {
   readonly #small: Uint8Array[] = []
   readonly #large: Uint8Array[] = []
   /** Bytes of the first large frame that are written. */
-  #cutAt = 0
+  #largeFrameOffset = 0
   readonly #written: Chunk[] = []
   #writtenBytes = 0
   #bytes = 0
@@ -43,7 +43,7 @@ export class SendQueue {
   }
 
   add(frame: Uint8Array): void {
-    if (frame.length <= chunkBytesMax) this.#small.push(frame)
+    if (frame.length <= maxChunkBytes) this.#small.push(frame)
     else this.#large.push(frame)
     this.#bytes += frame.length
     this.#fill()
@@ -59,29 +59,29 @@ export class SendQueue {
 
   /** Drops all frames, and returns their number. */
   clear(): number {
-    this.#cutAt = this.#writtenBytes = this.#bytes = 0
+    this.#largeFrameOffset = this.#writtenBytes = this.#bytes = 0
     const written = this.#written.splice(0).filter(({ frame }) => frame !== undefined)
     return written.length + this.#small.splice(0).length + this.#large.splice(0).length
   }
 
   #fill(): void {
     while (this.#writtenBytes <= sendBufferBytes && this.#small.length + this.#large.length > 0) {
-      const untilBytes = this.#writtenBytes + batchBytesMax
+      const untilBytes = this.#writtenBytes + maxBatchBytes
       while (this.#small.length > 0 && this.#writtenBytes < untilBytes) {
         const frame = this.#small.shift() as Uint8Array
         this.#write(frame.length, frame)
       }
-      this.#cut()
+      this.#writeLargeChunk()
     }
   }
 
-  #cut(): void {
+  #writeLargeChunk(): void {
     const [frame] = this.#large
     if (frame === undefined) return
-    const leftBytes = frame.length - this.#cutAt
-    const isLast = leftBytes <= cutBytes
-    this.#write(Math.min(leftBytes, cutBytes), isLast ? this.#large.shift() : undefined)
-    this.#cutAt = isLast ? 0 : this.#cutAt + cutBytes
+    const leftBytes = frame.length - this.#largeFrameOffset
+    const isLast = leftBytes <= alignedChunkBytes
+    this.#write(Math.min(leftBytes, alignedChunkBytes), isLast ? this.#large.shift() : undefined)
+    this.#largeFrameOffset = isLast ? 0 : this.#largeFrameOffset + alignedChunkBytes
   }
 
   #write(bytes: number, frame: Uint8Array | undefined): void {

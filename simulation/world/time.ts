@@ -1,7 +1,7 @@
 import { EventQueue, type ScheduledEvent } from './queue.js'
 
 /** Unix time at the start of every run, 2025-01-01. Fixed, because the date must not influence a run. */
-const beginningMs = 1_735_689_600_000
+const startTimeMs = 1_735_689_600_000
 
 /** Virtual time. Each {@link step} runs the next event and jumps to its time. */
 export class VirtualTime {
@@ -21,7 +21,7 @@ export class VirtualTime {
 
   /** Virtual Unix time, milliseconds. */
   get wallMs(): number {
-    return beginningMs + this.#nowUs / 1_000
+    return startTimeMs + this.#nowUs / 1_000
   }
 
   /** Number of events that have run. */

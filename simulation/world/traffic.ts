@@ -12,7 +12,7 @@ export interface Count {
 }
 
 /** Offset of the kind in an encoded message. */
-const kindAt = 2
+const kindOffset = 2
 
 const classes: Readonly<Record<number, TrafficClass>> = {
   [Message.heartbeat]: 'liveness',
@@ -23,28 +23,28 @@ const classes: Readonly<Record<number, TrafficClass>> = {
 }
 
 /** The class of an encoded message. */
-export function classOf(message: Uint8Array): TrafficClass {
-  return classes[message[kindAt] ?? 0] ?? 'repair'
+export function getTrafficClass(message: Uint8Array): TrafficClass {
+  return classes[message[kindOffset] ?? 0] ?? 'repair'
 }
 
 /** Counters at zero. */
-export function noTraffic(): Record<TrafficClass, Count> {
+export function createTrafficCounters(): Record<TrafficClass, Count> {
   return { news: { messages: 0, bytes: 0 }, repair: { messages: 0, bytes: 0 }, liveness: { messages: 0, bytes: 0 } }
 }
 
 /** Counts one message. */
-export function count(counts: Readonly<Record<TrafficClass, Count>>, kind: TrafficClass, bytes: number): void {
+export function countMessage(counts: Readonly<Record<TrafficClass, Count>>, kind: TrafficClass, bytes: number): void {
   const counted = counts[kind]
   counted.messages++
   counted.bytes += bytes
 }
 
 /** Difference between the counters `now` and `before`. */
-export function since(
+export function trafficSince(
   now: Readonly<Record<TrafficClass, Count>>,
   before: Readonly<Record<TrafficClass, Count>>,
 ): Record<TrafficClass, Count> {
-  const counts = noTraffic()
+  const counts = createTrafficCounters()
   for (const kind of ['news', 'repair', 'liveness'] as const) {
     counts[kind].messages = now[kind].messages - before[kind].messages
     counts[kind].bytes = now[kind].bytes - before[kind].bytes
@@ -53,7 +53,7 @@ export function since(
 }
 
 /** Sum of all classes. */
-export function total({ news, repair, liveness }: Readonly<Record<TrafficClass, Count>>): Count {
+export function totalTraffic({ news, repair, liveness }: Readonly<Record<TrafficClass, Count>>): Count {
   return {
     messages: news.messages + repair.messages + liveness.messages,
     bytes: news.bytes + repair.bytes + liveness.bytes,

@@ -1,5 +1,5 @@
 import {
-  noTraffic,
+  emptyTraffic,
   type LinkDown,
   type LinkProgress,
   type OpenOptions,
@@ -13,11 +13,11 @@ import type { Network } from './network.js'
 import type { ScheduledEvent } from './queue.js'
 
 /** First and longest wait before a kept link is dialled again. The wait doubles with each failure. */
-const redialMs = 100
-const redialMaxMs = 5_000
+const initialRedialMs = 100
+const maxRedialMs = 5_000
 
 /** Time that a look-up takes, and a dial of a host name that fails at once. */
-const localAnswerUs = 500
+const localResponseUs = 500
 
 /** Sockets of a peer on the virtual network, valid until its machine crashes. */
 export class VirtualTransport implements Transport, LinkOwner {
@@ -28,12 +28,12 @@ export class VirtualTransport implements Transport, LinkOwner {
   readonly #links = new Map<string, Link>()
   /** The link that a dial of a host name has led to. It serves that name until it is down. */
   readonly #aliases = new Map<string, Link>()
-  #kept = new Set<string>()
+  #persistentPeers = new Set<string>()
   readonly #redialMs = new Map<string, number>()
   #handlers: TransportHandlers | undefined
   #maxDatagramBytes = 0
   #maxFrameBytes = 0
-  readonly traffic: Traffic = noTraffic()
+  readonly traffic: Traffic = emptyTraffic()
 
   constructor(machine: Machine, network: Network) {
     this.machine = machine
@@ -73,7 +73,7 @@ export class VirtualTransport implements Transport, LinkOwner {
 
   sendDatagram(to: string, parts: readonly Uint8Array[]): void {
     if (this.isClosed) return
-    const bytes = join(parts)
+    const bytes = concatBytes(parts)
     this.traffic.datagramsOut++
     this.traffic.datagramBytesOut += bytes.length
     this.#network.sendDatagram(this.machine, to, bytes, this.#maxDatagramBytes)
@@ -81,7 +81,7 @@ export class VirtualTransport implements Transport, LinkOwner {
 
   sendFrame(to: string, parts: readonly Uint8Array[]): number {
     if (this.isClosed) return 0
-    const bytes = join(parts)
+    const bytes = concatBytes(parts)
     const link = this.#find(to) ?? this.#dialAddress(to)
     if (link === undefined || bytes.length > this.#maxFrameBytes || !link.send(bytes)) {
       this.traffic.dropped++
@@ -94,7 +94,7 @@ export class VirtualTransport implements Transport, LinkOwner {
 
   addressesOf(host: string): Promise<readonly string[]> {
     return new Promise((resolve, reject) => {
-      this.#answerLocally(() => {
+      this.#scheduleInput(() => {
         const hosts = this.#network.resolve(host).map((machine) => machine.host)
         if (hosts.length > 0) resolve(hosts)
         else reject(systemError('ENOTFOUND', `${host} has no address`))
@@ -108,9 +108,11 @@ export class VirtualTransport implements Transport, LinkOwner {
     const [from, to] = [this.machine, network.machine(name)]
     if (to === undefined) return false
     for (let waitedMs = 0; waitedMs < dialTimeoutMs; waitedMs += dialRetryMs) {
-      const answers = !to.isSilent && network.passes(from, to, 'stream') && network.passes(to, from, 'stream')
-      await new Promise<void>((resolve) => this.#answerLocally(resolve, answers ? localAnswerUs : dialRetryMs * 1_000))
-      if (answers) return to.socket !== undefined && !network.refuses(from, to)
+      const isReachable = !to.isSilent && network.passes(from, to, 'stream') && network.passes(to, from, 'stream')
+      await new Promise<void>((resolve) =>
+        this.#scheduleInput(resolve, isReachable ? localResponseUs : dialRetryMs * 1_000),
+      )
+      if (isReachable) return to.socket !== undefined && !network.refuses(from, to)
     }
     return false
   }
@@ -125,12 +127,12 @@ export class VirtualTransport implements Transport, LinkOwner {
 
   keep(names: readonly string[]): void {
     if (this.isClosed) return
-    this.#kept = new Set(names)
+    this.#persistentPeers = new Set(names)
     for (const name of names) if (!this.#links.has(name) && !this.#redialMs.has(name)) this.#dial(name)
   }
 
   drop(name: string): void {
-    this.#kept.delete(name)
+    this.#persistentPeers.delete(name)
     const link = this.#links.get(name)
     this.#links.delete(name)
     link?.close()
@@ -143,16 +145,16 @@ export class VirtualTransport implements Transport, LinkOwner {
   async close(): Promise<void> {
     if (this.isClosed) return
     if (this.machine.socket === this) this.machine.socket = undefined
-    this.#shut(false)
+    this.#closeLinks(false)
   }
 
   /** Ends all connections after a crash. The other ends are notified unless the whole host is down. */
   sever(): void {
-    this.#shut(this.machine.isSilent)
+    this.#closeLinks(this.machine.isSilent)
   }
 
   /** Receives a datagram. */
-  arrives(bytes: Uint8Array, from: Machine): void {
+  receiveDatagram(bytes: Uint8Array, from: Machine): void {
     this.traffic.datagramsIn++
     this.traffic.datagramBytesIn += bytes.length
     this.#network.delivered(from, this.machine, 'datagram', bytes)
@@ -166,7 +168,7 @@ export class VirtualTransport implements Transport, LinkOwner {
     this.#handlers?.frame(bytes, from)
   }
 
-  admits({ cluster, machine }: LinkOwner): boolean {
+  checkCluster({ cluster, machine }: LinkOwner): boolean {
     if (cluster === this.cluster || cluster === undefined || this.cluster === undefined) return true
     this.traffic.rejected++
     const reason = `of cluster ${JSON.stringify(cluster)}, not ${JSON.stringify(this.cluster)}`
@@ -201,9 +203,9 @@ export class VirtualTransport implements Transport, LinkOwner {
     }
     if (this.#links.get(link.peer) !== link) return
     this.#links.delete(link.peer)
-    const isKept = this.#kept.has(link.peer)
-    if (isKept && !wasDialling) return void this.#dial(link.peer)
-    if (isKept) this.#redialLater(link.peer)
+    const isPersistent = this.#persistentPeers.has(link.peer)
+    if (isPersistent && !wasDialling) return void this.#dial(link.peer)
+    if (isPersistent) this.#scheduleRedial(link.peer)
     this.#handlers?.linkDown(link.peer, how)
   }
 
@@ -233,15 +235,15 @@ export class VirtualTransport implements Transport, LinkOwner {
     const machines = network.behind(address)
     if (machines.length === 0) return this.#dial(address)
     const from = this.machine
-    const answering = machines.filter(
+    const reachable = machines.filter(
       (to) => !to.isSilent && network.passes(from, to, 'stream') && network.passes(to, from, 'stream'),
     )
-    const accepting = answering.filter(({ socket }) => socket !== undefined)
+    const accepting = reachable.filter(({ socket }) => socket !== undefined)
     const to = accepting[Math.floor(network.unit() * accepting.length)]
     // The link has no machine, so it times out.
-    if (to === undefined && answering.length < machines.length) return this.#dial(address)
+    if (to === undefined && reachable.length < machines.length) return this.#dial(address)
     if (to === undefined || to === from) {
-      this.#answerLocally(() => this.#handlers?.linkDown(address, to === from ? 'unreachable' : 'refused'))
+      this.#scheduleInput(() => this.#handlers?.linkDown(address, to === from ? 'unreachable' : 'refused'))
       return undefined
     }
     const link = this.#links.get(to.name) ?? this.#dial(to.name)
@@ -250,7 +252,7 @@ export class VirtualTransport implements Transport, LinkOwner {
   }
 
   /** Runs a function soon, as input of the process. */
-  #answerLocally(run: () => void, afterUs = localAnswerUs): void {
+  #scheduleInput(run: () => void, afterUs = localResponseUs): void {
     const event: ScheduledEvent = {
       run: () => {
         if (this.machine.epoch !== this.#epoch || this.machine.defers('input', event)) return
@@ -268,28 +270,28 @@ export class VirtualTransport implements Transport, LinkOwner {
     return link
   }
 
-  #redialLater(name: string): void {
-    const waitMs = this.#redialMs.get(name) ?? redialMs
-    this.#redialMs.set(name, Math.min(waitMs * 2, redialMaxMs))
+  #scheduleRedial(name: string): void {
+    const waitMs = this.#redialMs.get(name) ?? initialRedialMs
+    this.#redialMs.set(name, Math.min(waitMs * 2, maxRedialMs))
     this.#network.time.after(waitMs * 1_000, {
       run: () => {
-        if (this.isClosed || !this.#kept.has(name)) this.#redialMs.delete(name)
+        if (this.isClosed || !this.#persistentPeers.has(name)) this.#redialMs.delete(name)
         else if (!this.#links.has(name)) this.#dial(name)
       },
     })
   }
 
-  #shut(silently: boolean): void {
+  #closeLinks(silently: boolean): void {
     this.#handlers = undefined
     const links = [...this.#links.values()]
     this.#links.clear()
     this.#aliases.clear()
-    this.#kept.clear()
+    this.#persistentPeers.clear()
     for (const link of links) link.close(silently)
   }
 }
 
-function join(parts: readonly Uint8Array[]): Uint8Array {
+function concatBytes(parts: readonly Uint8Array[]): Uint8Array {
   if (parts.length === 1) return parts[0] as Uint8Array
   let length = 0
   for (const part of parts) length += part.length

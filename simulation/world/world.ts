@@ -7,10 +7,10 @@ import type { ScheduledEvent } from './queue.js'
 import { Checker, type CheckContext, type Check, type ObservedPeer } from '../checks/checker.js'
 import { VirtualTime } from './time.js'
 import { Trace } from '../report/trace.js'
-import { classOf, count, noTraffic, type Count, type TrafficClass } from './traffic.js'
+import { getTrafficClass, countMessage, createTrafficCounters, type Count, type TrafficClass } from './traffic.js'
 
 /** Number of events between two calls of {@link World.onProgress}: from a second to several of real time. */
-const progressSteps = 10_000
+const stepsPerProgressReport = 10_000
 
 /** Settings of a simulated world. */
 export interface WorldOptions {
@@ -34,7 +34,7 @@ export interface SimulatedPeer extends ObservedPeer {
 }
 
 /** Sees every message and notice of a world, and must change nothing. */
-export interface Tap {
+export interface WorldObserver {
   sent(from: Machine, to: string, bytes: Uint8Array): void
   lost(from: Machine, to: Machine, bytes: Uint8Array): void
   delivered(from: Machine, to: Machine, bytes: Uint8Array): void
@@ -53,14 +53,14 @@ export class World implements TrafficListener {
   readonly checker: Checker
   readonly peers: SimulatedPeer[] = []
   /** Messages that all machines have sent. */
-  readonly traffic: Readonly<Record<TrafficClass, Count>> = noTraffic()
+  readonly traffic: Readonly<Record<TrafficClass, Count>> = createTrafficCounters()
   /** Called with all notices of all peers. */
   onNotices: (observer: SimulatedPeer, notices: readonly Notice[]) => void = () => {}
   /** Called with every message that arrives, and the machine that sent it. */
   onDelivery: ((via: 'datagram' | 'stream', bytes: Uint8Array, from: Machine) => void) | undefined
   /** Called after each batch of events in {@link World.run}, because a busy virtual second can take minutes. */
   onProgress: (() => void) | undefined
-  tap: Tap | undefined
+  tap: WorldObserver | undefined
   readonly #seed: number
   readonly #sweepMs: number
   readonly #watchEvery: number
@@ -72,7 +72,7 @@ export class World implements TrafficListener {
     this.checker = new Checker(() => this.time.nowMs, options.checks ?? [])
     this.#sweepMs = options.sweepMs ?? 1_000
     this.#watchEvery = options.watchEvery ?? 1
-    this.#sweepLater()
+    this.#scheduleSweep()
   }
 
   /** Adds a machine, which is connected and switched off. */
@@ -93,16 +93,16 @@ export class World implements TrafficListener {
    */
   run(ms: number): void {
     const untilUs = this.time.nowUs + Math.round(ms * 1_000)
-    while (this.time.step(untilUs)) if (this.time.steps % progressSteps === 0) this.onProgress?.()
+    while (this.time.step(untilUs)) if (this.time.steps % stepsPerProgressReport === 0) this.onProgress?.()
   }
 
   /** Advances time until `holds` returns true, at most by `maxMs`. Returns the last result of `holds`. */
-  runUntil(holds: () => boolean, maxMs: number, everyMs = 10): boolean {
+  runUntil(condition: () => boolean, maxMs: number, everyMs = 10): boolean {
     for (let leftMs = maxMs; leftMs > 0; leftMs -= everyMs) {
-      if (holds()) return true
+      if (condition()) return true
       this.run(Math.min(everyMs, leftMs))
     }
-    return holds()
+    return condition()
   }
 
   /** A peer delivers notices to its user. */
@@ -110,16 +110,16 @@ export class World implements TrafficListener {
     this.trace.number(this.time.nowUs)
     this.trace.number(observer.index)
     for (const notice of notices) this.#traceNotice(notice)
-    if (observer.index % this.#watchEvery === 0) this.checker.noticed(observer, notices)
+    if (observer.index % this.#watchEvery === 0) this.checker.onNotices(observer, notices)
     this.onNotices(observer, notices)
     this.tap?.noticed(observer, notices)
   }
 
   sent(from: Machine, to: string, via: 'datagram' | 'stream', bytes: Uint8Array): void {
-    const kind = classOf(bytes)
-    count(this.traffic, kind, bytes.length)
-    count(from.sent, kind, bytes.length)
-    this.checker.sent(from.index, via, kind, bytes.length)
+    const kind = getTrafficClass(bytes)
+    countMessage(this.traffic, kind, bytes.length)
+    countMessage(from.sent, kind, bytes.length)
+    this.checker.onSend(from.index, via, kind, bytes.length)
     this.tap?.sent(from, to, bytes)
   }
 
@@ -129,7 +129,7 @@ export class World implements TrafficListener {
 
   /** A peer has processed a message or a timer, effects included. */
   stepped(observer: SimulatedPeer): void {
-    if (observer.index % this.#watchEvery === 0) this.checker.stepped(observer)
+    if (observer.index % this.#watchEvery === 0) this.checker.onStep(observer)
   }
 
   delivered(from: Machine, to: Machine, via: 'datagram' | 'stream', bytes: Uint8Array): void {
@@ -147,7 +147,7 @@ export class World implements TrafficListener {
     if ('value' in notice) this.trace.bytes(notice.value)
   }
 
-  #sweepLater(): void {
+  #scheduleSweep(): void {
     const sweep: ScheduledEvent = {
       run: () => {
         const up = this.up()
@@ -155,7 +155,7 @@ export class World implements TrafficListener {
           up,
           up.filter(({ index }) => index % this.#watchEvery === 0),
         )
-        this.#sweepLater()
+        this.#scheduleSweep()
       },
     }
     this.time.after(this.#sweepMs * 1_000, sweep)

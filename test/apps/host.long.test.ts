@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import t from 'tap'
 import { AppHost, type Standing } from '../../lib/apps/index.js'
 import { manifestHash, signManifest } from '../../lib/apps/bundle/manifest.js'
-import { rankedPeers } from '../../lib/apps/rollout/wants.js'
+import { rankPeers } from '../../lib/apps/rollout/wants.js'
 import { subscribe } from '../../lib/diagnostics.js'
 import type { Telepathine } from '../../lib/index.js'
 import { Dispatcher } from '../../lib/work/index.js'
@@ -267,7 +267,7 @@ t.test('a version that fails on the first peer starts on no other', async (t) =>
   // it comes up, and goes down a moment later
   const bad = await deploy(2, `${echo('2')}; setTimeout(() => process.exit(7), 200)`)
   const { chosen = [] } = a.host.app('zoo/echo') ?? {}
-  const [first] = rankedPeers('zoo/echo', chosen)
+  const [first] = rankPeers('zoo/echo', chosen)
   await settled(
     all.filter(({ peer }) => peer.name === first),
     'zoo/echo',

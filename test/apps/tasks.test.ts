@@ -1,12 +1,12 @@
 import t from 'tap'
-import { Tasks, type TaskOptions } from '../../lib/apps/tasks.js'
+import { RunningTasks, type TaskOptions } from '../../lib/apps/tasks.js'
 import { virtualTime } from '../fixtures/virtual-time.js'
 import { clock } from './fixtures/clock.js'
 
 /** Tasks, and what was cancelled of them. */
 function tasksOf(idleMs = 0) {
   const cancelled: [number, boolean][] = []
-  const tasks = new Tasks(clock, idleMs, (id, why) => cancelled.push([id, why === 'idle']))
+  const tasks = new RunningTasks(clock, idleMs, (id, why) => cancelled.push([id, why === 'idle']))
   const given: number[] = []
   const add = (options: Partial<TaskOptions> = {}) => {
     const all = { streams: false, signal: new AbortController().signal, emit: async () => undefined, ...options }
@@ -20,10 +20,10 @@ t.test('the first answer completes its task', async (t) => {
   const [a, b] = [add(), add()]
   t.strictSame(given, [1, 2])
   t.strictSame(tasks.ids, [1, 2])
-  tasks.answer(2, 'b')
-  tasks.answer(2, 'late')
-  tasks.answer(7, 'nobody')
-  tasks.answer(1, 'a')
+  tasks.handleResponse(2, 'b')
+  tasks.handleResponse(2, 'late')
+  tasks.handleResponse(7, 'nobody')
+  tasks.handleResponse(1, 'a')
   t.strictSame(await Promise.all([a, b]), ['a', 'b'])
   t.strictSame(tasks.ids, [])
 })
@@ -32,9 +32,9 @@ t.test('a stream receives all answers and the value of the end', async (t) => {
   const { tasks, add } = tasksOf()
   const chunks: unknown[] = []
   const task = add({ streams: true, emit: async (chunk) => void chunks.push(chunk) })
-  for (let n = 0; n < 3; n++) tasks.answer(1, n)
+  for (let n = 0; n < 3; n++) tasks.handleResponse(1, n)
   tasks.end(1, 'done')
-  tasks.answer(1, 3)
+  tasks.handleResponse(1, 3)
   t.equal(await task, 'done')
   t.strictSame(chunks, [0, 1, 2])
 })
@@ -42,7 +42,7 @@ t.test('a stream receives all answers and the value of the end', async (t) => {
 t.test('a pause ends a stream, but not a task without an answer', async (t) => {
   const { tasks, cancelled, add } = tasksOf(1)
   const [spoke, silent] = [add({ streams: true }), add({ streams: true })]
-  tasks.answer(1, 'x')
+  tasks.handleResponse(1, 'x')
   t.equal(await spoke, undefined)
   t.strictSame(cancelled, [[1, true]])
   t.ok(tasks.has(2))
@@ -57,7 +57,7 @@ t.test('a caller that aborts or reads too slowly cancels its task', async (t) =>
   gone.abort()
   await t.rejects(task, { code: 'ERR_ABORTED' })
   const slow = add({ streams: true, emit: () => Promise.reject(new Error('too slow')) })
-  tasks.answer(2, 'x')
+  tasks.handleResponse(2, 'x')
   await t.rejects(slow, { message: 'too slow' })
   t.strictSame(cancelled, [
     [1, false],
@@ -75,8 +75,8 @@ t.test('waits until no task is left, up to the time limit', async (t) => {
   const added = [add(), add()]
   t.equal(await durationOf(() => tasks.done(100)), 100)
   t.strictSame(tasks.ids, [1, 2], 'they go on')
-  setTimeout(() => tasks.answer(1, 'a'), 20)
-  setTimeout(() => tasks.answer(2, 'b'), 50)
+  setTimeout(() => tasks.handleResponse(1, 'a'), 20)
+  setTimeout(() => tasks.handleResponse(2, 'b'), 50)
   t.equal(await durationOf(() => tasks.done(100)), 50)
   t.strictSame(await Promise.all(added), ['a', 'b'])
 })
@@ -96,7 +96,7 @@ t.test('a stream fails at a refused answer, also if its end is read in the same 
     chunks.push(chunk)
   }
   const task = add({ streams: true, emit })
-  for (const n of [1, 2, 3]) tasks.answer(1, n)
+  for (const n of [1, 2, 3]) tasks.handleResponse(1, n)
   tasks.end(1, 'done')
   await t.rejects(task, { message: 'too large' })
   t.strictSame(chunks, [1])
@@ -106,7 +106,7 @@ t.test('an answer that waited while the peer was held up keeps its stream open',
   const { tasks, cancelled, add } = tasksOf(1)
   const task = add({ streams: true })
   // the second timer stands for the input, which is read after the first has fired
-  tasks.answer(1, 'a')
+  tasks.handleResponse(1, 'a')
   setTimeout(() => tasks.end(1, 'done'), 1)
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 3)
   t.equal(await task, 'done')

@@ -3,14 +3,14 @@ import type { Page } from 'playwright-core'
 import t, { type Test } from 'tap'
 import { browserOfFile } from '../dashboard/fixtures/browser.js'
 import { fileMs } from '../fixtures/limits.js'
-import { Newcomer, type Running } from '../fixtures/newcomer.js'
+import { GuideRunner, type Running } from '../fixtures/newcomer.js'
 import { freePorts } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 import { noPostgres, postgres } from '../queue/fixtures/postgres.js'
 
 t.setTimeout(fileMs)
 const browser = await browserOfFile()
-const newcomer = await Newcomer.create(t)
+const newcomer = await GuideRunner.create(t)
 await newcomer.bring('examples')
 for (const name of ['express', 'express-session', 'express-rate-limit', 'socket.io']) await newcomer.link(name)
 

@@ -4,14 +4,14 @@ import { io } from 'socket.io-client'
 import t from 'tap'
 import { browserOfFile } from '../dashboard/fixtures/browser.js'
 import { fileMs } from '../fixtures/limits.js'
-import { Newcomer, type Running } from '../fixtures/newcomer.js'
+import { GuideRunner, type Running } from '../fixtures/newcomer.js'
 import { RawClient } from '../fixtures/raw-client.js'
 import { freePorts } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 
 t.setTimeout(fileMs)
 const browser = await browserOfFile()
-const newcomer = await Newcomer.create(t)
+const newcomer = await GuideRunner.create(t)
 await newcomer.bring('examples')
 await newcomer.link('socket.io')
 const first = await freePorts(3)

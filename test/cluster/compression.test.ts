@@ -1,6 +1,6 @@
 import { spy, stub } from 'sinon'
 import t, { type Test } from 'tap'
-import { StallWatch } from '../../lib/common/time/stall-watch.js'
+import { StallDetector } from '../../lib/common/time/stall-watch.js'
 import { kindName } from '../../lib/gossip/wire/message.js'
 import { Telepathine, type TelepathineOptions } from '../../lib/index.js'
 import { SocketTransport } from '../../lib/net/sockets.js'
@@ -64,7 +64,7 @@ for (const [name, sourceOptions, joinerOptions] of [
 
 t.test("a map's listeners get no larger batches than without compression", async (t) => {
   // After a stall, which a loaded machine can cause, a peer reads all waiting input without pausing.
-  const recovery = stub(StallWatch.prototype, 'recovery').returns(undefined)
+  const recovery = stub(StallDetector.prototype, 'recovery').returns(undefined)
   t.teardown(() => recovery.restore())
   const source = await create(t, [], {}).start().joined()
   for (let i = 0; i < 3_000; i++) source.map('logs').set(`${i}`, 'x'.repeat(1_000))

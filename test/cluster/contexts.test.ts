@@ -7,7 +7,7 @@ import { systemClock } from '../../lib/common/time/clock.js'
 import { defineEntity, Entities } from '../../lib/entities/index.js'
 import { FileInput, FileOutput } from '../../lib/files/index.js'
 import { Telepathine } from '../../lib/index.js'
-import { portOf } from '../../lib/peer/port.js'
+import { getPeerPort } from '../../lib/peer/port.js'
 import { Dispatcher, openQueue } from '../../lib/work/index.js'
 import { hosted, writeFiles } from '../apps/fixtures/hosts.js'
 import { on, serve } from '../netcluster/fixtures/channels.js'
@@ -84,12 +84,12 @@ for (const options of [{}, { network: 'a key that only this test uses, 5f3a9c' }
       for (const [name, peer] of Object.entries({ a, b })) {
         t.teardown(() => peer.stop())
         await tenant.run('starter', () => peer.start().joined())
-        portOf(peer).frame = seen.of(`frame at ${name}`)
+        getPeerPort(peer).frame = seen.of(`frame at ${name}`)
       }
       tenant.run('dialler', () => b.addPeer(a.name))
       await until(() => a.livePeers().length + b.livePeers().length === 2)
-      portOf(a).send(b.name, [Uint8Array.of(0xff)])
-      portOf(b).send(a.name, [Uint8Array.of(0xff)])
+      getPeerPort(a).send(b.name, [Uint8Array.of(0xff)])
+      getPeerPort(b).send(a.name, [Uint8Array.of(0xff)])
       await seen.check(t)
     },
   )

@@ -1,12 +1,12 @@
 import t from 'tap'
 import { Telepathine, type TelepathineOptions } from '../../lib/index.js'
-import { Shared } from '../../lib/maps/shared.js'
-import { portOf } from '../../lib/peer/port.js'
+import { SharedRegistry } from '../../lib/maps/shared.js'
+import { getPeerPort } from '../../lib/peer/port.js'
 import { Simulation } from '../../simulation/index.js'
 import { long } from '../fixtures/long.js'
 
 const names = (count: number) => Array.from({ length: count }, (_, page) => `views ${page}`)
-const sharesOf = (peer: Telepathine) => portOf(peer).owned(Shared)!.census().counter
+const sharesOf = (peer: Telepathine) => getPeerPort(peer).getInstance(SharedRegistry)!.census().counter
 const totalOf = (peer: Telepathine) => peer.counterNames().reduce((sum, name) => sum + peer.counter(name).value, 0)
 
 /** Starting a process takes at least this long, which is enough for the heir's advertisement to spread. */
@@ -127,7 +127,7 @@ t.test('an increment between start() and the end of the previous shutdown is cou
   await sim.run(100)
   sim.network.set({ latencyMs: [10, 10] })
   // The heir can't receive the next increment before it uses the inherited ID.
-  const { writerIds } = portOf(heir).owned(Shared)!.tables.peer.gossip
+  const { writerIds } = getPeerPort(heir).getInstance(SharedRegistry)!.tables.peer.gossip
   const inherit = writerIds.addSpares.bind(writerIds)
   writerIds.addSpares = (ids) => {
     inherit(ids)

@@ -7,7 +7,7 @@ import t from 'tap'
 import { Telepathine } from '../../lib/index.js'
 import { fileMs } from '../fixtures/limits.js'
 import { readPage } from '../fixtures/markdown.js'
-import { Newcomer } from '../fixtures/newcomer.js'
+import { GuideRunner } from '../fixtures/newcomer.js'
 import { childEnv, freePorts } from '../fixtures/script.js'
 
 t.jobs = 2
@@ -27,7 +27,7 @@ for (const { name, code } of programs) {
   t.test(`${name} exits cleanly on a SIGTERM during startup`, async (t) => {
     const env = { PORT: '0', ADDRESS: '127.0.0.1', DATA_DIR: 'data', SESSION_SECRET: 'secret' }
     const secrets = { NETWORK_KEY: 'dev-only-network-key', HTTP_TOKEN: 'dev-only-token' }
-    const newcomer = await Newcomer.create(t, { ...env, ...secrets, DATABASE_URL: 'file:queue' })
+    const newcomer = await GuideRunner.create(t, { ...env, ...secrets, DATABASE_URL: 'file:queue' })
     for (const each of ['express', 'express-session', 'express-rate-limit', 'socket.io']) await newcomer.link(each)
     writeFileSync(join(newcomer.folder, 'program.mjs'), earlySignal + code)
     const running = newcomer.start(`node program.mjs 0 ${code.includes('[port, directory]') ? 'data' : ''}`)
@@ -37,7 +37,7 @@ for (const { name, code } of programs) {
 
 t.test('starts.js continues counting after both of its processes have stopped', async (t) => {
   const blocks = readPage('docs/persistence.md').blocks
-  const newcomer = await Newcomer.create(t)
+  const newcomer = await GuideRunner.create(t)
   await newcomer.follow(blocks.find(({ code }) => code.startsWith('// starts.js'))!)
   const terminals = blocks.find(({ code }) => code.startsWith('node starts.js'))!
   await newcomer.follow(terminals)

@@ -86,15 +86,15 @@ t.test('the tables lose all rows of finished work once keep has passed', options
     await until(async () => (await work.peek(last)) !== undefined || !(await work.has(last)))
   }
   // The process, its rules and the identity of the queue have a few rows.
-  const restMax = 10
+  const maxRest = 10
   for (let i = 0; i < 20; i++) await round()
   const before = count
-  t.ok((await rowsIn(server.url)) > restMax)
+  t.ok((await rowsIn(server.url)) > maxRest)
   // Rows go while the work goes on: twenty rounds leave 2,000 outcomes.
   const load = async (): Promise<boolean> => (await round(), (await rowsIn(server.url)) < (count - before) * 100)
   await t.resolves(until(load), 'under load')
   await t.resolves(
-    until(async () => (await rowsIn(server.url)) <= restMax),
+    until(async () => (await rowsIn(server.url)) <= maxRest),
     'at rest',
   )
 })

@@ -12,7 +12,7 @@ import { noPostgres, postgres } from '../queue/fixtures/postgres.js'
 const deploys = 10
 const visitors = 8
 /** The system resets a connection that arrives just as the port closes; see docs/stopping.md. */
-const resetsMax = 5
+const maxResets = 5
 
 t.setTimeout(fileMs)
 
@@ -134,7 +134,7 @@ t.test('the service goes through deploys and a restart of its database', needs, 
     inDeploys.filter((failure) => !/^POST .*: 502$/.test(failure)),
     [],
   )
-  t.ok(inDeploys.length <= resetsMax, 'few connections arrive just as a port closes')
+  t.ok(inDeploys.length <= maxResets, 'few connections arrive just as a port closes')
   t.strictSame([...exits], [0])
   t.strictSame(
     all.flatMap(({ stderr }) => stderr.match(/.*lost \w+: \d+.*/g) ?? []),

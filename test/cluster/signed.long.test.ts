@@ -10,7 +10,7 @@ import { storedKey } from '../../lib/peer/names.js'
 import { Certificates } from '../../lib/net/auth/certificates.js'
 import { CertificateSignatures } from '../../lib/net/auth/certificate-signatures.js'
 import { SocketTransport } from '../../lib/net/sockets.js'
-import { stampBytes, Stamps } from '../../lib/peer/stamps.js'
+import { stampBytes, HybridLogicalClock } from '../../lib/peer/stamps.js'
 import { encodeValue } from '../../lib/common/codec/values.js'
 import { fileMs } from '../fixtures/limits.js'
 import { certificatesOf, oneLoopback } from '../fixtures/tls.js'
@@ -43,8 +43,8 @@ function forged(sender: string, name: string, incarnation: number, certificates:
   const { memberList, config } = new Home({}, name, notary, incarnation)
   const { self } = memberList
   const value = Uint8Array.from(encodeValue('red', 100, stampBytes))
-  new Stamps(() => Date.now() + 1_000).write(value)
-  for (const key of ['', 'a', 'b', 'c', storedKey('colour')]) self.space?.append(Kind.set, key, value, Infinity, 0)
+  new HybridLogicalClock(() => Date.now() + 1_000).write(value)
+  for (const key of ['', 'a', 'b', 'c', storedKey('colour')]) self.log?.append(Kind.set, key, value, Infinity, 0)
   const writer = new Writer()
   writeHeader(writer, Message.delta, clusterTag(cluster), { name: sender, incarnation: 1, beat: 1 })
   for (let i = 0; i < 4; i++) writer.u8(0)

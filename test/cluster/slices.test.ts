@@ -3,11 +3,11 @@ import { spy } from 'sinon'
 import t, { type Test } from 'tap'
 import { Gossip } from '../../lib/gossip/gossip.js'
 import { TableReplication } from '../../lib/gossip/tables/replication.js'
-import { OwnKeySpace } from '../../lib/gossip/state/own-keyspace.js'
+import { LocalKeyLog } from '../../lib/gossip/state/own-keyspace.js'
 import { Expiry } from '../../lib/gossip/state/expiry.js'
 import type { Telepathine, TelepathineOptions } from '../../lib/index.js'
-import { Shared } from '../../lib/maps/shared.js'
-import { portOf } from '../../lib/peer/port.js'
+import { SharedRegistry } from '../../lib/maps/shared.js'
+import { getPeerPort } from '../../lib/peer/port.js'
 import { Simulation } from '../../simulation/index.js'
 import { tune } from '../fixtures/checks.js'
 
@@ -99,7 +99,7 @@ t.test('a peer leaves its sum out of digests until it has handled the entries th
   const sums = new Set<number | undefined>()
   TableReplication.prototype.tick = function (now) {
     tick.call(this, now)
-    sums.add(this.sum)
+    sums.add(this.checksum)
   }
   t.teardown(() => void (TableReplication.prototype.tick = tick))
   await sim.run(3_000)
@@ -127,7 +127,7 @@ t.test('deletions of a map are forgotten in slices', async (t) => {
   const { sim, reader, writer } = await cluster(t)
   for (const key of keys) writer.map('m', { deletionMS: 10_000 }).delete(key)
   await sim.run(5_000)
-  const bytes = (): number => (portOf(reader).owned(Shared) as Shared).stats.deletionBytes
+  const bytes = (): number => (getPeerPort(reader).getInstance(SharedRegistry) as SharedRegistry).stats.deletionBytes
   const allBytes = bytes()
   const largest = largestChange(t, reader, bytes)
   await sim.run(20_000)
@@ -141,7 +141,7 @@ t.test('a source sends a large map in slices, also while it leaves', async (t) =
   sim.partition([0], [1])
   for (const key of keys) writer.map('m').set(key, 'x'.repeat(5_000))
   await sim.run(15_000)
-  const { gossip } = (portOf(writer).owned(Shared) as Shared).tables.peer
+  const { gossip } = (getPeerPort(writer).getInstance(SharedRegistry) as SharedRegistry).tables.peer
   const largest = largestChange(t, writer, () => gossip.view.stats.sent.repair.bytes)
   sim.heal()
   while (!reader.map('m').has('key 0')) await sim.run(1)
@@ -171,7 +171,7 @@ t.test('the presence of a restarted peer ends at once, and is reported in slices
 
 t.test('tombstones beyond their budget are collected in slices', async (t) => {
   const { sim, reader, writer } = await cluster(t, { maxStateBytes: 65_536 })
-  const collected = (): number => portOf(reader).state.detail(writer.name)?.gcVersion ?? 0
+  const collected = (): number => getPeerPort(reader).state.detail(writer.name)?.gcVersion ?? 0
   const largest = largestChange(t, reader, collected)
   for (let i = 0; i < 350; i++) {
     writer.set(String(i).padEnd(150), 1)
@@ -196,7 +196,7 @@ t.test('entries that have expired leave their room to new ones, also before thei
 
 /** The most calls of a method in one turn of a peer's clock. */
 function mostCalls(t: Test, peer: Telepathine, method: { readonly callCount: number; restore(): void }): () => number {
-  const { clock } = portOf(peer)
+  const { clock } = getPeerPort(peer)
   const soon = clock.soon.bind(clock)
   let [last, most] = [method.callCount, 0]
   const look = (): number => {
@@ -218,11 +218,11 @@ t.test('start() renumbers the own keys in slices, and is ready when it has all',
   for (const key of keys) writer.set(key, 'old')
   void writer.stop()
   await sim.run(3_000)
-  const most = mostCalls(t, writer, spy(OwnKeySpace.prototype as unknown as { store(): unknown }, 'store'))
+  const most = mostCalls(t, writer, spy(LocalKeyLog.prototype as unknown as { store(): unknown }, 'store'))
   const heard: unknown[] = []
   reader.hear('early', (data) => heard.push(data))
   writer.start()
-  portOf(writer).clock.soon(() => portOf(writer).clock.soon(() => writer.say('early', 1)))
+  getPeerPort(writer).clock.soon(() => getPeerPort(writer).clock.soon(() => writer.say('early', 1)))
   await sim.run(3_000)
   t.ok(most() > 0 && most() <= 2 * sliceSteps, `${most()} keys in a turn`)
   t.strictSame([keys.filter((key) => reader.getRemote(writer.name, key) !== 'old'), heard.length], [[], 1])
@@ -266,7 +266,7 @@ t.test('an expiry pauses at stop(), when handlers cannot write, and goes on afte
   writer.on('error', (error) => errors.push(error)).on('key:expired', (_peer, key) => expired.push(key))
   map.on('change', (_key, value) => value === undefined && writer.counter('expired').add())
   writer.once('key:expired', () =>
-    portOf(writer).clock.soon(() => void writer.stop({ timeoutMS: 1_000 }).catch((error) => timeouts.push(error))),
+    getPeerPort(writer).clock.soon(() => void writer.stop({ timeoutMS: 1_000 }).catch((error) => timeouts.push(error))),
   )
   await sim.run(5_000)
   t.ok(expired.length < keys.length, 'the stop has come in the middle')

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { describe } from '../../lib/common/arguments.js'
+import { describeValue } from '../../lib/common/arguments.js'
 
 t.test('every described value is recognisable and short', async (t) => {
   const described: [unknown, string][] = [
@@ -14,6 +14,6 @@ t.test('every described value is recognisable and short', async (t) => {
     [() => 1, 'a function'],
     [Symbol('s'), 'Symbol(s)'],
   ]
-  for (const [value, text] of described) t.equal(describe(value), text)
-  t.ok(describe('x'.repeat(1e6)).length < 110)
+  for (const [value, text] of described) t.equal(describeValue(value), text)
+  t.ok(describeValue('x'.repeat(1e6)).length < 110)
 })

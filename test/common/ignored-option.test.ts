@@ -3,7 +3,7 @@ import t, { type Test } from 'tap'
 import { defineEntity, Entities, type EntitiesOptions } from '../../lib/entities/index.js'
 import { FileSync } from '../../lib/files/index.js'
 import { Telepathine } from '../../lib/index.js'
-import { mapperSettings, requestSettings } from '../../lib/nanite/options.js'
+import { parseMapperOptions, parseRequestOptions } from '../../lib/nanite/options.js'
 import { checkConfig } from '../../lib/netcluster/config.js'
 import { checkOptions } from '../../lib/peer/option-checks.js'
 import { Dispatcher, openQueue, type Select } from '../../lib/work/index.js'
@@ -15,7 +15,7 @@ import { socketFolder } from '../netcluster/fixtures/channels.js'
 
 const tls = certificatesOf('one')
 const channels = { control: {} }
-const request = (how: object) => requestSettings(how, 'request', mapperSettings({}))
+const request = (how: object) => parseRequestOptions(how, 'request', parseMapperOptions({}))
 
 async function openAndClose(t: Test, name?: string): Promise<void> {
   const queue = await openQueue(`file:${await socketFolder(t)}/queue`, { name })

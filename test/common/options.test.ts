@@ -1,5 +1,5 @@
 import t from 'tap'
-import { checkTexts, OptionReader } from '../../lib/common/options.js'
+import { checkStringArray, OptionReader } from '../../lib/common/options.js'
 import { checkOptions, checkSayOptions, checkStopOptions } from '../../lib/peer/option-checks.js'
 import { warningsOf } from '../fixtures/warnings.js'
 import { World } from '../fixtures/world.js'
@@ -85,7 +85,12 @@ t.test('a peer takes Ms and MS alike in all its options', async (t) => {
 })
 
 t.test('stop takes a finite timeoutMS, and the name of a signal', async (t) => {
-  t.strictSame(checkStopOptions(undefined), { drainMS: 0, grace: undefined, timeoutMS: 10_000, isTimeoutGiven: false })
+  t.strictSame(checkStopOptions(undefined), {
+    drainMS: 0,
+    grace: undefined,
+    timeoutMS: 10_000,
+    hasExplicitTimeout: false,
+  })
   t.equal(checkStopOptions({ timeoutMs: 0 } as object).timeoutMS, 0)
   for (const timeoutMS of [Infinity, -1, NaN, '5']) {
     t.throws(() => checkStopOptions({ timeoutMS } as object), { code: 'ERR_OPTION', message: /^option timeoutMS must/ })
@@ -112,5 +117,5 @@ t.test('calls that ignored unknown options warn of them', async (t) => {
 
 t.test('a list of texts names the item that is none', async (t) => {
   const message = 'after[1] must be a string, got null'
-  t.throws(() => checkTexts('after', ['a', null]), { code: 'ERR_OPTION', message })
+  t.throws(() => checkStringArray('after', ['a', null]), { code: 'ERR_OPTION', message })
 })

@@ -3,7 +3,7 @@ import { createHash } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import { inspect } from 'node:util'
 import t from 'tap'
-import { describe } from '../../lib/common/arguments.js'
+import { describeValue } from '../../lib/common/arguments.js'
 import { TelepathineError } from '../../lib/common/errors.js'
 import { checkFlag, OptionReader } from '../../lib/common/options.js'
 import { redact, redactError } from '../../lib/common/secrets.js'
@@ -23,7 +23,7 @@ const key = 'q7Zr0-Xk2LmP9vTbYc4HwN8sJdE1uGaF_o5RiKx3BzA'
 t.test('a secret is hidden wherever it is in a message, and redacting twice changes nothing', async () => {
   const wrappers = [
     (text: string) => `got ${text}, which is invalid`,
-    (text: string) => `got ${describe(`${'x'.repeat(80)} ${text}`)}`,
+    (text: string) => `got ${describeValue(`${'x'.repeat(80)} ${text}`)}`,
     (text: string) => `open '/srv/app/${text.replaceAll('//', '/')}.tmp'`,
     (text: string) => JSON.stringify({ page: 'http://localhost/', value: text }),
   ]
@@ -51,11 +51,11 @@ t.test('the text around a secret remains', async (t) => {
     'got "-----BEGIN PRIVATE KEY-----\\nMC4CAQ" instead': 'got "-----BEGIN PRIVATE KEY-----…" instead',
   }
   for (const [text, redacted] of Object.entries(cases)) t.equal(redact(text), redacted)
-  t.equal(describe('postgres://me:two words@db/jobs'), '"postgres://…@db/jobs"')
+  t.equal(describeValue('postgres://me:two words@db/jobs'), '"postgres://…@db/jobs"')
 })
 
 t.test('a login in an address is hidden, even without a scheme or with a comma', async (t) => {
-  t.equal(describe('me:hunter2@db:5432/jobs'), '"…@db:5432/jobs"')
+  t.equal(describeValue('me:hunter2@db:5432/jobs'), '"…@db:5432/jobs"')
   for (const seeds of [
     'amqp://me:hunter,2@broker',
     '[::1]:1,amqp://me:hunter,2@broker',
@@ -91,12 +91,12 @@ t.test('ordinary values are shown', async (t) => {
     'amqp://[user:password@]host[:port][/vhost]',
     'key=value',
   ]
-  for (const text of ordinary) t.equal(describe(text), JSON.stringify(text))
+  for (const text of ordinary) t.equal(describeValue(text), JSON.stringify(text))
 })
 
 t.test('a rejected hex value is shortened like a Git hash, but hashes in messages remain', async (t) => {
-  t.equal(describe(hash), '"e3b0c44…"')
-  t.equal(describe(`'${hash.slice(0, 32)}'\n`), `"'e3b0c44…'\\n"`)
+  t.equal(describeValue(hash), '"e3b0c44…"')
+  t.equal(describeValue(`'${hash.slice(0, 32)}'\n`), `"'e3b0c44…'\\n"`)
   t.equal(redact(`version ${hash} is missing`), `version ${hash} is missing`)
 })
 

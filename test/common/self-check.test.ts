@@ -1,12 +1,12 @@
 import t from 'tap'
-import { applyChecksVariable } from '../../lib/common/self-check.js'
+import { enableSelfCheckFromEnv } from '../../lib/common/self-check.js'
 import { checks } from '../../lib/common/pure/checks.js'
 import { tune } from '../fixtures/checks.js'
 
 t.test('only the value 1 of TELEPATHINE_CHECKS turns the self-check mode on', async (t) => {
   tune(t, false)
-  for (const env of [{}, { TELEPATHINE_CHECKS: '0' }]) applyChecksVariable(env)
+  for (const env of [{}, { TELEPATHINE_CHECKS: '0' }]) enableSelfCheckFromEnv(env)
   t.equal(checks.isOn, false)
-  applyChecksVariable({ TELEPATHINE_CHECKS: '1' })
+  enableSelfCheckFromEnv({ TELEPATHINE_CHECKS: '1' })
   t.equal(checks.isOn, true)
 })

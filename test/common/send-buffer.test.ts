@@ -4,7 +4,7 @@ import { SendBuffer } from '../../lib/common/send-buffer.js'
 
 /** A buffer of 1,000 bytes with messages of these lengths. Each message is filled with its number. */
 function filled(...lengths: number[]): SendBuffer {
-  const buffer = new SendBuffer({ bytesMax: 1_000 })
+  const buffer = new SendBuffer({ maxBytes: 1_000 })
   for (const length of lengths) buffer.add(new Uint8Array(length).fill(buffer.end))
   return buffer
 }
@@ -42,11 +42,11 @@ t.test('later changes to an added message have no effect', async (t) => {
 })
 
 t.test('messages beyond the limit are refused as a whole, with their overhead', async (t) => {
-  const buffer = new SendBuffer({ bytesMax: 100, overheadBytes: 10 })
+  const buffer = new SendBuffer({ maxBytes: 100, overheadBytes: 10 })
   const message = new Uint8Array(40)
   t.ok(buffer.add(message))
-  t.notOk(buffer.share([message, new Uint8Array(1)]))
-  t.ok(buffer.share([message]))
+  t.notOk(buffer.addShared([message, new Uint8Array(1)]))
+  t.ok(buffer.addShared([message]))
   t.notOk(buffer.add(new Uint8Array(0)))
   t.match(buffer, { size: 2, bytes: 100 })
 })
@@ -96,7 +96,7 @@ t.test('a wait ends when the earlier messages are gone, at its time limit, or on
   const limited = buffer.flushed({ ...systemClock, after: (_, run) => (timers.push(run), () => undefined) }, 1)
   timers[0]?.()
   await limited
-  buffer.endWaits()
+  buffer.releaseWaiters()
   await turn()
   t.strictSame(ended, ['two', 'three'])
   t.equal(buffer.size, 1)

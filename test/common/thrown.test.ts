@@ -1,11 +1,11 @@
 import t from 'tap'
-import { codeOf, messageOf, reasonOf, toError } from '../../lib/common/thrown.js'
+import { errorCodeOf, errorMessage, errorReason, toError } from '../../lib/common/thrown.js'
 
 t.test('any thrown value has a message, and becomes an error', async (t) => {
   const error = Object.assign(new Error('full'), { code: 'ENOSPC' })
   const values = [error, 'text', null, Object.create(null)]
-  t.strictSame(values.map(messageOf), ['full', 'text', 'null', 'a value with no string representation'])
-  t.strictSame(values.map(codeOf), ['ENOSPC', undefined, undefined, undefined])
+  t.strictSame(values.map(errorMessage), ['full', 'text', 'null', 'a value with no string representation'])
+  t.strictSame(values.map(errorCodeOf), ['ENOSPC', undefined, undefined, undefined])
   t.equal(toError(error), error)
   t.match(toError(7), { message: '7', cause: 7 })
 })
@@ -15,5 +15,5 @@ t.test('an error without a message has a reason', async (t) => {
   const circle = new RangeError()
   circle.cause = circle
   const errors = [both, new Error('', { cause: both }), new Error('own', { cause: both }), circle]
-  t.strictSame(errors.map(reasonOf), ['a; EPIPE', 'a; EPIPE', 'own', 'RangeError'])
+  t.strictSame(errors.map(errorReason), ['a; EPIPE', 'a; EPIPE', 'own', 'RangeError'])
 })

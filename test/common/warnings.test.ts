@@ -1,12 +1,19 @@
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import t from 'tap'
-import { forgetWarnings, quietMs, type Report, reportToAll, warnOnce, warnUnheard } from '../../lib/common/warnings.js'
+import {
+  resetWarnings,
+  throttleWindowMs,
+  type Report,
+  reportToAll,
+  warnOnce,
+  warnUnhandledError,
+} from '../../lib/common/warnings.js'
 import { Telepathine } from '../../lib/index.js'
 import { childEnv, transpiled } from '../fixtures/script.js'
 import { long } from '../fixtures/long.js'
 import { warningsOf } from '../fixtures/warnings.js'
-import { portOf } from '../../lib/peer/port.js'
+import { getPeerPort } from '../../lib/peer/port.js'
 import { Simulation } from '../../simulation/index.js'
 
 /** The warnings of the process while something runs, and until all that it started is over. */
@@ -23,8 +30,8 @@ async function warnings(run: () => unknown): Promise<Error[]> {
 t.test('an error without a listener becomes a warning with its stack, once for each origin', async (t) => {
   const fail = (): Error => new TypeError('no customer')
   const seen = await warnings(() => {
-    for (let i = 0; i < 3; i++) warnUnheard(fail())
-    warnUnheard(new Error('elsewhere'))
+    for (let i = 0; i < 3; i++) warnUnhandledError(fail())
+    warnUnhandledError(new Error('elsewhere'))
   })
   t.strictSame(
     seen.map(({ name, message }) => [name, message]),
@@ -51,19 +58,25 @@ t.test('an error of a handler becomes a warning unless error has a listener', as
   t.match(errors, [{ name: 'TypeError' }])
 })
 
-const lostJob: Report = { code: 'ERR_STOPPED', subject: 'mail', cause: 'gone', remedy: 'wait', lost: 'jobs' }
+const lostJob: Report = {
+  code: 'ERR_STOPPED',
+  subject: 'mail',
+  cause: 'gone',
+  remedy: 'wait',
+  reportLostMessages: 'jobs',
+}
 const sumOf = (lines: string[]): number => lines.reduce((sum, line) => sum + Number(/(\d+)\)$/.exec(line)?.[1]), 0)
 
 t.test('the lines of losses have a bounded rate, and their counts add up by the end of the stop', async (t) => {
   const lines: string[] = []
   const sim = new Simulation({ peers: 1, options: { logger: { warn: (line) => lines.push(line), info() {} } } })
   await sim.run(100)
-  const { reporter, problems } = portOf(sim.peers[0])
+  const { reporter, problems } = getPeerPort(sim.peers[0])
   const printed = await warningsOf(async () => {
     for (let i = 0; i < 1_000; i++) reporter.report(lostJob)
     t.match(lines, { length: 1, 0: /: gone; wait \(ERR_STOPPED, lost jobs: 1\)$/ })
-    t.match(problems.standing, [{ kind: 'loss', cause: 'gone', remedy: 'wait' }])
-    await sim.run(quietMs)
+    t.match(problems.active, [{ kind: 'loss', cause: 'gone', remedy: 'wait' }])
+    await sim.run(throttleWindowMs)
     t.strictSame([lines.length, sumOf(lines)], [2, 1_000])
     for (let i = 0; i < 1_000; i++) reporter.report({ ...lostJob, subject: `name ${i}`, count: 2 })
     await sim.peers[0]?.stop()
@@ -77,7 +90,7 @@ t.test('the lines of losses have a bounded rate, and their counts add up by the 
 t.test('a warning without a peer reaches the logger once, also from before the start', async (t) => {
   const lines: string[] = []
   const peer = new Telepathine(0, [], { logger: { warn: (line) => lines.push(line), info() {} } })
-  t.teardown(forgetWarnings)
+  t.teardown(resetWarnings)
   await warningsOf(async () => {
     warnOnce('early', 'a is ignored')
     await peer.start().ready()
@@ -85,7 +98,7 @@ t.test('a warning without a peer reaches the logger once, also from before the s
     await peer.stop()
   })
   t.match(lines, { length: 2, 0: /: a is ignored \(ERR_OPTION\)$/, 1: /: b is ignored/ })
-  t.equal(portOf(peer).problems.warnings.get('ERR_OPTION'), 4)
+  t.equal(getPeerPort(peer).problems.warnings.get('ERR_OPTION'), 4)
 })
 
 long('a process that ends while ready() waits for start() prints a warning', async (t) => {
@@ -130,10 +143,16 @@ long('a process that ends in another wait for start() prints a warning, unless t
 })
 
 t.test('a process warning escapes the control characters of an error', async (t) => {
-  forgetWarnings()
+  resetWarnings()
   const seen = await warnings(() => {
-    reportToAll({ code: 'ERR_HANDLER', subject: 'mail', cause: 'dead', detail: '\u001b[2J\n', lost: 'dead_letters' })
-    warnUnheard(new Error('\u001b[2J'))
+    reportToAll({
+      code: 'ERR_HANDLER',
+      subject: 'mail',
+      cause: 'dead',
+      detail: '\u001b[2J\n',
+      reportLostMessages: 'dead_letters',
+    })
+    warnUnhandledError(new Error('\u001b[2J'))
   })
   t.strictSame(
     seen.map(({ message }) => message),

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { hostTags, Placement, shardCount } from '../../lib/entities/placement.js'
-import { servicesOf } from '../../lib/entities/wire.js'
+import { getServiceNames } from '../../lib/entities/wire.js'
 import { openQueue } from '../../lib/work/index.js'
 import { ServiceRegistry } from '../../lib/work/routing/service-registry.js'
 import { warningsOf } from '../fixtures/warnings.js'
@@ -9,12 +9,12 @@ import { Cluster, counter, keysOf } from './fixtures/cluster.js'
 t.test('a join moves at most 1.5/n of the shards, and only to the new host', async (t) => {
   const registry = new ServiceRegistry(() => undefined)
   const placement = new Placement(registry, 'room')
-  const owners = () => Array.from({ length: shardCount }, (_, shard) => placement.proposed(shard))
+  const owners = () => Array.from({ length: shardCount }, (_, shard) => placement.getAssignedHost(shard))
   for (let n = 1; n <= 24; n++) {
     const before = owners()
     const peer = `10.0.0.${n}:9000`
     registry.setAlive(peer, true)
-    registry.offer(peer, servicesOf('room').hosts, {
+    registry.offer(peer, getServiceNames('room').hosts, {
       version: undefined,
       concurrency: 1,
       tags: hostTags({ store: 'q', place: '', since: n, isReady: true }),

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { decide, editorsMax, lineageOf } from '../../lib/files/decide.js'
+import { decideSyncAction, maxLineageEditors, mergeLineage } from '../../lib/files/decide.js'
 import { type FileVersion, isNewer } from '../../lib/files/record.js'
 
 const hashes = ['', 'x', 'y', 'z']
@@ -27,7 +27,7 @@ t.test('the rules hold for every base, disk and remote version', async (t) => {
   for (const base of [undefined, ...versions]) {
     for (const disk of [undefined, ...disks]) {
       for (const remote of [undefined, ...versions]) {
-        const action = decide(base, disk, remote)
+        const action = decideSyncAction(base, disk, remote)
         const rule = (name: string, holds: boolean) => holds || broken.set(name, { base, disk, remote, action })
         const isEdited = disk !== undefined && disk.hash !== base?.hash
         const hasNews = remote !== undefined && isNewer(remote, base)
@@ -61,13 +61,13 @@ t.test('a version that descends through a third peer is no conflict, and its sib
   const base = { hash: 'x', time: 1, seen: { a: 1 } }
   const disk = { hash: 'x', time: 1, hasNewMode: false }
   const remote = { hash: 'z', time: 3, replaced: 'y' }
-  const seen = lineageOf('c', 3, [lineageOf('b', 2, [base.seen])])
-  t.strictSame(decide(base, disk, { ...remote, seen }), { kind: 'take', isConflict: false })
-  t.strictSame(decide(base, disk, { ...remote, seen: { b: 2, c: 3 } }), { kind: 'take', isConflict: true })
+  const seen = mergeLineage('c', 3, [mergeLineage('b', 2, [base.seen])])
+  t.strictSame(decideSyncAction(base, disk, { ...remote, seen }), { kind: 'take', isConflict: false })
+  t.strictSame(decideSyncAction(base, disk, { ...remote, seen: { b: 2, c: 3 } }), { kind: 'take', isConflict: true })
 })
 
 t.test('a lineage keeps its latest editors', async (t) => {
   let seen = {}
-  for (let time = 1; time <= 100; time++) seen = lineageOf(`editor ${time}`, time, [seen])
-  t.equal(Math.min(...Object.values<number>(seen)), 101 - editorsMax)
+  for (let time = 1; time <= 100; time++) seen = mergeLineage(`editor ${time}`, time, [seen])
+  t.equal(Math.min(...Object.values<number>(seen)), 101 - maxLineageEditors)
 })

@@ -6,7 +6,7 @@ import { syncBuiltinESMExports } from 'node:module'
 import { join, normalize } from 'node:path'
 import { stub, useFakeTimers } from 'sinon'
 import t, { type Test } from 'tap'
-import { Folder } from '../../lib/files/folder.js'
+import { SharedDirectory } from '../../lib/files/folder.js'
 import { until } from '../fixtures/until.js'
 import { emptyFolder, filesOf, swap } from './fixtures/disk.js'
 import { isWindows } from '../fixtures/platform.js'
@@ -19,7 +19,7 @@ async function fixture(t: Test) {
   const outside = join(home, 'outside')
   await mkdir(outside)
   const root = join(home, 'root')
-  const folder = await Folder.open(root, limits)
+  const folder = await SharedDirectory.open(root, limits)
   return { folder, root, outside }
 }
 
@@ -61,10 +61,10 @@ t.test('replaces a file atomically: a reader of the old one reads it to the end'
 t.test('leaves a file alone that has changed since it was read', async (t) => {
   const { folder, root } = await fixture(t)
   await folder.write('a', bytes('as read'), 1_000)
-  const readTime = await folder.timeOf('a')
+  const readTime = await folder.getModifiedTime('a')
   const mayReplace = async (): Promise<boolean> => {
     await writeFile(join(root, 'a'), 'changed')
-    return (await folder.timeOf('a')) === readTime
+    return (await folder.getModifiedTime('a')) === readTime
   }
   t.equal(await folder.write('a', bytes('from elsewhere'), 2_000, { mayReplace }), undefined)
   t.strictSame(await filesOf(root), { a: 'changed' })
@@ -124,7 +124,7 @@ t.test('does not follow links inside the folder', async (t) => {
 t.test('resolves a folder that is itself a link', async (t) => {
   const { outside, root } = await fixture(t)
   await symlink(outside, join(root, 'link'))
-  const folder = await Folder.open(join(root, 'link'), limits)
+  const folder = await SharedDirectory.open(join(root, 'link'), limits)
   await folder.write('a/b', bytes('x'), 1)
   t.strictSame(await filesOf(outside), { 'a/b': 'x' })
 })
@@ -182,9 +182,9 @@ t.test('ignores a pipe without blocking on it', { skip: isWindows }, async (t) =
 
 t.test('reports that the folder itself is missing', async (t) => {
   const { folder, root } = await fixture(t)
-  await folder.mustExist()
+  await folder.assertExists()
   await rm(root, { recursive: true })
-  await t.rejects(folder.mustExist(), { code: 'ENOENT' })
+  await t.rejects(folder.assertExists(), { code: 'ENOENT' })
 })
 
 t.test('overlapping writes keep the total limit, and a failed write does not count', async (t) => {
@@ -241,9 +241,9 @@ t.test('folders of the user stay after a removal, and give way to a file if they
 
 t.test('a file that changes while it is kept is kept again, and one that cannot be kept stays', async (t) => {
   const [root, kept] = [await emptyFolder(t), [] as string[]]
-  const folder = await Folder.open(root, limits, {
-    withRoom: (_, write) => write(),
-    async keep(_, path) {
+  const folder = await SharedDirectory.open(root, limits, {
+    retryIfDiskFull: (_, write) => write(),
+    async backUp(_, path) {
       if (kept.length === 2) throw new Error('no room')
       if (kept.push(await readFile(path, 'utf8')) === 1) await writeFile(path, 'edited')
     },

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { nameFault, pathFault } from '../../lib/files/name.js'
+import { fileNameError, pathError } from '../../lib/files/name.js'
 
 const refused: Record<string, string[]> = {
   'the way out': ['..', '../x', 'a/../../x', 'a/..', '.', './a', 'a/./b'],
@@ -26,7 +26,7 @@ const refused: Record<string, string[]> = {
 
 for (const [what, names] of Object.entries(refused)) {
   t.test(`refuses ${what}`, async (t) => {
-    for (const name of names) t.type(nameFault(name), 'string', JSON.stringify(name))
+    for (const name of names) t.type(fileNameError(name), 'string', JSON.stringify(name))
   })
 }
 
@@ -53,14 +53,14 @@ t.test('allows names that every system allows', async (t) => {
     '~',
     'x'.repeat(255),
   ]
-  for (const name of names) t.equal(nameFault(name), undefined, JSON.stringify(name))
+  for (const name of names) t.equal(fileNameError(name), undefined, JSON.stringify(name))
 })
 
 t.test('a path may be anything that this system allows inside the folder', async (t) => {
   const windows = ['C:/x', 'c:x', String.raw`a\..\..\x`, 'NUL.txt', 'a:b', 'a.', 'what?']
   for (const path of windows) {
-    t.equal(pathFault(path, 'linux'), undefined, path)
-    t.type(pathFault(path, 'win32'), 'string', path)
+    t.equal(pathError(path, 'linux'), undefined, path)
+    t.type(pathError(path, 'win32'), 'string', path)
   }
   for (const path of [
     ...(refused['the way out'] ?? []),
@@ -72,6 +72,6 @@ t.test('a path may be anything that this system allows inside the folder', async
     'a\0',
     'x'.repeat(256),
   ]) {
-    t.type(pathFault(path, 'linux'), 'string', JSON.stringify(path))
+    t.type(pathError(path, 'linux'), 'string', JSON.stringify(path))
   }
 })

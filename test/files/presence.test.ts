@@ -1,8 +1,8 @@
 import { execSync } from 'node:child_process'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
-import { Presence } from '../../lib/files/presence.js'
-import { Tree } from '../../lib/files/tree.js'
+import { DeletionDetector } from '../../lib/files/presence.js'
+import { WatchedTree } from '../../lib/files/tree.js'
 import { publicTmpdir } from '../fixtures/temporary.js'
 import { emptyFolder } from './fixtures/disk.js'
 import { isWindows } from '../fixtures/platform.js'
@@ -11,8 +11,8 @@ async function scene(t: Test) {
   const home = await emptyFolder(t, publicTmpdir())
   const run = (command: string) => execSync(command, { cwd: home })
   run('chmod 755 . && mkdir -p in/sub && touch in/top in/sub/x')
-  const handlers = { noticed() {}, renamed() {}, failed() {} }
-  return { run, start: () => new Presence(new Tree(join(home, 'in'), true, true, handlers)) }
+  const handlers = { onChange() {}, onRename() {}, onError() {} }
+  return { run, start: () => new DeletionDetector(new WatchedTree(join(home, 'in'), true, true, handlers)) }
 }
 
 for (const [change, running, restarted] of [
@@ -38,7 +38,7 @@ for (const [change, running, restarted] of [
       presence.observe('sub/x')
       run(change)
       t.strictSame([presence.observe('sub/x').kind, start().observe('sub/x').kind], [running, restarted])
-      const isListed = (await start().survey('')).some((name) => ['/', 'sub/', 'sub/x'].includes(name))
+      const isListed = (await start().listNames('')).some((name) => ['/', 'sub/', 'sub/x'].includes(name))
       t.equal(isListed, restarted !== 'absent')
     },
   )
@@ -55,7 +55,7 @@ for (const [mode, listed] of [
     if (isRoot) process.seteuid?.(65_534)
     try {
       t.throws(() => start().observe('sub/x'), { code: 'EACCES' })
-      t.ok((await start().survey('')).includes(listed))
+      t.ok((await start().listNames('')).includes(listed))
     } finally {
       if (isRoot) process.seteuid?.(0)
       run('chmod 755 in/sub')

@@ -1,11 +1,11 @@
 import t from 'tap'
 import { setImmediate as turn } from 'node:timers/promises'
-import { NameQueue } from '../../lib/files/queue.js'
+import { FileNameQueue } from '../../lib/files/queue.js'
 
 t.test('processes one name at a time, and each waiting name once', async (t) => {
   const done: string[] = []
   let running = 0
-  const queue = new NameQueue(async (name) => {
+  const queue = new FileNameQueue(async (name) => {
     t.equal(++running, 1)
     await turn()
     done.push(name)
@@ -18,7 +18,7 @@ t.test('processes one name at a time, and each waiting name once', async (t) => 
 
 t.test('processes a name again if it is added during its work', async (t) => {
   let looks = 0
-  const queue = new NameQueue(async (name) => {
+  const queue = new FileNameQueue(async (name) => {
     if (++looks === 1) queue.add(name)
     await turn()
   })
@@ -29,7 +29,7 @@ t.test('processes a name again if it is added during its work', async (t) => {
 
 t.test('continues after it was idle', async (t) => {
   const done: string[] = []
-  const queue = new NameQueue(async (name) => void done.push(name))
+  const queue = new FileNameQueue(async (name) => void done.push(name))
   queue.add('a')
   await queue.idle()
   queue.add('b')
@@ -39,7 +39,7 @@ t.test('continues after it was idle', async (t) => {
 
 t.test('close finishes the waiting names and accepts no more', async (t) => {
   const done: string[] = []
-  const queue = new NameQueue(async (name) => {
+  const queue = new FileNameQueue(async (name) => {
     await turn()
     done.push(name)
   })
@@ -55,13 +55,13 @@ t.test('close finishes the waiting names and accepts no more', async (t) => {
 
 t.test('passed does not wait for later names', async (t) => {
   const done: string[] = []
-  const queue = new NameQueue(async (name) => {
+  const queue = new FileNameQueue(async (name) => {
     await turn()
     done.push(name)
     queue.add('again')
   })
   queue.add('a')
-  await queue.passed()
+  await queue.flush()
   t.strictSame(done, ['a'])
   await queue.close()
 })
@@ -71,7 +71,7 @@ t.test('processes a backlog in batches, and the names that may not overlap alone
   const done: string[] = []
   const faults: string[] = []
   let most = 0
-  const queue = new NameQueue(
+  const queue = new FileNameQueue(
     async (name) => {
       if (running.has(name) || running.has('50') || (name === '50' && running.size > 0)) faults.push(name)
       most = Math.max(most, running.add(name).size)
@@ -84,7 +84,7 @@ t.test('processes a backlog in batches, and the names that may not overlap alone
   )
   const names = Array.from({ length: 200 }, (_, i) => String(i))
   for (const name of names) queue.add(name)
-  await queue.passed()
+  await queue.flush()
   t.strictSame(done, names)
   await queue.close()
   t.strictSame({ most, faults, last: done.at(-1) }, { most: 32, faults: [], last: '0' })

@@ -6,7 +6,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { createSandbox } from 'sinon'
 import t, { type Test } from 'tap'
 import { FileSync } from '../../lib/files/index.js'
-import { partialPrefix } from '../../lib/files/name.js'
+import { tempFilePrefix } from '../../lib/files/name.js'
 import { until } from '../fixtures/until.js'
 import { emptyFolder, filesOf } from './fixtures/disk.js'
 import { Peers } from './fixtures/peers.js'
@@ -107,5 +107,5 @@ t.test('no probe file appears while no file is missing', onLinux, async (t) => {
   chmodSync(folder, 0o700)
   writeFileSync(join(folder, 'new'), '')
   await has(other, { ...files, new: '' })
-  t.notOk(names.some((name) => name.startsWith(partialPrefix)))
+  t.notOk(names.some((name) => name.startsWith(tempFilePrefix)))
 })

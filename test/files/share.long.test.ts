@@ -9,7 +9,7 @@ import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import t from 'tap'
-import { happens, pick, seededRandom } from '../../lib/common/pure/random.js'
+import { randomChance, pick, seededRandom } from '../../lib/common/pure/random.js'
 import { Telepathine } from '../../lib/index.js'
 import { bundle } from '../fixtures/bundle.js'
 import { freePorts, Script, top } from '../fixtures/script.js'
@@ -117,9 +117,9 @@ t.test(`every file and deletion arrives or is reported, seed ${seed}`, { timeout
     await end(member, signal ?? 'SIGKILL')
     if (moves === 1) member.port = await freePorts(1)
     await changeSome(8)
-    const waits = happens(random, 0.7)
+    const waits = randomChance(random, 0.7)
     if (returns > 0) await Promise.all([waits ? isReady(member) : start(member), changeSome(8)])
-    if (happens(random, 0.2)) for (const each of members) start(each)
+    if (randomChance(random, 0.2)) for (const each of members) start(each)
   }
   await Promise.all(members.map(isReady))
 

@@ -3,8 +3,8 @@ import { syncBuiltinESMExports } from 'node:module'
 import { join } from 'node:path'
 import { stub, useFakeTimers } from 'sinon'
 import t, { type Test } from 'tap'
-import { textOf } from '../../lib/common/warnings.js'
-import { Folder } from '../../lib/files/folder.js'
+import { formatReport } from '../../lib/common/warnings.js'
+import { SharedDirectory } from '../../lib/files/folder.js'
 import { FileOutput, FileSync, type FileSyncOptions } from '../../lib/files/index.js'
 import { Trash, type TrashOwner } from '../../lib/files/trash.js'
 import { warningsOf } from '../fixtures/warnings.js'
@@ -15,14 +15,14 @@ import { isWindows } from '../fixtures/platform.js'
 async function fixture(t: Test, blocks = 1_000) {
   const [root, state, warnings] = [await emptyFolder(t), await emptyFolder(t), [] as string[]]
   const owner: TrashOwner = {
-    folder: root,
+    dir: root,
     journal: join(state, 'journal'),
-    reporter: { report: (each) => void warnings.push(textOf(each)) },
+    reporter: { report: (each) => void warnings.push(formatReport(each)) },
   }
   const start = async () => {
     const trash = new Trash(owner, { maxAgeMS: 60_000, maxSize: blocks * 4_096 })
     t.teardown(() => trash.close())
-    const folder = await Folder.open(root, { maxFileSize: 1e7, maxTotalSize: 1e8 }, trash)
+    const folder = await SharedDirectory.open(root, { maxFileSize: 1e7, maxTotalSize: 1e8 }, trash)
     const write = async (name: string, ...texts: string[]) => {
       for (const text of texts) await folder.write(name, Buffer.from(text), 1_000)
     }

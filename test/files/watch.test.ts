@@ -18,16 +18,16 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { stub, useFakeTimers } from 'sinon'
 import t, { type Test } from 'tap'
-import { Tree } from '../../lib/files/tree.js'
-import { Watch } from '../../lib/files/watch.js'
+import { WatchedTree } from '../../lib/files/tree.js'
+import { FileWatcher } from '../../lib/files/watch.js'
 import { until } from '../fixtures/until.js'
 import { emptyFolder } from './fixtures/disk.js'
 
 async function watching(t: Test, path: string, settleMs = 30) {
   const told: string[] = []
-  const watch = await Watch.open(path, settleMs, {
-    settled: (name) => told.push(`settled ${name}`),
-    failed: (error) => told.push(`failed ${error.message}`),
+  const watch = await FileWatcher.open(path, settleMs, {
+    onSettled: (name) => told.push(`settled ${name}`),
+    onError: (error) => told.push(`failed ${error.message}`),
   })
   t.teardown(() => watch.close())
   return { watch, told }
@@ -85,9 +85,9 @@ t.test('reports the last of many quick changes, and a deletion after them', asyn
   const folder = await emptyFolder(t)
   const path = join(folder, 'x')
   let last = ''
-  const watch = await Watch.open(folder, 1, {
-    settled: () => void (last = existsSync(path) ? readFileSync(path, 'utf8') : 'gone'),
-    failed: (error) => t.fail(error.message),
+  const watch = await FileWatcher.open(folder, 1, {
+    onSettled: () => void (last = existsSync(path) ? readFileSync(path, 'utf8') : 'gone'),
+    onError: (error) => t.fail(error.message),
   })
   t.teardown(() => watch.close())
   for (let round = 0; round < 10; round++) {
@@ -105,9 +105,9 @@ t.test('a replaced file counts as changed, not as deleted', async (t) => {
   const folder = await emptyFolder(t)
   writeFileSync(join(folder, 'x'), 'old')
   const found: boolean[] = []
-  const watch = await Watch.open(folder, 30, {
-    settled: (name) => void (name === 'x' && found.push(existsSync(join(folder, 'x')))),
-    failed: (error) => t.fail(error.message),
+  const watch = await FileWatcher.open(folder, 30, {
+    onSettled: (name) => void (name === 'x' && found.push(existsSync(join(folder, 'x')))),
+    onError: (error) => t.fail(error.message),
   })
   t.teardown(() => watch.close())
   found.length = 0
@@ -193,8 +193,12 @@ async function withReusedInode(t: Test) {
   const stat = stub(promises, 'stat').callsFake(async (path) => Object.assign(statSync(path), identity))
   syncBuiltinESMExports()
   t.teardown(() => (stat.restore(), syncBuiltinESMExports()))
-  const replaced = stub()
-  const watch = await Watch.open(folder, 1, { settled: stub(), failed: (error) => t.error(error), replaced })
+  const onRootReplaced = stub()
+  const watch = await FileWatcher.open(folder, 1, {
+    onSettled: stub(),
+    onError: (error) => t.error(error),
+    onRootReplaced,
+  })
   t.teardown(() => watch.close())
   identity.ctimeMs++
   await watch.checkRoot()
@@ -204,7 +208,7 @@ async function withReusedInode(t: Test) {
     chmodSync(folder, mode)
     identity.birthtimeMs = ++identity.ctimeMs
   }
-  return { clock, folder, watch, replace, replaced }
+  return { clock, folder, watch, replace, replaced: onRootReplaced }
 }
 
 const onLinux = { skip: process.platform !== 'linux' }
@@ -226,11 +230,11 @@ for (const polls of [0, 1]) {
     onLinux,
     async (t) => {
       const { clock, folder, watch, replace, replaced } = await withReusedInode(t)
-      const before = Tree.events
+      const before = WatchedTree.eventCount
       // Linux holds 16,384 events, and merges equal ones in a row.
       for (let i = 0; i < 17_000; i++) utimesSync(join(folder, i % 2 === 0 ? 'x' : 'y'), i, i)
       replace(0o700)
-      await until(() => Tree.events >= before + 16_000)
+      await until(() => WatchedTree.eventCount >= before + 16_000)
       clock.tick(250 * polls)
       await watch.checkRoot()
       t.equal(replaced.callCount, 1)

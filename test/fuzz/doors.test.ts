@@ -6,7 +6,7 @@ import { once } from 'node:events'
 import { connect, createServer, type AddressInfo } from 'node:net'
 import type { Test } from 'tap'
 import { WebSocket } from 'ws'
-import { sumBytes, sumStart } from '../../lib/common/pure/hash.js'
+import { updateChecksum, initialChecksum } from '../../lib/common/pure/hash.js'
 import { seededRandom } from '../../lib/common/pure/random.js'
 import '../../lib/http/server.js'
 import { liveVersion } from '../../lib/http/live/protocol.js'
@@ -112,7 +112,7 @@ long('a peer takes any datagram and any frame, while a dashboard shows what it k
 function withSum(bytes: Uint8Array): Uint8Array {
   const whole = Buffer.alloc(bytes.length + 4)
   whole.set(bytes)
-  whole.writeUInt32BE(sumBytes(sumStart, bytes) >>> 0, bytes.length)
+  whole.writeUInt32BE(updateChecksum(initialChecksum, bytes) >>> 0, bytes.length)
   return whole
 }
 

@@ -1,8 +1,8 @@
 /** Targets for the frame decoder, on connections with and without compression. */
 import assert from 'node:assert/strict'
-import { sumBytes, sumStart } from '../../lib/common/pure/hash.js'
+import { updateChecksum, initialChecksum } from '../../lib/common/pure/hash.js'
 import { seededRandom } from '../../lib/common/pure/random.js'
-import { bulkBit, chunkBytesMax, encodeAcks, endOfStream, FrameDecoder, moreBit } from '../../lib/net/tcp/frame.js'
+import { bulkBit, maxChunkBytes, encodeAcks, endOfStream, FrameDecoder, moreBit } from '../../lib/net/tcp/frame.js'
 import { chunk, compressedChunk, compressedZeros } from '../fixtures/chunks.js'
 
 interface Settings {
@@ -37,7 +37,7 @@ function decode(bytes: Uint8Array, { limitBytes, allowsCompression }: Settings, 
     const { savedBytes } = decoder
     at += piece.length
     reason = decoder.push(piece)?.reason
-    assert.ok(decoder.heldBytes <= limitBytes + chunkBytesMax, 'holds more than a frame and a chunk')
+    assert.ok(decoder.heldBytes <= limitBytes + maxChunkBytes, 'holds more than a frame and a chunk')
     assert.ok(deliveredBytes + decoder.heldBytes <= factor * at + 1_024, 'the input expands too much')
     assert.ok(decoder.savedBytes >= savedBytes, 'savedBytes decreased')
   }
@@ -49,7 +49,7 @@ function decode(bytes: Uint8Array, { limitBytes, allowsCompression }: Settings, 
 /** Checks that the result doesn't depend on where the stream is split, and returns it. */
 function decodeInPieces(bytes: Uint8Array, settings: Settings): Decoded {
   // Seeded by the input, so that a corpus entry reproduces its failure.
-  const random = seededRandom(sumBytes(sumStart, bytes) >>> 0)
+  const random = seededRandom(updateChecksum(initialChecksum, bytes) >>> 0)
   const fixed = [1, 7, 1_000].filter((size) => size * 20_000 > bytes.length).map((size) => () => size)
   const whole = decode(bytes, settings, () => bytes.length)
   for (const nextSize of [...fixed, () => 1 + random.below(2 ** random.below(14))]) {
@@ -63,7 +63,7 @@ const plain = (text: string, flags = 0): Buffer => chunk(flags, Buffer.from(text
 export function plainStreams(): Uint8Array[] {
   return [
     Buffer.concat([plain('abc'), plain(''), plain('x')]),
-    Buffer.concat([chunk(bulkBit + moreBit, Buffer.alloc(chunkBytesMax)), plain('hi'), plain('12345', bulkBit)]),
+    Buffer.concat([chunk(bulkBit + moreBit, Buffer.alloc(maxChunkBytes)), plain('hi'), plain('12345', bulkBit)]),
     endOfStream,
   ]
 }
@@ -72,8 +72,8 @@ export function readPlainStream(bytes: Uint8Array): void {
   decodeInPieces(bytes, { limitBytes: 100_000, allowsCompression: false })
 }
 
-const limits = [100_000, 3_000, chunkBytesMax + 3_000]
-const bulkStart = compressedZeros(chunkBytesMax, chunkBytesMax / 8, bulkBit + moreBit)
+const limits = [100_000, 3_000, maxChunkBytes + 3_000]
+const bulkStart = compressedZeros(maxChunkBytes, maxChunkBytes / 8, bulkBit + moreBit)
 
 function input(limit: number, startsBulk: 0 | 1, ...chunks: Uint8Array[]): Buffer {
   return Buffer.concat([Uint8Array.of(limit, startsBulk), ...chunks])

@@ -9,7 +9,7 @@ import type { Target } from './targets.js'
 const batch = 256
 /** A target that inputs leave traces in is made anew after so many. */
 const lifeInputs = 20_000
-const poolMax = 2_000
+const maxPool = 2_000
 
 /** What a target did that it must not. */
 export class Crash extends Error {
@@ -91,7 +91,7 @@ export class Fuzzer {
 
   #keep(input: Uint8Array): void {
     this.found.push(input)
-    if (this.#pool.length < poolMax) this.#pool.push(input)
+    if (this.#pool.length < maxPool) this.#pool.push(input)
   }
 
   #pick(): Uint8Array {

@@ -14,14 +14,14 @@ const runs = [
   [0xdd, 0xff, 0xff, 0xff, 0xff],
   [0x91, 0x91, 0x91, 0x91, 0x91, 0x91, 0x91, 0x91],
 ]
-const lengthMax = 8_192
+const maxLength = 8_192
 
 /** Makes something else of some bytes, with the help of some others: one change, or a few. */
 export function mutate(bytes: Uint8Array, other: Uint8Array, random: Random): Uint8Array {
   let result = bytes
   do result = mutateOnce(result, other, random)
   while (random.below(3) === 0)
-  return result.subarray(0, lengthMax)
+  return result.subarray(0, maxLength)
 }
 
 function mutateOnce(bytes: Uint8Array, other: Uint8Array, random: Random): Uint8Array {

@@ -1,6 +1,6 @@
 /** Parts and closing offers count only with the token of an open pull, which mutation would hardly guess. */
 import { defaultConfig } from '../../lib/gossip/config.js'
-import { identify } from '../../lib/gossip/identity.js'
+import { getIdentity } from '../../lib/gossip/identity.js'
 import { Reader, Writer } from '../../lib/gossip/wire/bytes.js'
 import { clusterTag, Message, readHeader, writeHeader, type MessageKind } from '../../lib/gossip/wire/message.js'
 import { nameOf } from '../gossip/fixtures/members.js'
@@ -39,7 +39,7 @@ export function inOpenPull(): Framing {
   }
   const offer = begin(Message.offer, 0)
   offer.varint(1)
-  offer.u48(identify(sender.name, sender.incarnation).id)
+  offer.u48(getIdentity(sender.name, sender.incarnation).id)
   for (const field of [2 ** 40, 2, 0, 0]) offer.varint(field)
   const offered = offer.take()
   return {

@@ -2,15 +2,15 @@
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { formatFault } from '../../lib/common/disk/stored.js'
-import { mix32, sumBytes, sumStart } from '../../lib/common/pure/hash.js'
+import { formatErrorMessage } from '../../lib/common/disk/stored.js'
+import { mix32, updateChecksum, initialChecksum } from '../../lib/common/pure/hash.js'
 import { Reader } from '../../lib/gossip/wire/bytes.js'
 import { Telepathine } from '../../lib/index.js'
 import { FileEncoder } from '../../lib/maps/persistence/file-encoder.js'
 import { type Frame, FrameScanner, headerBytes } from '../../lib/maps/persistence/frames.js'
 import { RunMerger } from '../../lib/maps/persistence/restore.js'
-import { Shared } from '../../lib/maps/shared.js'
-import { portOf } from '../../lib/peer/port.js'
+import { SharedRegistry } from '../../lib/maps/shared.js'
+import { getPeerPort } from '../../lib/peer/port.js'
 import { writtenShared } from '../common/fixtures/written.js'
 
 const clock = { now: () => 1e9, wall: () => Date.UTC(2027, 0, 3), after: () => () => {}, soon: () => () => {} }
@@ -28,12 +28,12 @@ export function savedFiles(): Uint8Array[] {
 /** Loads the input as a file, and as the body of a frame with a valid checksum. The result must be usable. */
 export function loadSavedFile(bytes: Uint8Array): void {
   const peer = new Telepathine(0, [], { clock })
-  const parts = portOf(peer).owned(Shared)!.tables.peer
+  const parts = getPeerPort(peer).getInstance(SharedRegistry)!.tables.peer
   const store = parts.gossip.tables
   const load = (file: Uint8Array): boolean => {
     const all = scan(file, 0)
     assert.deepEqual(scan(file, 100), all, "the size of the chunks doesn't matter")
-    const frames = all.filter(({ metadata }) => formatFault('shared data', metadata) === undefined).toReversed()
+    const frames = all.filter(({ metadata }) => formatErrorMessage('shared data', metadata) === undefined).toReversed()
     if (frames[0] === undefined) return false
     const merger = new RunMerger(store, clock, frames[0].metadata)
     return frames.map(({ metadata, start, end }) => merger.merge(metadata, new Reader(file, start, end))).every(Boolean)
@@ -60,7 +60,7 @@ function scan(file: Uint8Array, extraBytes: number): Frame[] {
 
 function asFrame(body: Uint8Array): Uint8Array {
   const header = Buffer.alloc(headerBytes)
-  for (const [i, word] of [body.length, mix32(~body.length), sumBytes(sumStart, body)].entries())
+  for (const [i, word] of [body.length, mix32(~body.length), updateChecksum(initialChecksum, body)].entries())
     header.writeUInt32BE(word, 4 * i)
   return Buffer.concat([header, body])
 }

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { defaultConfig } from '../../lib/gossip/config.js'
-import { isShared } from '../../lib/gossip/state/entry.js'
+import { isTableKey } from '../../lib/gossip/state/entry.js'
 import type { Gossip } from '../../lib/gossip/gossip.js'
 import { TelepathineError } from '../../lib/common/errors.js'
 import { offersNetworkKey } from '../../lib/net/auth/client-hello.js'
@@ -9,10 +9,10 @@ import { Keyring } from '../../lib/net/auth/keyring.js'
 import { Seal } from '../../lib/net/auth/seal.js'
 import { preamble, sniff, sniffShared } from '../../lib/net/tcp/sniff.js'
 import { decodeValue, encodeValue } from '../../lib/common/codec/values.js'
-import { addressAttempt, CallFlag, callMessage, readCall } from '../../lib/work/wire/call-message.js'
+import { writeAttemptFields, CallFlag, callMessage, readCall } from '../../lib/work/wire/call-message.js'
 import { frameHead, MessageKind, readFrameHead, readMessages, serialsMessages } from '../../lib/work/wire/frame.js'
-import { readHead, toParts, writeHead } from '../../lib/socketio/frame.js'
-import { Inbox } from '../../lib/socketio/inbox.js'
+import { readHeader, splitIntoParts, writeHeader } from '../../lib/socketio/frame.js'
+import { MessageAssembler } from '../../lib/socketio/inbox.js'
 import { decodeMessage, encodeMessage } from '../../lib/socketio/message.js'
 import { Cluster } from '../gossip/fixtures/cluster.js'
 import { withSum } from '../gossip/fixtures/writer-ids.js'
@@ -106,7 +106,7 @@ function gossip(frame: Framing = { wrap: (bytes) => [bytes], sent: () => {} }): 
     assert.ok(machine.view.peers('all').length <= limits.maxPeers + 1)
     for (const notice of notices) assert.ok(!('peer' in notice) || notice.peer !== name, `${notice.kind} in our name`)
     assert.deepEqual(
-      machine.view.keys(name, now).filter((key) => !isShared(key)),
+      machine.view.keys(name, now).filter((key) => !isTableKey(key)),
       ['mine'],
     )
     assert.equal(Buffer.from(machine.view.get(name, 'mine', now)?.value ?? []).toString(), 'still')
@@ -157,24 +157,24 @@ function readValue(bytes: Uint8Array): void {
 }
 
 function socketIOFrames(): Uint8Array[] {
-  const head = writeHead({ sender: 1, receiver: 0, acknowledged: 0, first: 1 })
-  const start = toParts(encodeMessage([0, [['uid', 'group']]]), 'start')
-  const message = toParts(encodeMessage([3, 'uid', [2, ['event', 'data'], [], [], {}]]))
-  const [large = head] = toParts(encodeMessage([3, 'uid', 'x'.repeat(50_000)]))
+  const head = writeHeader({ sender: 1, receiver: 0, acknowledged: 0, first: 1 })
+  const start = splitIntoParts(encodeMessage([0, [['uid', 'group']]]), 'start')
+  const message = splitIntoParts(encodeMessage([3, 'uid', [2, ['event', 'data'], [], [], {}]]))
+  const [large = head] = splitIntoParts(encodeMessage([3, 'uid', 'x'.repeat(50_000)]))
   return [Buffer.concat([head, ...start, ...message]), Buffer.concat([head, ...start, large]), head]
 }
 
 /** Holds no more than it may, and delivers nothing that is no message. */
 function socketIO(): (bytes: Uint8Array) => void {
-  const inbox = new Inbox(200_000, (message) => {
+  const inbox = new MessageAssembler(200_000, (message) => {
     assert.ok(message.length <= 200_000)
     const fields = decodeMessage(message)
     assert.ok(fields === undefined || Array.isArray(fields))
   })
   return (bytes) => {
     const frame = Buffer.from(bytes)
-    const head = readHead(frame)
-    if (head !== undefined) inbox.take(head.first, frame)
+    const head = readHeader(frame)
+    if (head !== undefined) inbox.addFrame(head.first, frame)
   }
 }
 
@@ -239,9 +239,9 @@ function seal(): (bytes: Uint8Array) => void {
 function workFrames(): Uint8Array[] {
   const text = (value: string): Buffer => Buffer.from(value)
   const call = callMessage(0, text('service'), undefined, text('input'))
-  addressAttempt(call, 1, 0, 1_000)
+  writeAttemptFields(call, 1, 0, 1_000)
   const keyed = callMessage(CallFlag.keyed, text('s'), text('key'), undefined)
-  addressAttempt(keyed, 2, 0, 1_000)
+  writeAttemptFields(keyed, 2, 0, 1_000)
   const traced = callMessage(CallFlag.traced | CallFlag.keyed, text('s'), text('k'), text('input'), new Uint8Array(30))
   const serials = serialsMessages(MessageKind.call, [{ serial: 1 }, { serial: 2 }])
   return [Buffer.concat([frameHead(1, 2), call, keyed, traced, ...serials])]

@@ -1,10 +1,10 @@
 import t from 'tap'
 import { Reader, Writer } from '../../lib/gossip/wire/bytes.js'
-import { Capabilities, encodeCapabilities, ownCapabilities, versions } from '../../lib/gossip/capabilities.js'
+import { Capabilities, encodeCapabilities, localCapabilities, versions } from '../../lib/gossip/capabilities.js'
 import { defaultConfig } from '../../lib/gossip/config.js'
 import { Kind, reservedKey } from '../../lib/gossip/state/entry.js'
 import { Expiry } from '../../lib/gossip/state/expiry.js'
-import { OwnKeySpace } from '../../lib/gossip/state/own-keyspace.js'
+import { LocalKeyLog } from '../../lib/gossip/state/own-keyspace.js'
 import { clusterTag, writeHeader } from '../../lib/gossip/wire/message.js'
 import { skipRecords } from '../../lib/gossip/wire/records.js'
 import { systemKey } from '../../lib/peer/names.js'
@@ -92,9 +92,9 @@ const listener = {
   expired: () => undefined,
   event: () => undefined,
   eventsMissed: () => undefined,
-  aboutPeer: () => undefined,
+  peerEntry: () => undefined,
 }
-const spaceOf = (): OwnKeySpace => new OwnKeySpace('a:1', defaultConfig, new Expiry(), listener)
+const spaceOf = (): LocalKeyLog => new LocalKeyLog('a:1', defaultConfig, new Expiry(), listener)
 
 /** Two records, the first of a kind that only a later release knows. */
 function laterRecords(): Uint8Array {
@@ -165,5 +165,5 @@ t.test('messages and sections of later kinds are counted, not rejected', async (
 
 t.test('this release announces its versions under a key of the library', async (t) => {
   t.equal(systemKey('v'), '\0v')
-  t.same(ownCapabilities.versions, versions)
+  t.same(localCapabilities.versions, versions)
 })

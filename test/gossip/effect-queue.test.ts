@@ -44,6 +44,6 @@ t.test('notices about other peers overtake the deleted keys of a peer, but its o
   effects.notify({ kind: 'peer:stop', peer: 'b:1', reason: 'failed' })
   effects.notify({ kind: 'joined' })
   t.strictSame([drained(), effects.isEmpty], [['delete a:1 x', 'peer:stop b:1 failed'], false])
-  effects.slices.finish()
+  effects.slices.runToCompletion()
   t.strictSame([drained(), effects.isEmpty], [['delete a:1 y', 'peer:start a:1', 'joined'], true])
 })

@@ -3,7 +3,7 @@ import t from 'tap'
 import { defaultConfig } from '../../lib/gossip/config.js'
 import type { Notice } from '../../lib/gossip/effects.js'
 import { Gossip } from '../../lib/gossip/gossip.js'
-import { sumBytes, sumStart } from '../../lib/common/pure/hash.js'
+import { updateChecksum, initialChecksum } from '../../lib/common/pure/hash.js'
 import { kindName } from '../../lib/gossip/wire/message.js'
 import { seededRandom } from '../../lib/common/pure/random.js'
 import { VirtualSignatureProvider } from '../../simulation/peers/signature-provider.js'
@@ -894,7 +894,7 @@ const bodyOf = ({ via, bytes }: { readonly via: 'datagram' | 'stream'; readonly 
 const sealed = (body: Uint8Array): Uint8Array => {
   const bytes = new Uint8Array(body.length + 4)
   bytes.set(body)
-  new DataView(bytes.buffer).setUint32(body.length, sumBytes(sumStart, body))
+  new DataView(bytes.buffer).setUint32(body.length, updateChecksum(initialChecksum, body))
   return bytes
 }
 

@@ -1,27 +1,27 @@
 import t from 'tap'
-import { identify, isName, nameBytesMax } from '../../lib/gossip/identity.js'
+import { getIdentity, isPeerName, maxNameBytes } from '../../lib/gossip/identity.js'
 import { nameOf } from './fixtures/members.js'
 
 t.test('each pair of name and incarnation has its own 48-bit id', async (t) => {
   const ids = new Set<number>()
   for (let i = 0; i < 200; i++) {
     for (const incarnation of [1, 2, 2 ** 32, 2 ** 32 + 1, 1_800_000_000_000])
-      ids.add(identify(nameOf(i), incarnation).id)
+      ids.add(getIdentity(nameOf(i), incarnation).id)
   }
   t.equal(ids.size, 1_000)
   for (const id of ids) if (!Number.isSafeInteger(id) || id < 0 || id >= 2 ** 48) t.fail(String(id))
 })
 
 t.test('the position on the rings depends only on the name', async (t) => {
-  const [a, b] = [identify(nameOf(1), 1), identify(nameOf(1), 2)]
-  t.same(a.places, b.places)
-  t.not(a.places[0], a.places[1])
+  const [a, b] = [getIdentity(nameOf(1), 1), getIdentity(nameOf(1), 2)]
+  t.same(a.positions, b.positions)
+  t.not(a.positions[0], a.positions[1])
 })
 
 t.test('the two rings have different orders', async (t) => {
   const order = (ring: 0 | 1): string[] =>
-    Array.from({ length: 20 }, (_, i) => identify(nameOf(i), 1))
-      .sort((a, b) => a.places[ring] - b.places[ring])
+    Array.from({ length: 20 }, (_, i) => getIdentity(nameOf(i), 1))
+      .sort((a, b) => a.positions[ring] - b.positions[ring])
       .map(({ name }) => name)
   t.not(order(0).join(), order(1).join())
 })
@@ -34,12 +34,12 @@ t.test('isName accepts addresses', async (t) => {
     '[::1]:9000',
     '[fe80::1%eth0]:80'.replace('eth0', 'a0'),
   ]) {
-    t.ok(isName(name), name)
+    t.ok(isPeerName(name), name)
   }
 })
 
 t.test('isName rejects everything else', async (t) => {
-  const long = `${'a'.repeat(nameBytesMax)}:1`
+  const long = `${'a'.repeat(maxNameBytes)}:1`
   for (const name of [
     '',
     ':',
@@ -63,6 +63,6 @@ t.test('isName rejects everything else', async (t) => {
     long,
     `${'a.'.repeat(127)}a:1`,
   ]) {
-    t.notOk(isName(name), JSON.stringify(name))
+    t.notOk(isPeerName(name), JSON.stringify(name))
   }
 })

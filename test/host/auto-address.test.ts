@@ -3,7 +3,7 @@ import t from 'tap'
 import { findOwnAddress } from '../../lib/host/auto-address.js'
 import { SeedAddresses } from '../../lib/host/seed-addresses.js'
 import { type SeedFunction, Telepathine } from '../../lib/index.js'
-import { familyOf } from '../../lib/net/address/address.js'
+import { ipFamily } from '../../lib/net/address/address.js'
 import type { Engine } from '../../lib/queue/engine.js'
 import { Queue } from '../../lib/queue/queue.js'
 import { withoutInterfaces } from '../fixtures/machine.js'
@@ -19,7 +19,7 @@ const bridged = ['127.0.0.1', '172.17.0.1', '10.0.0.5', 'fe80::1', 'fd00::5']
 function search(given: string[] | SeedFunction, { own = bridged, bind = 'auto', listed = [] as string[] } = {}) {
   const world = new World()
   const seeds = new SeedAddresses({})
-  seeds.give(given)
+  seeds.setInitial(given)
   const stop = new AbortController()
   const addressesOf = async (host: string): Promise<string[]> => {
     if (host === 'silent') return new Promise(() => undefined)
@@ -35,7 +35,8 @@ function search(given: string[] | SeedFunction, { own = bridged, bind = 'auto', 
     signal: stop.signal,
     local: {
       all: () => own,
-      sourceOf: async ({ host }) => own.findLast((each) => familyOf(each) === familyOf(host) && each !== '127.0.0.1'),
+      sourceAddressFor: async ({ host }) =>
+        own.findLast((each) => ipFamily(each) === ipFamily(host) && each !== '127.0.0.1'),
     },
   })
   const result = found.catch((error: Error & { code: string }) => `${error.code}: ${error.message}`)
@@ -45,7 +46,7 @@ function search(given: string[] | SeedFunction, { own = bridged, bind = 'auto', 
 t.test('without a list of interfaces, the address is the source of the route to a seed', async (t) => {
   withoutInterfaces(t)
   const seeds = new SeedAddresses({})
-  seeds.give([':9001'])
+  seeds.setInitial([':9001'])
   const { signal } = new AbortController()
   const deps = { seeds, transport: {}, clock: new World().clock, bind: 'auto', port: 9_000, signal }
   t.equal(await findOwnAddress(deps), '127.0.0.1')

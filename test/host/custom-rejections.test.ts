@@ -1,6 +1,6 @@
 import t from 'tap'
-import { kindOf } from '../../lib/common/pure/rejection-cause.js'
-import { causeOfCustomRejection } from '../../lib/host/custom-rejections.js'
+import { toRejectionKind } from '../../lib/common/pure/rejection-cause.js'
+import { inferRejectionCause } from '../../lib/host/custom-rejections.js'
 
 t.test('the reasons of a custom transport get their kinds, also if they quote misleading names', async (t) => {
   const reasons = {
@@ -30,6 +30,6 @@ t.test('the reasons of a custom transport get their kinds, also if they quote mi
     malformed: ['ends too early', 'unknown kind of message', 'not a peer name', 'malformed hello', 'anything else'],
   }
   for (const [kind, texts] of Object.entries(reasons)) {
-    for (const reason of texts) t.equal(kindOf(causeOfCustomRejection(reason)), kind, reason)
+    for (const reason of texts) t.equal(toRejectionKind(inferRejectionCause(reason)), kind, reason)
   }
 })

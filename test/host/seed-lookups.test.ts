@@ -101,9 +101,9 @@ t.test('a peer with a host name counts as listed by a name with several addresse
         clock: new World({ seed: 1 }).addMachine().boot(),
         isLive: () => false,
         isJoined: () => false,
-        busy: () => {},
-        found: (_, addresses) => resolve(addresses),
-      }).follow('peers:9000')
+        setBusy: () => {},
+        onAddresses: (_, addresses) => resolve(addresses),
+      }).watch('peers:9000')
     })
   t.strictSame(await listed(['10.0.0.1']), ['10.0.0.1:9000'])
   t.strictSame(await listed(['10.0.0.1', '10.0.0.2']), ['10.0.0.1:9000', '10.0.0.2:9000', 'pod-1:9000'])
@@ -154,9 +154,9 @@ t.test('a named seed that returns at a new address copies the cluster, while dia
 
 t.test('seeds may have spaces and line ends around them', async (t) => {
   const seeds = new SeedAddresses({})
-  seeds.give([' :1', 'localhost:2\r\n', '\uFEFF\t[::1]:3 '])
+  seeds.setInitial([' :1', 'localhost:2\r\n', '\uFEFF\t[::1]:3 '])
   t.strictSame([seeds.all(), seeds.hasHostName], [['127.0.0.1:1', 'localhost:2', '[::1]:3'], false])
-  seeds.give(() => [' web:4\r'])
-  t.strictSame([await seeds.call(), seeds.hasHostName], [['web:4'], true])
+  seeds.setInitial(() => [' web:4\r'])
+  t.strictSame([await seeds.callFunction(), seeds.hasHostName], [['web:4'], true])
   t.throws(() => seeds.add('web :4'), { code: 'ERR_ADDRESS' })
 })

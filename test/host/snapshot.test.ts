@@ -23,10 +23,10 @@ t.test('reads what it wrote, and leaves no temporary file', async (t) => {
 t.test('writes several changes at once, within 3 seconds', async (t) => {
   let writes = 0
   const { snapshot, world, file } = snapshotIn(t.testdir(), () => ({ incarnation: ++writes, peers: [] }))
-  snapshot.touch()
-  snapshot.touch()
+  snapshot.scheduleWrite()
+  snapshot.scheduleWrite()
   await world.run(100)
-  snapshot.touch()
+  snapshot.scheduleWrite()
   t.notOk(existsSync(file))
   await world.run(2_400)
   await snapshot.flush()

@@ -1,7 +1,7 @@
 import t from 'tap'
 import type { ErrorCode } from '../../lib/common/errors.js'
 import { TelepathineError } from '../../lib/index.js'
-import { refusalAfterChange, refusalOf, Refusal } from '../../lib/http/errors.js'
+import { toNonRetryableError, toHTTPError, HTTPError } from '../../lib/http/errors.js'
 import { CallError, RemoteError } from '../../lib/work/errors.js'
 
 const remote = (code?: string) => {
@@ -30,7 +30,7 @@ const statuses: readonly (readonly [ErrorCode, number])[] = [
 
 for (const [code, status] of statuses) {
   t.test(`${code} is ${status}`, async (t) => {
-    const refusal = refusalOf(new TelepathineError(code, 'so it is'))
+    const refusal = toHTTPError(new TelepathineError(code, 'so it is'))
     t.match(refusal, { status, code, message: 'so it is' })
     t.equal('retry-after' in refusal.headers, [429, 503].includes(status), 'only temporary errors have Retry-After')
     t.strictSame(refusal.body, { code, message: 'so it is' })
@@ -39,7 +39,7 @@ for (const [code, status] of statuses) {
 
 t.test('the answer contains the error that a handler threw', async (t) => {
   const cause = remote('E_A')
-  const refusal = refusalOf(new CallError('ERR_HANDLER', 'x', { peer: 'b:1', maybeExecuted: true, cause }))
+  const refusal = toHTTPError(new CallError('ERR_HANDLER', 'x', { peer: 'b:1', maybeExecuted: true, cause }))
   t.equal(refusal.status, 500)
   t.strictSame(refusal.body, {
     code: 'ERR_HANDLER',
@@ -52,33 +52,33 @@ t.test('the answer contains the error that a handler threw', async (t) => {
 })
 
 t.test('ERR_VALUE from a handler is 422', async (t) => {
-  const refusal = refusalOf(new CallError('ERR_HANDLER', 'x', { peer: 'b:1', cause: remote('ERR_VALUE') }))
+  const refusal = toHTTPError(new CallError('ERR_HANDLER', 'x', { peer: 'b:1', cause: remote('ERR_VALUE') }))
   t.match(refusal, { status: 422, code: 'ERR_HANDLER', message: 'no' })
 })
 
 t.test('the answer names a lost worker, and a busy one sets Retry-After', async (t) => {
-  const lost = refusalOf(new CallError('ERR_PEER_LOST', 'gone', { peer: 'b:1', maybeExecuted: true }))
+  const lost = toHTTPError(new CallError('ERR_PEER_LOST', 'gone', { peer: 'b:1', maybeExecuted: true }))
   t.match(lost, { status: 502, body: { peer: 'b:1', maybeExecuted: true } })
-  t.strictSame(refusalOf(new CallError('ERR_BUSY', 'x', { retryAfterMs: 2_500 })).headers, { 'retry-after': '3' })
+  t.strictSame(toHTTPError(new CallError('ERR_BUSY', 'x', { retryAfterMs: 2_500 })).headers, { 'retry-after': '3' })
 })
 
 t.test('errors without a code are 500 without details; refusals are unchanged', async (t) => {
-  t.match(refusalOf(new Error('secret')), { status: 500, code: 'ERR_INTERNAL', message: /^internal error/ })
-  t.match(refusalOf('nothing'), { status: 500 })
-  const refusal = new Refusal(418, 'X', 'y')
-  t.equal(refusalOf(refusal), refusal)
+  t.match(toHTTPError(new Error('secret')), { status: 500, code: 'ERR_INTERNAL', message: /^internal error/ })
+  t.match(toHTTPError('nothing'), { status: 500 })
+  const refusal = new HTTPError(418, 'X', 'y')
+  t.equal(toHTTPError(refusal), refusal)
 })
 
 t.test('a request that may have run gets 502 in place of a status that invites a retry', async (t) => {
   for (const code of ['ERR_STOPPED', 'ERR_DRAINING', 'ERR_OVERLOAD', 'ERR_BUSY', 'ERR_NO_WORKER'] as const) {
-    const { status, headers, body } = refusalOf(new CallError(code, 'x', { maybeExecuted: true }))
+    const { status, headers, body } = toHTTPError(new CallError(code, 'x', { maybeExecuted: true }))
     t.strictSame([status, headers, body], [502, {}, { code, message: 'x', maybeExecuted: true }])
   }
 })
 
 t.test('ERR_QUEUE is 503 only if nothing of the request was sent', async (t) => {
   const unsent = Object.assign(new TelepathineError('ERR_QUEUE', 'x'), { maybeExecuted: false })
-  t.equal(refusalOf(unsent).status, 503)
-  t.match(refusalOf(new TelepathineError('ERR_QUEUE', 'x')), { status: 502, code: 'ERR_QUEUE' })
-  t.match(refusalAfterChange(unsent), { status: 502, code: 'ERR_QUEUE' })
+  t.equal(toHTTPError(unsent).status, 503)
+  t.match(toHTTPError(new TelepathineError('ERR_QUEUE', 'x')), { status: 502, code: 'ERR_QUEUE' })
+  t.match(toNonRetryableError(unsent), { status: 502, code: 'ERR_QUEUE' })
 })

@@ -3,7 +3,7 @@ import { connect, createServer, type AddressInfo, type Socket } from 'node:net'
 import t, { type Test } from 'tap'
 import type { Exchange } from '../../lib/http/exchange.js'
 import { Gateway } from '../../lib/http/gateway.js'
-import { Routes, type Route } from '../../lib/http/routes.js'
+import { RouteTable, type Route } from '../../lib/http/routes.js'
 import { until } from '../fixtures/until.js'
 import { virtualTime } from '../fixtures/virtual-time.js'
 import { ask } from './fixtures/ask.js'
@@ -15,8 +15,8 @@ async function gatewayFor(
   route: Partial<Route>,
   limits: { headersMs?: number; idleMs?: number; path?: string } = {},
 ) {
-  const routes = new Routes()
-  routes.add([{ method: 'POST', path: '/x', writes: false, summary: '', answer: (e) => e.empty(204), ...route }])
+  const routes = new RouteTable()
+  routes.add([{ method: 'POST', path: '/x', writes: false, summary: '', handler: (e) => e.empty(204), ...route }])
   const gateway = new Gateway({
     routes,
     maxBodyBytes: 1_000,
@@ -38,7 +38,7 @@ async function gatewayFor(
 }
 
 t.test('a JSON body is read in every encoding of HTTP, up to its maximum size', async (t) => {
-  const echo = await gatewayFor(t, { answer: async (e) => e.json(200, await e.body()) })
+  const echo = await gatewayFor(t, { handler: async (e) => e.json(200, await e.body()) })
   t.match(await ask(echo, '/x', { method: 'POST', json: { a: [1] } }), { status: 200, json: { a: [1] } })
   const json = { 'content-type': 'application/json; charset=utf-8' }
   const post = { method: 'POST', headers: json }
@@ -70,7 +70,7 @@ t.test('unknown routes, methods, hosts and targets have their own status', async
 
 t.test('an internal error reveals no details', async (t) => {
   const gateway = await gatewayFor(t, {
-    answer: () => {
+    handler: () => {
       throw new Error('secret of /home/user')
     },
   })
@@ -85,7 +85,7 @@ t.test('a lost connection aborts the signal of the exchange', async (t) => {
   let begun: (() => void) | undefined
   const asked = new Promise<void>((resolve) => (begun = resolve))
   const gateway = await gatewayFor(t, {
-    answer: (exchange) => {
+    handler: (exchange) => {
       exchange.signal.addEventListener('abort', () => aborted?.())
       begun?.()
     },
@@ -101,7 +101,7 @@ t.test('a lost connection aborts the signal of the exchange', async (t) => {
 t.test('a complete answer does not abort the signal of the exchange', async (t) => {
   const closed = new EventEmitter()
   const gateway = await gatewayFor(t, {
-    answer: (exchange) => {
+    handler: (exchange) => {
       exchange.response.on('close', () => closed.emit('close', exchange.signal.aborted))
       exchange.empty(204)
     },
@@ -148,7 +148,7 @@ t.test('incomplete headers are answered with 408', async (t) => {
 })
 
 t.test('a client that is refused while it sends receives the answer', async (t) => {
-  const gateway = await gatewayFor(t, { answer: async (e) => e.json(200, await e.body()) })
+  const gateway = await gatewayFor(t, { handler: async (e) => e.json(200, await e.body()) })
   // The gateway discards a body for a limited time, which a busy machine can exceed.
   virtualTime(t)
   for (const length of ['Content-Length: 33554432', 'Transfer-Encoding: chunked']) {
@@ -166,8 +166,8 @@ t.test('a client that is refused while it sends receives the answer', async (t) 
 })
 
 long('a client that does not read its answer is closed', async (t) => {
-  const answer: Route['answer'] = (exchange) => exchange.send(200, 'text/plain', 'x'.repeat(64 << 20))
-  const { server, port } = await gatewayFor(t, { answer }, { idleMs: 50 })
+  const handler: Route['handler'] = (exchange) => exchange.send(200, 'text/plain', 'x'.repeat(64 << 20))
+  const { server, port } = await gatewayFor(t, { handler }, { idleMs: 50 })
   const closed = once(server, 'connection').then(([accepted]) => once(accepted as Socket, 'close'))
   const socket = connect(port, '127.0.0.1').pause()
   t.teardown(() => socket.destroy())
@@ -180,7 +180,7 @@ t.test('a client that waits for a slow answer stays connected', async (t) => {
   const gateway = await gatewayFor(
     t,
     {
-      answer: async (exchange) => {
+      handler: async (exchange) => {
         await new Promise((resolve) => setTimeout(resolve, 200))
         exchange.empty(204)
       },
@@ -201,7 +201,7 @@ t.test('an invalid request is answered with 400 and closes the connection', asyn
 
 t.test('a pipelined upgrade closes the connection after the pending answer', async (t) => {
   const asked = new EventEmitter()
-  const { port } = await gatewayFor(t, { method: 'GET', answer: (exchange) => void asked.emit('asked', exchange) })
+  const { port } = await gatewayFor(t, { method: 'GET', handler: (exchange) => void asked.emit('asked', exchange) })
   const said: string[] = []
   const socket = connect(port, '127.0.0.1').on('data', (data) => said.push(String(data)))
   const host = 'Host: 127.0.0.1\r\n'
@@ -218,7 +218,7 @@ t.test('close() lets a pending request finish and answers 503 to later ones', as
   let begun: (() => void) | undefined
   const asked = new Promise<void>((resolve) => (begun = resolve))
   const { gateway, port } = await gatewayFor(t, {
-    answer: (exchange) => {
+    handler: (exchange) => {
       finish = () => exchange.empty(204)
       begun?.()
     },
@@ -252,7 +252,7 @@ t.test('only health checks are answered with a foreign host or without one', asy
 })
 
 t.test('an upgrade to another protocol than WebSocket is ignored, and the body read', async (t) => {
-  const { port } = await gatewayFor(t, { answer: async (e) => e.json(200, await e.body()) })
+  const { port } = await gatewayFor(t, { handler: async (e) => e.json(200, await e.body()) })
   const head = 'Host: localhost\r\nContent-Type: application/json\r\nContent-Length: 8\r\n'
   const upgrade = 'Connection: Upgrade, HTTP2-Settings, close\r\nUpgrade: h2c\r\nHTTP2-Settings: AAEAAEAA\r\n'
   const answer = await raw(port, `POST /x HTTP/1.1\r\n${head}${upgrade}\r\n"a task"`)
@@ -276,7 +276,7 @@ t.test('a WebSocket request with a body is refused, however much of the body has
 })
 
 t.test('the host in an absolute target replaces the header', async (t) => {
-  const { port } = await gatewayFor(t, { method: 'GET', answer: (e) => e.json(200, e.query('q')) })
+  const { port } = await gatewayFor(t, { method: 'GET', handler: (e) => e.json(200, e.query('q')) })
   const rest = 'HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n'
   t.match(await raw(port, `GET http://localhost:${port}/x?q=1 ${rest}`), /^HTTP\/1\.1 200[^]*"1"/)
   t.match(await raw(port, `GET http://evil.example/x ${rest}`), /^HTTP\/1\.1 403/)
@@ -292,7 +292,7 @@ t.test('an idle connection stays open longer than in load balancers', async (t) 
 })
 
 t.test('routes can begin below a path', async (t) => {
-  const port = await gatewayFor(t, { answer: (e) => e.send(200, 'text/plain', e.root) }, { path: '/my/cluster' })
+  const port = await gatewayFor(t, { handler: (e) => e.send(200, 'text/plain', e.root) }, { path: '/my/cluster' })
   t.match(await ask(port, '/my/cluster/x', { method: 'POST' }), { status: 200, text: '/my/cluster' })
   t.match(await ask(port, '/my/cluster'), { status: 308, headers: { location: './cluster/' } })
   for (const path of ['/x', '/my/clusters/x', '/']) t.match(await ask(port, path, { method: 'POST' }), { status: 404 })

@@ -1,6 +1,6 @@
 import type { IncomingMessage } from 'node:http'
 import t from 'tap'
-import { Refusal } from '../../lib/http/errors.js'
+import { HTTPError } from '../../lib/http/errors.js'
 import { Guard, type GuardOptions } from '../../lib/http/guard.js'
 
 const local: GuardOptions = { token: undefined, private: false, hosts: ['peer.example'], isLocal: true }
@@ -11,12 +11,12 @@ function asking(headers: Readonly<Record<string, string>>, localAddress = '127.0
   return { headers, socket: { localAddress } } as unknown as IncomingMessage
 }
 
-function refusalOf(check: () => void): Refusal | undefined {
+function refusalOf(check: () => void): HTTPError | undefined {
   try {
     check()
     return undefined
   } catch (error) {
-    if (error instanceof Refusal) return error
+    if (error instanceof HTTPError) return error
     throw error
   }
 }

@@ -6,18 +6,18 @@ import fc from 'fast-check'
 import t, { type Test } from 'tap'
 import { Exchange } from '../../lib/http/exchange.js'
 import { toJSON } from '../../lib/http/json.js'
-import { listPieces, listsPieces, objectPieces, type Pieces } from '../../lib/http/json-pieces.js'
-import { portOf } from '../../lib/peer/port.js'
+import { arrayChunks, arrayRecordChunks, objectChunks, type JSONChunks } from '../../lib/http/json-pieces.js'
+import { getPeerPort } from '../../lib/peer/port.js'
 import { holds } from '../fixtures/holds.js'
 import { until } from '../fixtures/until.js'
 import { ask, served } from './fixtures/ask.js'
 
 /** A server that answers each request with pieces. */
-async function answering(t: Test, pieces: () => Pieces) {
+async function answering(t: Test, pieces: () => JSONChunks) {
   const answers: { exchange: Exchange; ended: Promise<void> }[] = []
   const server = createServer((request, response) => {
     const exchange = new Exchange(request, response, { path: new Map(), query: new URLSearchParams() }, 0)
-    answers.push({ exchange, ended: exchange.jsonInPieces(pieces()) })
+    answers.push({ exchange, ended: exchange.streamJSON(pieces()) })
   })
   await once(server.listen(0, '127.0.0.1'), 'listening')
   t.teardown(() => void server.close())
@@ -35,9 +35,9 @@ t.test('the pieces of a value are its JSON text, with the names in the order of 
   holds(
     fc.property(fc.string(), fc.array(fc.tuple(name, list)), (title, pairs) => {
       const lists = new Map(pairs)
-      const pieces = listsPieces([...lists.keys(), 'a name that has left'], (each) => lists.get(each) ?? [])
+      const pieces = arrayRecordChunks([...lists.keys(), 'a name that has left'], (each) => lists.get(each) ?? [])
       const whole = toJSON({ title, names: Object.fromEntries(lists) })
-      return [...objectPieces({ title }, 'names', pieces)].join('') === whole
+      return [...objectChunks({ title }, 'names', pieces)].join('') === whole
     }),
   )
 })
@@ -51,7 +51,7 @@ t.test('a large answer takes many turns, also while it adds no text', async (t) 
       yield i % 30_000 === 0 ? 'x' : undefined
     }
   }
-  const server = await answering(t, () => listPieces(items()))
+  const server = await answering(t, () => arrayChunks(items()))
   t.equal((await ask(server, '/')).text, '["x","x"]\n')
   t.ok(perTurn.length >= 6 && Math.max(...perTurn) <= 8_192, perTurn.join())
 })
@@ -59,7 +59,7 @@ t.test('a large answer takes many turns, also while it adds no text', async (t) 
 t.test('a large answer waits for its client, and ends when that disconnects', async (t) => {
   let count = 0
   let isClosed = false
-  function* endless(): Pieces {
+  function* endless(): JSONChunks {
     try {
       for (; ; count++) yield 'x'.repeat(100_000)
     } finally {
@@ -107,7 +107,7 @@ t.test('a walk yields each lasting key once and ends, although keys come and go 
   const keys = ['\0first', ...Array.from({ length: 20 }, (_, i) => `key ${i}`)]
   for (const key of keys) peer.set(key, 1)
   const walked: string[] = []
-  for (const key of portOf(peer).state.walkKeys(peer.name)) {
+  for (const key of getPeerPort(peer).state.walkKeys(peer.name)) {
     if (key === undefined) continue
     walked.push(key)
     peer.delete(key)

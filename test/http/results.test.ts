@@ -1,11 +1,11 @@
 import sinon from 'sinon'
 import t from 'tap'
-import { Results } from '../../lib/http/results.js'
+import { AsyncResults } from '../../lib/http/results.js'
 
 const gone = { code: 'ERR_KEY' }
 
 t.test('a result is kept under a random token until it is removed', async (t) => {
-  const results = new Results()
+  const results = new AsyncResults()
   const [a, b] = [results.add(() => undefined), results.add(() => undefined)]
   t.match(a.token, /^[\w-]{24}$/)
   t.not(a.token, b.token)
@@ -21,7 +21,7 @@ t.test('a result is kept under a random token until it is removed', async (t) =>
 })
 
 t.test('beyond 1,000 results, the oldest finished one is dropped, and pending tasks stay', async (t) => {
-  const results = new Results()
+  const results = new AsyncResults()
   const all = Array.from({ length: 1_000 }, () => results.add(() => undefined))
   t.throws(() => results.add(() => undefined), { code: 'ERR_OVERLOAD' })
   const [first, second, third] = all
@@ -36,7 +36,7 @@ t.test('beyond 1,000 results, the oldest finished one is dropped, and pending ta
 })
 
 t.test('beyond 64 MiB, the oldest results are dropped', async (t) => {
-  const results = new Results()
+  const results = new AsyncResults()
   const text = 'x'.repeat(30 << 20)
   const all = Array.from({ length: 3 }, () => results.add(() => undefined))
   for (const result of all) results.settle(result, 200, text)
@@ -54,7 +54,7 @@ t.test('beyond 64 MiB, the oldest results are dropped', async (t) => {
 t.test('a result expires 10 minutes after its task has finished', async (t) => {
   const clock = sinon.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
   t.teardown(() => clock.restore())
-  const results = new Results()
+  const results = new AsyncResults()
   const [pending, finished] = [results.add(() => undefined), results.add(() => undefined)]
   clock.tick(1_000)
   results.settle(finished, 200, '1')
@@ -67,7 +67,7 @@ t.test('a result expires 10 minutes after its task has finished', async (t) => {
 })
 
 t.test('close() cancels pending tasks', async (t) => {
-  const results = new Results()
+  const results = new AsyncResults()
   const cancelled: string[] = []
   const [done, running] = [results.add(() => cancelled.push('done')), results.add(() => cancelled.push('running'))]
   results.settle(done, 200, '')

@@ -1,18 +1,18 @@
 import t from 'tap'
-import { Routes, routesOf, type Route } from '../../lib/http/routes.js'
+import { RouteTable, routesOf, type Route } from '../../lib/http/routes.js'
 import { Telepathine } from '../../lib/index.js'
-import { portOf } from '../../lib/peer/port.js'
+import { getPeerPort } from '../../lib/peer/port.js'
 
 const route = (method: Route['method'], path: string): Route => ({
   method,
   path,
   writes: false,
   summary: '',
-  answer: () => undefined,
+  handler: () => undefined,
 })
 
 t.test('a path is matched to its route and parameters', async (t) => {
-  const routes = new Routes()
+  const routes = new RouteTable()
   const [get, put, app, dotted] = [
     route('GET', '/state/:key*'),
     route('PUT', '/state/:key*'),
@@ -36,7 +36,7 @@ t.test('a path is matched to its route and parameters', async (t) => {
 })
 
 t.test('routes can be removed, and belong to one peer', async (t) => {
-  const [one, other] = [portOf(new Telepathine(1)), portOf(new Telepathine(2))]
+  const [one, other] = [getPeerPort(new Telepathine(1)), getPeerPort(new Telepathine(2))]
   const off = routesOf(one).add([route('GET', '/x')])
   t.equal(routesOf(one).all.length, 1)
   t.equal(routesOf(other).all.length, 0)

@@ -1,10 +1,10 @@
 import sinon from 'sinon'
 import t from 'tap'
 import { encodeValue } from '../../lib/common/codec/values.js'
-import { headBytes } from '../../lib/gossip/tables/record.js'
+import { recordHeaderBytes } from '../../lib/gossip/tables/record.js'
 import type { Telepathine, TelepathineOptions } from '../../lib/index.js'
-import { Shared } from '../../lib/maps/shared.js'
-import { portOf } from '../../lib/peer/port.js'
+import { SharedRegistry } from '../../lib/maps/shared.js'
+import { getPeerPort } from '../../lib/peer/port.js'
 import { Simulation } from '../../simulation/index.js'
 
 const maxSharedBytes = 1 << 16
@@ -161,7 +161,7 @@ t.test('with counterHandoff, a lone job is warned as soon as it has joined', asy
 t.test('the warning is logged once, and counted every two minutes until the shares are deleted', async (t) => {
   const { sim, warnings } = await start(2)
   const peer = sim.peers[0]!
-  const counted = sinon.spy(portOf(peer).problems, 'count')
+  const counted = sinon.spy(getPeerPort(peer).problems, 'count')
   const count = () => counted.args.filter(([{ subject }]) => subject === 'counter shares').length
   await restartUntilWarned({ sim, warnings })
   await sim.run(110_000)
@@ -188,9 +188,9 @@ t.test('deleted shares and counters with a single share cause no warning', async
 t.test('a single counter causes a warning at 50,000 shares', async (t) => {
   const { sim, warnings } = await start(1, { maxSharedBytes: 256 << 20 })
   const peer = sim.peers[0]!
-  const { tables } = portOf(peer).owned(Shared)!
+  const { tables } = getPeerPort(peer).getInstance(SharedRegistry)!
   const table = tables.create('C', 'visits')
-  for (let i = 1; i < 50_000; i++) tables.write(table, `process ${i}`, encodeValue(1, 64, headBytes), undefined)
+  for (let i = 1; i < 50_000; i++) tables.write(table, `process ${i}`, encodeValue(1, 64, recordHeaderBytes), undefined)
   await sim.run(checkMs)
   t.strictSame(warnings, [])
   peer.counter('visits').add()

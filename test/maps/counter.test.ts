@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict'
 import t from 'tap'
 import { type Counter, Telepathine } from '../../lib/index.js'
-import { portOf } from '../../lib/peer/port.js'
-import { Stamps } from '../../lib/peer/stamps.js'
+import { getPeerPort } from '../../lib/peer/port.js'
+import { HybridLogicalClock } from '../../lib/peer/stamps.js'
 import { encodeValue } from '../../lib/common/codec/values.js'
-import { sharesMax } from '../../lib/maps/share-sums.js'
-import { headBytes, setFlags } from '../../lib/gossip/tables/record.js'
+import { maxShares } from '../../lib/maps/share-sums.js'
+import { recordHeaderBytes, setFlags } from '../../lib/gossip/tables/record.js'
 import { pick, seededRandom } from '../../lib/common/pure/random.js'
 import { ExactSum } from '../../lib/maps/exact-sum.js'
-import { Shared } from '../../lib/maps/shared.js'
+import { SharedRegistry } from '../../lib/maps/shared.js'
 import { collectGarbage } from '../fixtures/garbage.js'
 import { World } from '../fixtures/world.js'
 import { long } from '../fixtures/long.js'
@@ -48,16 +48,16 @@ long('after 100,000 processes, a counter refuses new ones and goes on for the ot
   const world = new World(1)
   const [a, b, c] = (await world.cluster(3)) as [Telepathine, Telepathine, Telepathine]
   a.counter('served').add()
-  const record = Uint8Array.from(encodeValue(1, 64, headBytes))
-  new Stamps(() => 1).write(record)
+  const record = Uint8Array.from(encodeValue(1, 64, recordHeaderBytes))
+  new HybridLogicalClock(() => 1).write(record)
   setFlags(record, 0)
-  for (let i = 1; i < sharesMax; i++) portOf(c).advertise(`Cserved\0${i}`, record)
-  await world.until(() => [a, b].every((peer) => peer.counter('served').value === sharesMax))
+  for (let i = 1; i < maxShares; i++) getPeerPort(c).advertise(`Cserved\0${i}`, record)
+  await world.until(() => [a, b].every((peer) => peer.counter('served').value === maxShares))
   t.throws(() => b.counter('served').add(), { code: 'ERR_TOO_LARGE' })
   a.counter('served').add()
   b.counter('other').add()
   await world.run(50)
-  t.strictSame([b.counter('served').value, a.counter('other').value], [sharesMax + 1, 1])
+  t.strictSame([b.counter('served').value, a.counter('other').value], [maxShares + 1, 1])
   await world.stop()
 })
 
@@ -109,7 +109,7 @@ t.test('a deleted counter reads 0 everywhere, and begins again', async (t) => {
 
 t.test('a counter with many shares keeps its exact sum, also without its handle', async (t) => {
   const peer = new Telepathine(0)
-  const { tables } = portOf(peer).owned(Shared) as Shared
+  const { tables } = getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry
   const table = tables.create('C', 'sum')
   const shares = new Map<number, number>()
   const random = seededRandom(1)
@@ -123,7 +123,7 @@ t.test('a counter with many shares keeps its exact sum, also without its handle'
       tables.delete(table, `${origin}`)
       shares.delete(origin)
     } else {
-      tables.write(table, `${origin}`, encodeValue(share, 64, headBytes), undefined)
+      tables.write(table, `${origin}`, encodeValue(share, 64, recordHeaderBytes), undefined)
       shares.set(origin, share)
     }
     const { value } = [...shares.values()].reduce((sum, each) => sum.add(each), new ExactSum())

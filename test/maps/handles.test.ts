@@ -1,8 +1,8 @@
 import type { EventEmitter } from 'node:events'
 import t from 'tap'
 import { Telepathine } from '../../lib/index.js'
-import { Shared } from '../../lib/maps/shared.js'
-import { portOf } from '../../lib/peer/port.js'
+import { SharedRegistry } from '../../lib/maps/shared.js'
+import { getPeerPort } from '../../lib/peer/port.js'
 import { collectGarbage } from '../fixtures/garbage.js'
 import { World } from '../fixtures/world.js'
 
@@ -11,7 +11,8 @@ const eventOf = { map: 'change', counter: 'change', presence: 'join' }
 const ignore = (): void => undefined
 const open = (peer: Telepathine, kind: (typeof kinds)[number], name: string) =>
   (peer[kind] as (name: string) => EventEmitter & { name: string })(name)
-const storeOf = (peer: Telepathine) => (portOf(peer).owned(Shared) as Shared).tables.peer.gossip.tables
+const storeOf = (peer: Telepathine) =>
+  (getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry).tables.peer.gossip.tables
 const tablesOf = (peer: Telepathine): string[] => [...storeOf(peer).all()].map(({ name }) => name).filter(Boolean)
 
 /** Uses a handle, and keeps no reference to it. */
@@ -175,7 +176,7 @@ t.test('a write to a freed map wins over its forgotten deletion from a clock tha
   await world.until(() => tablesOf(peer).length > 0)
   const stamp = (): number => {
     const table = storeOf(peer).known('M', 'm')!
-    return table.stampAt(table.find('k'))
+    return table.timestampAt(table.find('k'))
   }
   const deleted = stamp()
   await world.run(21_000)

@@ -1,14 +1,14 @@
 import t from 'tap'
 import { Telepathine } from '../../lib/index.js'
-import { Shared } from '../../lib/maps/shared.js'
-import { portOf } from '../../lib/peer/port.js'
+import { SharedRegistry } from '../../lib/maps/shared.js'
+import { getPeerPort } from '../../lib/peer/port.js'
 import { warningsOf } from '../fixtures/warnings.js'
 
 /** A peer with these counters, and their tables. */
 function withCounters(...names: string[]) {
   const peer = new Telepathine(0)
   for (const name of names) peer.counter(name).add()
-  const shared = portOf(peer).owned(Shared) as Shared
+  const shared = getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry
   return { peer, shared, tables: [...shared.tables.peer.gossip.tables.ofKind('C')] }
 }
 

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { entityFamilies } from '../../lib/metrics/entities.js'
-import { expose } from '../../lib/metrics/exposition.js'
+import { renderMetrics } from '../../lib/metrics/exposition.js'
 import { Families } from '../../lib/metrics/families.js'
 import { lint, parse } from './fixtures/exposition.js'
 
@@ -9,7 +9,7 @@ async function exposed(count: number): Promise<string[]> {
   const stats = { open: 4, waiting: 3, listeners: 2, shards: 1 }
   const families = new Families()
   families.add(entityFamilies(() => new Map(Array.from({ length: count }, (_, i) => [`type${i}`, () => stats]))))
-  const { text } = await expose(families, false)
+  const { text } = await renderMetrics(families, false)
   t.strictSame(parse(text).flatMap(lint), [])
   return text.split('\n').filter((line) => line.startsWith('telepathine_'))
 }

@@ -2,10 +2,10 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { register as globalRegistry } from 'prom-client'
 import t from 'tap'
-import { appFamilies } from '../../lib/apps/metrics.js'
+import { createAppMetrics } from '../../lib/apps/metrics.js'
 import { Distribution } from '../../lib/common/pure/distribution.js'
 import { entityFamilies } from '../../lib/metrics/entities.js'
-import { expose } from '../../lib/metrics/exposition.js'
+import { renderMetrics } from '../../lib/metrics/exposition.js'
 import { counter, Families, histogram, type Family } from '../../lib/metrics/families.js'
 import { EventLoopMonitor } from '../../lib/metrics/event-loop.js'
 import { peerFamilies } from '../../lib/metrics/peer.js'
@@ -13,8 +13,8 @@ import { problemFamilies } from '../../lib/metrics/problems.js'
 import { queueFamilies } from '../../lib/metrics/queue.js'
 import { sharedFamilies } from '../../lib/metrics/shared.js'
 import { workFamilies } from '../../lib/metrics/work.js'
-import { portOf } from '../../lib/peer/port.js'
-import { Shared } from '../../lib/maps/shared.js'
+import { getPeerPort } from '../../lib/peer/port.js'
+import { SharedRegistry } from '../../lib/maps/shared.js'
 import { MessageRouter } from '../../lib/work/wire/message-router.js'
 import { Crew } from '../work/fixtures/crew.js'
 import { lint, parse, type Exposed } from './fixtures/exposition.js'
@@ -23,15 +23,15 @@ const docs = join(import.meta.dirname, '../../docs')
 
 /** The metric families of a peer with work, a queue and apps. */
 function everything(peer: object): Family[] {
-  const port = portOf(peer)
-  port.owned(MessageRouter)?.measure()
-  const apps = appFamilies(new Map([['a/b', 'running']]), new Map([['a/b', 2]]))
+  const port = getPeerPort(peer)
+  port.getInstance(MessageRouter)?.enableMetrics()
+  const apps = createAppMetrics(new Map([['a/b', 'running']]), new Map([['a/b', 2]]))
   const work = [
-    ...workFamilies(() => port.owned(MessageRouter)),
+    ...workFamilies(() => port.getInstance(MessageRouter)),
     ...entityFamilies(() => undefined),
     ...queueFamilies(() => undefined),
   ]
-  const shared = sharedFamilies(port.owned(Shared) as Shared)
+  const shared = sharedFamilies(port.getInstance(SharedRegistry) as SharedRegistry)
   const own = [...peerFamilies(port.counters), ...problemFamilies(port.problems)]
   return [...own, ...shared, ...work, ...apps, ...new EventLoopMonitor().families]
 }
@@ -39,7 +39,7 @@ function everything(peer: object): Family[] {
 async function exposed(families: readonly Family[], withProcess = false): Promise<Exposed[]> {
   const all = new Families()
   all.add(families)
-  return parse((await expose(all, withProcess)).text)
+  return parse((await renderMetrics(all, withProcess)).text)
 }
 
 function valueOf(found: readonly Exposed[], name: string, labels: Readonly<Record<string, string>> = {}): number {
@@ -162,7 +162,7 @@ t.test('at most 64 services and apps have their own label, with any characters i
   const crew = await Crew.of(2)
   const families = [
     ...everything(crew.peer(0)),
-    ...appFamilies(new Map(), new Map(Array.from({ length: 200 }, (_, i) => [`app/${i}`, 1] as const))),
+    ...createAppMetrics(new Map(), new Map(Array.from({ length: 200 }, (_, i) => [`app/${i}`, 1] as const))),
   ].filter(({ name }, i, all) => all.findLastIndex((each) => each.name === name) === i)
   const hostile = ['"', '\\', '\n', '{}', 'a="b",c="d"', '# HELP x', 'Ω', 'x\u0000', '} 1\nevil 1']
   for (const name of hostile) await crew.error(crew.work(0).request(name))
@@ -201,7 +201,7 @@ t.test('losses, warnings and the outcomes of known services and apps start at 0'
   await crew.sim.run(100)
   t.equal(valueOf(await exposed(worker), 'losses_total', { what: 'pushes', code: 'ERR_HANDLER' }), 1)
   t.equal(valueOf(await exposed(caller), 'calls_total', { service: 'mail', outcome: 'ERR_TIMEOUT' }), 0)
-  const apps = await exposed(appFamilies(new Map([['a/b', 'running']]), new Map()))
+  const apps = await exposed(createAppMetrics(new Map([['a/b', 'running']]), new Map()))
   t.equal(valueOf(apps, 'app_failures_total', { app: 'a/b' }), 0)
 })
 
@@ -223,7 +223,13 @@ t.test('a restart keeps the creation time, which tells Grafana that the counters
 
 t.test('a loss with an unexpected code is exported too', async (t) => {
   const crew = await Crew.of(1)
-  portOf(crew.peer(0)).problems.count({ lost: 'files', code: 'ERR_PORT', subject: '', cause: '', count: 3 })
+  getPeerPort(crew.peer(0)).problems.count({
+    reportLostMessages: 'files',
+    code: 'ERR_PORT',
+    subject: '',
+    cause: '',
+    count: 3,
+  })
   t.equal(valueOf(await exposed(everything(crew.peer(0))), 'losses_total', { what: 'files', code: 'ERR_PORT' }), 3)
 })
 

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { expose } from '../../lib/metrics/exposition.js'
+import { renderMetrics } from '../../lib/metrics/exposition.js'
 import { Families } from '../../lib/metrics/families.js'
 import { queueFamilies } from '../../lib/metrics/queue.js'
 import type { QueueInfo } from '../../lib/work/index.js'
@@ -9,7 +9,7 @@ import { lint, parse } from './fixtures/exposition.js'
 async function exposed(found: Promise<readonly QueueInfo[] | undefined> | undefined): Promise<Map<string, number>> {
   const families = new Families()
   families.add(queueFamilies(() => found))
-  const read = parse((await expose(families, false)).text)
+  const read = parse((await renderMetrics(families, false)).text)
   t.strictSame(read.flatMap(lint), [])
   return new Map(
     read

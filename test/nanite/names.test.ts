@@ -1,5 +1,5 @@
 import t from 'tap'
-import { checkPrefix, checkRoute, prefixOf, routeOf } from '../../lib/nanite/names.js'
+import { checkPrefix, checkRoute, defaultPrefix, toRoute } from '../../lib/nanite/names.js'
 
 const prefixes = {
   FooBar: 'foo_bar',
@@ -15,12 +15,12 @@ const prefixes = {
 }
 
 for (const [name, prefix] of Object.entries(prefixes)) {
-  t.test(`${name} is ${prefix}`, async (t) => t.equal(prefixOf(name), prefix))
+  t.test(`${name} is ${prefix}`, async (t) => t.equal(defaultPrefix(name), prefix))
 }
 
 t.test('routes have single slashes', async (t) => {
-  t.equal(routeOf('foo', 'bar'), '/foo/bar')
-  t.equal(routeOf('/foo//baz/', 'bar'), '/foo/baz/bar')
+  t.equal(toRoute('foo', 'bar'), '/foo/bar')
+  t.equal(toRoute('/foo//baz/', 'bar'), '/foo/baz/bar')
 })
 
 t.test('invalid prefixes and routes are refused', async (t) => {

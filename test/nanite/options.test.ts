@@ -1,37 +1,37 @@
 import t from 'tap'
 import { Agent, Mapper } from '../../lib/nanite/index.js'
-import { agentSettings, mapperSettings, requestArguments } from '../../lib/nanite/options.js'
+import { parseAgentOptions, parseMapperOptions, parseRequestArguments } from '../../lib/nanite/options.js'
 import { Simulation } from '../../simulation/index.js'
 import { Mock, SimulatedAgents } from './fixtures/simulated-agents.js'
 
 t.test('options have names in snake_case and camelCase', async (t) => {
-  t.match(agentSettings({ ping_time: 2, file_root: 'x', max_file_bytes: 5 }), {
+  t.match(parseAgentOptions({ ping_time: 2, file_root: 'x', max_file_bytes: 5 }), {
     pingMs: 2_000,
     fileRoot: 'x',
     maxFileBytes: 5,
   })
-  t.strictSame(agentSettings({ pingTime: 2, fileRoot: 'x' }), agentSettings({ ping_time: 2, file_root: 'x' }))
-  t.match(agentSettings({}), { pingMs: 15_000, tags: [], prefetch: 256, maxFileBytes: 64 * 1024 * 1024 })
-  t.match(mapperSettings({}), {
+  t.strictSame(parseAgentOptions({ pingTime: 2, fileRoot: 'x' }), parseAgentOptions({ ping_time: 2, file_root: 'x' }))
+  t.match(parseAgentOptions({}), { pingMs: 15_000, tags: [], prefetch: 256, maxFileBytes: 64 * 1024 * 1024 })
+  t.match(parseMapperOptions({}), {
     agentTimeoutMs: 15_000,
     offlineFailsafe: false,
     redeliveryMs: 10_000,
     timeoutMs: undefined,
   })
-  t.match(mapperSettings({ timeout: 0 }), { timeoutMs: Infinity })
-  t.throws(() => agentSettings({ ping_time: 1, pingTime: 2 }), { code: 'ERR_OPTION', message: /specified twice/ })
+  t.match(parseMapperOptions({ timeout: 0 }), { timeoutMs: Infinity })
+  t.throws(() => parseAgentOptions({ ping_time: 1, pingTime: 2 }), { code: 'ERR_OPTION', message: /specified twice/ })
 })
 
 t.test('the payload, the options and the callback of a request are optional', async (t) => {
   const callback = (): void => undefined
   const selector = (): void => undefined
-  t.strictSame(requestArguments([]), { payload: '', how: undefined, callback: undefined })
-  t.strictSame(requestArguments([callback]), { payload: '', how: undefined, callback })
-  t.strictSame(requestArguments([null, callback]), { payload: null, how: undefined, callback })
-  t.strictSame(requestArguments([1, 'all', callback]), { payload: 1, how: 'all', callback })
-  t.strictSame(requestArguments([1, selector, callback]), { payload: 1, how: selector, callback })
-  t.strictSame(requestArguments([1, undefined, callback]), { payload: 1, how: undefined, callback })
-  t.strictSame(requestArguments([1, { target: 'x' }, undefined]), {
+  t.strictSame(parseRequestArguments([]), { payload: '', how: undefined, callback: undefined })
+  t.strictSame(parseRequestArguments([callback]), { payload: '', how: undefined, callback })
+  t.strictSame(parseRequestArguments([null, callback]), { payload: null, how: undefined, callback })
+  t.strictSame(parseRequestArguments([1, 'all', callback]), { payload: 1, how: 'all', callback })
+  t.strictSame(parseRequestArguments([1, selector, callback]), { payload: 1, how: selector, callback })
+  t.strictSame(parseRequestArguments([1, undefined, callback]), { payload: 1, how: undefined, callback })
+  t.strictSame(parseRequestArguments([1, { target: 'x' }, undefined]), {
     payload: 1,
     how: { target: 'x' },
     callback: undefined,

@@ -10,7 +10,7 @@ import type { OpenOptions } from '../../lib/net/transport.js'
 import { message, RecordingTransport } from './fixtures/recording-transport.js'
 
 /** Far beyond any stall, for probes that must end by a close. */
-const patient = { dialMs: 600_000 }
+const patient = { dialTimeoutMs: 600_000 }
 
 async function openTransport(t: Test, limits: Partial<SocketLimits>, options: Partial<OpenOptions> = {}) {
   const opened = await new RecordingTransport(new SocketTransport(limits)).open(options)
@@ -42,20 +42,23 @@ t.test('a process is gone behind a proxy that looks for it only after the first 
 t.test('an encrypted peer sends no byte, for which a proxy of TLS would close its probe', async (t) => {
   const { transport } = await openTransport(
     t,
-    { dialMs: 200 },
+    { dialTimeoutMs: 200 },
     { security: new Keyring(['a key for this test'], 'test') },
   )
   t.ok(await transport.mayRun((await proxy(t, (socket) => socket.once('data', () => socket.end()))).name))
 })
 
 t.test('a peer neither closes nor reports the first bytes of a probe', async (t) => {
-  const [prober, other] = [await openTransport(t, { dialMs: 200 }), await openTransport(t, { helloMs: 600_000 })]
+  const [prober, other] = [
+    await openTransport(t, { dialTimeoutMs: 200 }),
+    await openTransport(t, { helloTimeoutMs: 600_000 }),
+  ]
   t.ok(await prober.transport.mayRun(other.name))
   t.strictSame(other.events, [])
 })
 
 t.test('a process may run if the second probe stays open', async (t) => {
-  const { transport } = await openTransport(t, { dialMs: 200 })
+  const { transport } = await openTransport(t, { dialTimeoutMs: 200 })
   t.ok(await transport.mayRun((await proxy(t, (socket, count) => count === 1 && socket.end())).name))
 })
 
@@ -66,7 +69,7 @@ t.test('a close that the prober reads after dialMs does not count', async (t) =>
   const clock = stub(performance, 'now').callsFake(() => now() + stalledMs)
   t.teardown(() => clock.restore())
   const late = await proxy(t, (socket) => {
-    stalledMs += patient.dialMs
+    stalledMs += patient.dialTimeoutMs
     socket.end()
   })
   t.ok(await transport.mayRun(late.name))
@@ -74,7 +77,7 @@ t.test('a close that the prober reads after dialMs does not count', async (t) =>
 
 t.test('a peer at its limit of connections may run while it is live or connected', async (t) => {
   const { transport } = await openTransport(t, patient)
-  const [full, connected] = [await openTransport(t, { inboundMax: 0 }), await openTransport(t, { inboundMax: 1 })]
+  const [full, connected] = [await openTransport(t, { maxInbound: 0 }), await openTransport(t, { maxInbound: 1 })]
   t.ok(await transport.mayRun(full.name, () => true))
   let asked = 0
   t.ok(await transport.mayRun(full.name, () => ++asked > 1), 'also if it comes alive during the probe')

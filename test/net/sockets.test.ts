@@ -13,7 +13,7 @@ import { encodeHello } from '../../lib/net/tcp/hello.js'
 import { KeyAuthenticator } from '../../lib/net/auth/key-authenticator.js'
 import { Keyring } from '../../lib/net/auth/keyring.js'
 import type { SocketLimits } from '../../lib/net/limits.js'
-import { sealBytes } from '../../lib/net/auth/seal.js'
+import { sealOverheadBytes } from '../../lib/net/auth/seal.js'
 import { SocketTransport } from '../../lib/net/sockets.js'
 import type { OpenOptions, TransportHandlers } from '../../lib/net/transport.js'
 import { transportContract } from '../contract/transport.js'
@@ -29,7 +29,7 @@ await transportContract(() => new SocketTransport())
 
 const keyed = {
   open: () => ({ security: new Keyring(['a key that nobody knows'], 'test') }),
-  datagramOverheadBytes: sealBytes,
+  datagramOverheadBytes: sealOverheadBytes,
 }
 const certified = {
   open: () => ({ security: new Certificates(certificatesOf('one'), '127.0.0.1'), udp: false }),
@@ -377,7 +377,7 @@ t.test('a peer that dials again long after the first time may have lost frames, 
 const onLinux = { skip: process.platform !== 'linux' }
 
 t.test('a queued frame is not written to a connection that its dialer has abandoned', onLinux, async (t) => {
-  const a = await openTransport(t, {}, { helloMs: 600_000 })
+  const a = await openTransport(t, {}, { helloTimeoutMs: 600_000 })
   const { server, port } = await listening(t)
   const peer = { ...hello, name: `127.0.0.1:${port}` }
   a.transport.sendFrame(peer.name, message('hi'))
@@ -431,7 +431,7 @@ t.test('a process that stalls in every turn still sends', async (t) => {
 })
 
 t.test('a server that is not a peer is unreachable', async (t) => {
-  const a = await openTransport(t, {}, { helloMs: 20 })
+  const a = await openTransport(t, {}, { helloTimeoutMs: 20 })
   let dials = 0
   const answers: Record<string, (socket: Socket) => void> = {
     nothing: () => {},
@@ -476,7 +476,7 @@ t.test('frames after a rejected hello are ignored', async (t) => {
 })
 
 t.test('a kept peer is dialled until it is back', async (t) => {
-  const a = await openTransport(t, {}, { retryMinMs: 5, retryMaxMs: 20 })
+  const a = await openTransport(t, {}, { minRetryDelayMs: 5, maxRetryDelayMs: 20 })
   const b = await openTransport(t)
   a.transport.keep([b.name])
   await a.until('linkUp')
@@ -516,7 +516,7 @@ long('a partly sent bulk frame is sent again on the next connection', async (t) 
 /** Two transports with short time limits. The first one dials the second through a relay. */
 const relayed = async (t: Test): Promise<{ a: RecordingTransport; b: RecordingTransport; relay: Relay }> => {
   const relay = await Relay.open(t)
-  const limits = { sweepMs: 10, answerMs: 20, deadMs: 60 }
+  const limits = { sweepIntervalMs: 10, pingAfterMs: 20, deadAfterMs: 60 }
   const b = await openTransport(t, {}, limits)
   relay.target = b.port
   const a = await openTransport(t, { addressMap: { [b.name]: `127.0.0.1:${relay.port}` } }, limits)
@@ -542,7 +542,7 @@ t.test('a connection that a firewall drops silently is replaced, and the queue g
 })
 
 t.test('the list of all connections of the system is read only after a request for an answer has failed', async (t) => {
-  const a = await openTransport(t, {}, { sweepMs: 10, answerMs: 20 })
+  const a = await openTransport(t, {}, { sweepIntervalMs: 10, pingAfterMs: 20 })
   const b = await openTransport(t)
   const read = stub(files, 'readFile').callThrough()
   syncBuiltinESMExports()
@@ -579,7 +579,7 @@ t.test('a connection is not replaced while the peer answers', async (t) => {
 })
 
 t.test('an idle connection closes unless the peer is kept', async (t) => {
-  const limits = { idleMs: 40, sweepMs: 10 }
+  const limits = { idleTimeoutMs: 40, sweepIntervalMs: 10 }
   const a = await openTransport(t, {}, limits)
   const b = await openTransport(t, {}, limits)
   const c = await openTransport(t, {}, limits)
@@ -592,7 +592,7 @@ t.test('an idle connection closes unless the peer is kept', async (t) => {
 })
 
 t.test('the queue for a peer that does not read is bounded, and drained is reported once it reads', async (t) => {
-  const a = await openTransport(t, {}, { linkBytesMax: 1_000_000, highWaterBytes: 500_000, lowWaterBytes: 100_000 })
+  const a = await openTransport(t, {}, { maxLinkBytes: 1_000_000, highWaterBytes: 500_000, lowWaterBytes: 100_000 })
   let paused: Socket | undefined
   const { port } = await listening(t, (socket) => {
     paused = socket.on('error', () => {})
@@ -618,7 +618,7 @@ t.test('the queue for a peer that does not read is bounded, and drained is repor
 })
 
 t.test('garbage on the TCP port is rejected and counted, and the transport keeps working', async (t) => {
-  const a = await openTransport(t, {}, { helloMs: 200, stallMs: 100, sweepMs: 20 })
+  const a = await openTransport(t, {}, { helloTimeoutMs: 200, chunkTimeoutMs: 100, sweepIntervalMs: 20 })
   const whole = encodeHello({ ...hello, cluster: 'test' })
   const frame = (word: number): Buffer => Buffer.from([word >>> 24, word >>> 16, word >>> 8, word])
   const cases: Record<string, [Uint8Array | string, RegExp]> = {
@@ -651,7 +651,7 @@ t.test('garbage on the TCP port is rejected and counted, and the transport keeps
 })
 
 t.test('a frame that arrives byte by byte is rejected, one with slow chunks is not', async (t) => {
-  const a = await openTransport(t, {}, { stallMs: 100, sweepMs: 10 })
+  const a = await openTransport(t, {}, { chunkTimeoutMs: 100, sweepIntervalMs: 10 })
   const drip = await connectPlain(t, a.port, Buffer.concat([encodeHello(hello), Buffer.from([0, 0, 0x80, 0])]))
   const drops = setInterval(() => drip.write('x'), 5)
   t.teardown(() => clearInterval(drops))
@@ -669,14 +669,14 @@ t.test('a frame that arrives byte by byte is rejected, one with slow chunks is n
 })
 
 t.test('a silent connection is closed without a report', async (t) => {
-  const a = await openTransport(t, {}, { helloMs: 20 })
+  const a = await openTransport(t, {}, { helloTimeoutMs: 20 })
   const socket = await connectPlain(t, a.port, '')
   await once(socket, 'close')
   t.equal(a.transport.traffic.rejected, 0)
 })
 
 t.test('connections beyond the limit are refused', async (t) => {
-  const a = await openTransport(t, {}, { inboundMax: 2 })
+  const a = await openTransport(t, {}, { maxInbound: 2 })
   await connectPlain(t, a.port, '')
   const second = await connectPlain(t, a.port, '')
   await once(await connectPlain(t, a.port, ''), 'close')
@@ -893,9 +893,9 @@ t.test('port 0 passes over a range of ports that the system reserves, and a give
 t.test('a transport knows an address whose dial has reached itself', async (t) => {
   const { transport, name } = await openTransport(t)
   const alias = name.replace('127.0.0.1', 'localhost')
-  t.equal(transport.leadsHere?.(alias), false)
+  t.equal(transport.isOwnAddress?.(alias), false)
   transport.sendFrame(alias, [new Uint8Array(1)])
-  await until(() => transport.leadsHere?.(alias) === true)
+  await until(() => transport.isOwnAddress?.(alias) === true)
 })
 
 t.test('a part of a frame counts as progress, and a whole small frame does not', async (t) => {

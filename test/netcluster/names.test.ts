@@ -1,7 +1,7 @@
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
-import { channelNameFault, defaultSocketDir, isText, socketPath } from '../../lib/netcluster/names.js'
+import { channelNameError, defaultSocketDir, isWellFormedString, socketPath } from '../../lib/netcluster/names.js'
 import { isWindows } from '../fixtures/platform.js'
 
 t.test('the default folder needs no privileges', { skip: isWindows }, async (t) => {
@@ -30,7 +30,7 @@ t.test('a path too long for a socket is refused', { skip: isWindows }, async (t)
 })
 
 t.test('channel names have 1 to 64 characters', async (t) => {
-  t.equal(channelNameFault('x'.repeat(64)), undefined)
-  for (const name of ['', 'x'.repeat(65), '\ud800', 7, undefined]) t.type(channelNameFault(name), 'string')
-  t.ok(isText('ü😀'))
+  t.equal(channelNameError('x'.repeat(64)), undefined)
+  for (const name of ['', 'x'.repeat(65), '\ud800', 7, undefined]) t.type(channelNameError(name), 'string')
+  t.ok(isWellFormedString('ü😀'))
 })

@@ -2,19 +2,19 @@ import fc from 'fast-check'
 import t from 'tap'
 import {
   decodeCount,
-  decodeNote,
+  decodeHandshake,
   decodePacket,
   encodeCount,
-  encodeHead,
-  encodeNote,
-  kinds,
-  messageParts,
+  encodeHeader,
+  encodeHandshake,
+  frameKinds,
+  parseMessageOffsets,
 } from '../../lib/netcluster/packet.js'
 import { encodeValue } from '../../lib/common/codec/values.js'
 import { holds } from '../fixtures/holds.js'
 
 function message(channel: string, event: string, data: unknown, broadcast = false): Uint8Array {
-  const head = encodeHead(channel, event, broadcast)
+  const head = encodeHeader(channel, event, broadcast)
   return Buffer.concat([head, Buffer.from(encodeValue(data, 1 << 20))])
 }
 
@@ -36,12 +36,12 @@ t.test('malformed messages are refused', async (t) => {
   for (let length = 0; length < whole.length; length++) {
     t.throws(() => decodePacket(whole.subarray(0, length)), { code: 'ERR_VALUE' }, `cut to ${length}`)
   }
-  t.equal(messageParts(Buffer.of(kinds.message, 0, 0, 0, 1, 65, 0xc0)), undefined, 'no channel')
-  t.equal(messageParts(Buffer.of(kinds.message, 0, 1, 65, 0, 0, 0xc0)), undefined, 'no event')
-  t.equal(messageParts(Buffer.of(kinds.message, 2, 1, 65, 0, 1, 65, 0xc0)), undefined, 'unknown flags')
+  t.equal(parseMessageOffsets(Buffer.of(frameKinds.message, 0, 0, 0, 1, 65, 0xc0)), undefined, 'no channel')
+  t.equal(parseMessageOffsets(Buffer.of(frameKinds.message, 0, 1, 65, 0, 0, 0xc0)), undefined, 'no event')
+  t.equal(parseMessageOffsets(Buffer.of(frameKinds.message, 2, 1, 65, 0, 1, 65, 0xc0)), undefined, 'unknown flags')
   holds(
     fc.property(fc.uint8Array({ maxLength: 40 }), (bytes) => {
-      bytes[0] = kinds.message
+      bytes[0] = frameKinds.message
       try {
         decodePacket(bytes)
         return true
@@ -53,10 +53,10 @@ t.test('malformed messages are refused', async (t) => {
 })
 
 t.test('notes and counts are decoded, malformed ones ignored', async (t) => {
-  t.strictSame(decodeNote(kinds.hello, encodeNote(kinds.hello, { a: 1 })), { a: 1 })
-  t.equal(decodeNote(kinds.welcome, encodeNote(kinds.hello, { a: 1 })), undefined)
-  t.equal(decodeNote(kinds.hello, Buffer.from([kinds.hello, 0x7b])), undefined)
-  t.equal(decodeNote(kinds.hello, Buffer.from([kinds.hello, 0x37])), undefined)
-  t.equal(decodeCount(encodeCount(kinds.acknowledged, 4_000_000_000)), 4_000_000_000)
-  t.equal(decodeCount(Buffer.of(kinds.acknowledged, 1)), 0)
+  t.strictSame(decodeHandshake(frameKinds.hello, encodeHandshake(frameKinds.hello, { a: 1 })), { a: 1 })
+  t.equal(decodeHandshake(frameKinds.welcome, encodeHandshake(frameKinds.hello, { a: 1 })), undefined)
+  t.equal(decodeHandshake(frameKinds.hello, Buffer.from([frameKinds.hello, 0x7b])), undefined)
+  t.equal(decodeHandshake(frameKinds.hello, Buffer.from([frameKinds.hello, 0x37])), undefined)
+  t.equal(decodeCount(encodeCount(frameKinds.acknowledged, 4_000_000_000)), 4_000_000_000)
+  t.equal(decodeCount(Buffer.of(frameKinds.acknowledged, 1)), 0)
 })

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { partOfName, wholeName } from '../../lib/netcluster/pattern.js'
+import { partialMatcher, fullMatcher } from '../../lib/netcluster/pattern.js'
 
 t.test('wholeName matches the whole name', async (t) => {
   for (const [pattern, name, matches] of [
@@ -21,24 +21,25 @@ t.test('wholeName matches the whole name', async (t) => {
     ['ü.', 'üü', true],
     ['.*', 'two\nlines', true],
   ] as const)
-    t.equal(wholeName(pattern)(name), matches, `${pattern} and ${name}`)
+    t.equal(fullMatcher(pattern)(name), matches, `${pattern} and ${name}`)
 })
 
 t.test('partOfName matches any part of the name', async (t) => {
-  t.ok(partOfName('B')('ABC'))
-  t.notOk(partOfName('^B')('ABC'))
-  t.notOk(partOfName('^B$')('BB'))
+  t.ok(partialMatcher('B')('ABC'))
+  t.notOk(partialMatcher('^B')('ABC'))
+  t.notOk(partialMatcher('^B$')('BB'))
 })
 
 t.test('an invalid pattern is refused with the rule it violates', async (t) => {
   for (const pattern of ['(', '[', '*', '', '(?=a)b', '(a)\\1', 'x.'.repeat(129), 'a{1000}b{1000}', 7, /a/, null]) {
     const message = /pattern must be a regular expression .*, got /
-    t.throws(() => wholeName(pattern), { code: 'ERR_KEY', message }, String(pattern))
+    t.throws(() => fullMatcher(pattern), { code: 'ERR_KEY', message }, String(pattern))
   }
-  t.throws(() => wholeName('(?=a)b'), { message: /got "\(\?=a\)b"/ })
+  t.throws(() => fullMatcher('(?=a)b'), { message: /got "\(\?=a\)b"/ })
 })
 
 t.test('nested repetitions match in linear time', async (t) => {
   // With backtracking, the first pattern would take 2^40 steps.
-  for (const pattern of ['(a+)+', '(a|aa)+', '(.*)*b', '(x+x+)+y']) t.notOk(wholeName(pattern)(`${'a'.repeat(1_000)}!`))
+  for (const pattern of ['(a+)+', '(a|aa)+', '(.*)*b', '(x+x+)+y'])
+    t.notOk(fullMatcher(pattern)(`${'a'.repeat(1_000)}!`))
 })

@@ -1,12 +1,12 @@
 import t from 'tap'
-import { routesOf } from '../../lib/netcluster/routes.js'
+import { buildRoutes } from '../../lib/netcluster/routes.js'
 
 function routes(patterns: Record<string, false | string>): Record<string, readonly string[]> {
   const channels = Object.entries(patterns).map(
     ([name, propagatetochannels]) =>
       [name, { propagatetochannels, propagatetonet: false, dumptoconsole: false }] as const,
   )
-  return Object.fromEntries(routesOf(new Map(channels)))
+  return Object.fromEntries(buildRoutes(new Map(channels)))
 }
 
 t.test('each channel receives its own messages, once', async (t) => {

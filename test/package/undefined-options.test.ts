@@ -3,9 +3,9 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { AppHost, deployApp } from '../../lib/apps/index.js'
-import { fileConfig } from '../../lib/files/options.js'
+import { resolveFileConfig } from '../../lib/files/options.js'
 import { PhiAccrualDetector } from '../../lib/index.js'
-import { agentSettings, mapperSettings, requestSettings } from '../../lib/nanite/options.js'
+import { parseAgentOptions, parseMapperOptions, parseRequestOptions } from '../../lib/nanite/options.js'
 import { checkConfig } from '../../lib/netcluster/config.js'
 import { NCAgent } from '../../lib/netcluster/index.js'
 import { checkOptions, checkSayOptions, checkStopOptions } from '../../lib/peer/option-checks.js'
@@ -42,7 +42,7 @@ const readers: Readonly<Record<string, (options: object) => unknown>> = {
   },
   DispatcherOptions: work.dispatcherSettings,
   ServeOptions: work.serviceSettings,
-  WithdrawOptions: work.namedGrace,
+  WithdrawOptions: work.readExplicitGrace,
   CallOptions: work.callSettings,
   TagChoice: (tags) => work.callSettings({ tags }),
   GatherOptions: work.gatherSettings,
@@ -50,10 +50,10 @@ const readers: Readonly<Record<string, (options: object) => unknown>> = {
   DeadOptions: work.deadSettings,
   QueueFaults: checkFaults,
   'FileInputOptions FileOutputOptions FileSyncOptions': (options) =>
-    fileConfig(options, Object.keys(options) as never[]),
-  AgentOptions: agentSettings,
-  MapperOptions: mapperSettings,
-  'RequestOptions PushOptions': (options) => requestSettings(options, 'request', mapperSettings({})),
+    resolveFileConfig(options, Object.keys(options) as never[]),
+  AgentOptions: parseAgentOptions,
+  MapperOptions: parseMapperOptions,
+  'RequestOptions PushOptions': (options) => parseRequestOptions(options, 'request', parseMapperOptions({})),
   NCConfig: (options) => checkConfig({ ...options, channels: { control: {} } }),
   NCChannelConfig: (options) => checkConfig({ channels: { control: options } }),
   SimulationOptions: (options) => {

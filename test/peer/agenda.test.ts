@@ -1,10 +1,10 @@
 import t from 'tap'
-import { Agenda } from '../../lib/peer/agenda.js'
+import { PeerTimers } from '../../lib/peer/agenda.js'
 import { World } from '../fixtures/world.js'
 
 t.test('delays count from the start, and repeated timers run until the stop', async (t) => {
   const world = new World()
-  const agenda = new Agenda(world.clock)
+  const agenda = new PeerTimers(world.clock)
   const done: string[] = []
   agenda.add(10, () => done.push(`once ${world.now}`), false)
   agenda.add(10, () => done.push(`again ${world.now}`), true)
@@ -19,7 +19,7 @@ t.test('delays count from the start, and repeated timers run until the stop', as
 
 t.test('a new start repeats the timers that have not fired or that repeat', async (t) => {
   const world = new World()
-  const agenda = new Agenda(world.clock)
+  const agenda = new PeerTimers(world.clock)
   const done: string[] = []
   agenda.start()
   agenda.add(10, () => done.push('early'), false)

@@ -183,22 +183,22 @@ t.test('a value without room is adopted when there is room', async (t) => {
     gossip: gossip as Gossip,
     clock: world.clock,
     isRunning: () => true,
-    deletionOf: () => 0,
-    wrote: () => undefined,
-    adopted: () => undefined,
-    failed: (error) => failed.push(error),
+    deletionStamp: () => 0,
+    onLocalWrite: () => undefined,
+    onAdopted: () => undefined,
+    onError: (error) => failed.push(error),
   })
   beliefs.add('x', () => undefined)
-  beliefs.take('other', 'x', held.value, undefined)
-  beliefs.settle()
+  beliefs.onRemoteSet('other', 'x', held.value, undefined)
+  beliefs.retryPostponed()
   t.strictSame([set, failed], [[], []])
   refusal = undefined
-  beliefs.settle()
-  beliefs.settle()
+  beliefs.retryPostponed()
+  beliefs.retryPostponed()
   t.strictSame(set, ['x'])
 
   refusal = new TelepathineError('ERR_TOO_LARGE', 'the key space is full')
-  beliefs.take('other', 'x', held.value, undefined)
+  beliefs.onRemoteSet('other', 'x', held.value, undefined)
   t.strictSame(failed, [refusal], 'what will never find room is reported')
 })
 

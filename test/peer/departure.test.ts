@@ -1,5 +1,5 @@
 import t from 'tap'
-import { portOf } from '../../lib/peer/port.js'
+import { getPeerPort } from '../../lib/peer/port.js'
 import type { Telepathine } from '../../lib/telepathine.js'
 import { Simulation } from '../../simulation/simulation.js'
 import { warningsOf } from '../fixtures/warnings.js'
@@ -107,9 +107,9 @@ async function withLayer(ms: number | undefined): Promise<{ sim: Simulation; pee
   const sim = new Simulation({ peers: 2 })
   await sim.run(2_000)
   const peer = sim.peers[0]!
-  const port = portOf(peer)
+  const port = getPeerPort(peer)
   const seen: string[] = []
-  port.stops.add({
+  port.shutdown.add({
     flush: () => {
       seen.push('before')
       if (ms === undefined) return undefined

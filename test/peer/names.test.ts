@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import t from 'tap'
-import { isSystems, storedKey, systemKey, systemName, userKey } from '../../lib/peer/names.js'
+import { isSystemName, storedKey, systemKey, systemName, userKey } from '../../lib/peer/names.js'
 import { holds } from '../fixtures/holds.js'
 
 t.test("any key of a user comes back, and none is taken for the system's", async (t) => {
@@ -16,7 +16,7 @@ t.test("names of the system are nobody else's", async (t) => {
   for (const name of ['wl', 'wsjob', 'x']) {
     t.equal(userKey(systemKey(name)), undefined)
     t.equal(systemName(systemKey(name)), name)
-    t.ok(isSystems(systemKey(name)))
-    t.notOk(isSystems(name))
+    t.ok(isSystemName(systemKey(name)))
+    t.notOk(isSystemName(name))
   }
 })

@@ -7,7 +7,7 @@ import t from 'tap'
 import { defaultConfig } from '../../lib/gossip/config.js'
 import { Certificates } from '../../lib/net/auth/certificates.js'
 import { Keyring } from '../../lib/net/auth/keyring.js'
-import { sealBytes } from '../../lib/net/auth/seal.js'
+import { sealOverheadBytes } from '../../lib/net/auth/seal.js'
 import { checkOptions } from '../../lib/peer/option-checks.js'
 import type { TelepathineOptions } from '../../lib/peer/options.js'
 import { stampBytes } from '../../lib/peer/stamps.js'
@@ -63,8 +63,8 @@ t.test("the detector's defaults follow the heartbeat interval", async (t) => {
   t.match(checkOptions({ heartbeatIntervalMS: 1_000 }).gossip, {
     acceptablePauseMs: 1_500,
     minDeviationMs: 250,
-    suspicionMinMs: 800,
-    suspicionMaxMs: 5_000,
+    minSuspicionMs: 800,
+    maxSuspicionMs: 5_000,
   })
   t.match(checkOptions({ phi: { threshold: 9, acceptablePauseMS: 10, minDeviationMS: 20 } }).gossip, {
     phiThreshold: 9,
@@ -131,7 +131,7 @@ t.test("an invalid value is refused with the option's name and rule", async (t) 
 t.test('a network key leaves less room in a datagram', async (t) => {
   const { security, gossip } = checkOptions({ network: ['sixteen letters!', 'the one before it'] })
   t.type(security, Keyring)
-  t.equal(gossip.maxDatagramBytes, defaultConfig.maxDatagramBytes - sealBytes)
+  t.equal(gossip.maxDatagramBytes, defaultConfig.maxDatagramBytes - sealOverheadBytes)
   t.equal(gossip.udp, true)
 })
 

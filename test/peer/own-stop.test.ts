@@ -1,7 +1,7 @@
 import t from 'tap'
 import { defineEntity, Entities } from '../../lib/entities/index.js'
 import { Actor, Agent, Mapper } from '../../lib/nanite/index.js'
-import { portOf } from '../../lib/peer/port.js'
+import { getPeerPort } from '../../lib/peer/port.js'
 import { Dispatcher, openQueue } from '../../lib/work/index.js'
 import { Simulation } from '../../simulation/index.js'
 import { warningsOf } from '../fixtures/warnings.js'
@@ -11,7 +11,7 @@ async function setUp() {
   const sim = new Simulation({ peers: 3 })
   const queue = await openQueue('memory:')
   const [work, other, third] = sim.peers.map((peer) => new Dispatcher(peer, { queue }))
-  const sleep = (ms: number) => new Promise<void>((resolve) => portOf(sim.peers[2]).clock.after(ms, resolve))
+  const sleep = (ms: number) => new Promise<void>((resolve) => getPeerPort(sim.peers[2]).clock.after(ms, resolve))
   await sim.run(1_000)
   return { sim, queue, peer: sim.peers[0], work, other, third, sleep }
 }

@@ -1,12 +1,12 @@
 import t from 'tap'
-import { portOf } from '../../lib/peer/port.js'
+import { getPeerPort } from '../../lib/peer/port.js'
 import { Telepathine } from '../../lib/telepathine.js'
 
 t.test('a peer of another copy of the package is refused with the remedy', async (t) => {
   const copy = '../../lib/peer/port.js?copy'
-  const other = (await import(copy)) as { portOf: typeof portOf }
+  const other = (await import(copy)) as { portOf: typeof getPeerPort }
   const peer = new Telepathine(0)
-  t.ok(portOf(peer))
+  t.ok(getPeerPort(peer))
   t.throws(() => other.portOf(peer), { code: 'ERR_OPTION', message: /another copy.*serverExternalPackages/ })
-  t.throws(() => portOf({}), { code: 'ERR_OPTION', message: /^peer must be a Telepathine, got / })
+  t.throws(() => getPeerPort({}), { code: 'ERR_OPTION', message: /^peer must be a Telepathine, got / })
 })

@@ -2,7 +2,7 @@ import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { FileInput, FileOutput } from '../../lib/files/index.js'
-import { portOf } from '../../lib/peer/port.js'
+import { getPeerPort } from '../../lib/peer/port.js'
 import { Dispatcher } from '../../lib/work/index.js'
 import { isAlive } from '../cli/fixtures/demo.js'
 import { fileMs } from '../fixtures/limits.js'
@@ -35,7 +35,7 @@ async function withApp(t: Test, program: string) {
     ask: (input: unknown) => work.request('apps/zoo/w', input).catch(() => 'failed'),
     notes: () => readFileSync(join(app, 'notes'), 'utf8').split('\n').slice(0, -1),
     release: () => writeFiles(app, { go: '' }),
-    losses: () => [...portOf(peer).problems.losses.values()].map(({ what, count }) => [what, count]),
+    losses: () => [...getPeerPort(peer).problems.losses.values()].map(({ what, count }) => [what, count]),
   }
 }
 
@@ -47,7 +47,7 @@ t.test('an app finishes its task within the grace, and then ends', async (t) => 
   const answer = ask(1)
   await until(() => notes().length === 1)
   const stopped = peer.stop({ grace: 20_000 })
-  await until(() => portOf(peer).stops.isFinishing)
+  await until(() => getPeerPort(peer).shutdown.isFinishing)
   await Promise.all([release(), stopped])
   t.strictSame([await answer, losses(), isAlive(Number(notes()[0]))], ['done', [], false])
 })

@@ -3,7 +3,7 @@ import t from 'tap'
 import { defineEntity, Entities } from '../../lib/entities/index.js'
 import type { FailedJob, StopOptions, Telepathine } from '../../lib/index.js'
 import { Actor, Agent, Mapper } from '../../lib/nanite/index.js'
-import { portOf } from '../../lib/peer/port.js'
+import { getPeerPort } from '../../lib/peer/port.js'
 import { Servent } from '../../lib/servent/index.js'
 import { Dispatcher, openQueue } from '../../lib/work/index.js'
 import { Simulation } from '../../simulation/index.js'
@@ -20,7 +20,7 @@ async function clusterOf(count: number) {
   const sim = new Simulation({ peers: count, options: { logger: { warn: (line) => lines.push(line), info() {} } } })
   const queue = await openQueue('memory:')
   const members = sim.peers.map((peer) => {
-    const sleep = (ms: number): Promise<void> => new Promise((resolve) => portOf(peer).clock.after(ms, resolve))
+    const sleep = (ms: number): Promise<void> => new Promise((resolve) => getPeerPort(peer).clock.after(ms, resolve))
     return { peer, work: new Dispatcher(peer, { queue }), sleep }
   })
   await sim.run(1_000)
@@ -35,7 +35,7 @@ async function clusterOf(count: number) {
 
 function lossesOf(peer: Telepathine): Record<string, number> {
   const sums: Record<string, number> = {}
-  for (const { what, count } of portOf(peer).problems.losses.values()) sums[what] = (sums[what] ?? 0) + count
+  for (const { what, count } of getPeerPort(peer).problems.losses.values()) sums[what] = (sums[what] ?? 0) + count
   return sums
 }
 
@@ -333,7 +333,7 @@ t.test('a grace of the peer shortens its wait for a layer that stops', async (t)
   await sim.run(100)
   void Promise.all([work.stop({ grace: 60_000 }), peer.stop()])
   await sim.run(1_000)
-  t.ok(portOf(peer).isRunning)
+  t.ok(getPeerPort(peer).isRunning)
   t.ok((await stop({ grace: 0 })) < 1_000)
 })
 
@@ -359,7 +359,7 @@ t.test('a stop with grace during the start ends the layers, and a start during a
   await warningsOf(() => peer.start())
   await sim.run(100)
   await stopped
-  t.strictSame([portOf(peer).isRunning, lossesOf(peer)], [true, { jobs: 1 }])
+  t.strictSame([getPeerPort(peer).isRunning, lossesOf(peer)], [true, { jobs: 1 }])
   await peer.stop()
   const second = new Dispatcher(peer, { queue })
   second.lead('chief', never)

@@ -1,7 +1,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import t from 'tap'
 import type { Telepathine, TelepathineOptions } from '../../lib/index.js'
-import { portOf } from '../../lib/peer/port.js'
+import { getPeerPort } from '../../lib/peer/port.js'
 import { pubsub } from '../../lib/pubsub/index.js'
 import { Simulation } from '../../simulation/index.js'
 import { warningsOf } from '../fixtures/warnings.js'
@@ -98,7 +98,7 @@ t.test('an overloaded publish() advises awaiting each call, which works', async 
 
 t.test('publish resolves with a warning if the message cannot leave', async (t) => {
   const { sim, a } = await cluster()
-  portOf(a).markEvents = () => () => true
+  getPeerPort(a).markEvents = () => () => true
   let isResolved = false
   const warnings = await warningsOf(async () => {
     void pubsub(a)

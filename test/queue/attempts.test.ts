@@ -1,10 +1,10 @@
 import t from 'tap'
-import { backoffAfter } from '../../lib/queue/attempts.js'
+import { computeBackoffMs } from '../../lib/queue/attempts.js'
 
 t.test('a backoff doubles up to five minutes, and a longer one stays as it is', async (t) => {
   const longest = (backoffMs: number): number[] =>
-    [1, 2, 3, 1_000].map((attempt) => backoffAfter(attempt, backoffMs, 1))
+    [1, 2, 3, 1_000].map((attempt) => computeBackoffMs(attempt, backoffMs, 1))
   t.strictSame(longest(100_000), [100_000, 200_000, 300_000, 300_000])
   t.strictSame(longest(3_600_000), [3_600_000, 3_600_000, 3_600_000, 3_600_000])
-  t.equal(backoffAfter(1, 3_600_000, 0), 1_800_000)
+  t.equal(computeBackoffMs(1, 3_600_000, 0), 1_800_000)
 })

@@ -1,11 +1,14 @@
 import t from 'tap'
-import { decodeValue, encodeValue, ownBytes } from '../../lib/common/codec/values.js'
-import { need } from '../../lib/queue/capabilities.js'
+import { decodeValue, encodeValue, toOwnedBytes } from '../../lib/common/codec/values.js'
+import { requireCapability } from '../../lib/queue/capabilities.js'
 import { openQueue } from '../../lib/work/index.js'
 
 t.test('pauses and limits are stored as 1.1.0 reads them, and those of a later release are refused', async (t) => {
   await using queue = await openQueue('memory:')
-  const [control, records] = [need(queue.engine, 'control', ''), need(queue.engine, 'records', '')]
+  const [control, records] = [
+    requireCapability(queue.engine, 'control', ''),
+    requireCapability(queue.engine, 'records', ''),
+  ]
   const stored = async (name: string): Promise<unknown> => decodeValue((await records.get(name))?.bytes as Uint8Array)
   for (const name of ['a', 'ü']) await control.setRule(name, { isPaused: true })
   await control.setRule('b', { perSecond: 0.5 })
@@ -17,6 +20,6 @@ t.test('pauses and limits are stored as 1.1.0 reads them, and those of a later r
     ],
   )
   const { revision = 0 } = (await records.get('\0pauses')) ?? {}
-  await records.replace({ name: '\0pauses', revision, bytes: ownBytes(encodeValue([2], 100)) }, [])
+  await records.replace({ name: '\0pauses', revision, bytes: toOwnedBytes(encodeValue([2], 100)) }, [])
   await t.rejects(control.rules(), { code: 'ERR_QUEUE', message: /a later release .* stored the pauses/ })
 })

@@ -1,8 +1,8 @@
 import t from 'tap'
-import { whyUnreachable } from '../../lib/queue/unreachable.js'
+import { describeConnectionError } from '../../lib/queue/unreachable.js'
 
 t.test("a client's error is explained if it doesn't name its cause", async (t) => {
-  const why = (message: string): string => whyUnreachable(new Error(message))
+  const why = (message: string): string => describeConnectionError(new Error(message))
   t.match(why('Expected ConnectionOpenOk; got <ConnectionClose channel:0>'), /channel:0> \(.*virtual host/)
   t.match(why('error connecting - node provided an undefined error'), /closed the connection/)
   t.equal(why('wrong version number\n'), 'wrong version number')

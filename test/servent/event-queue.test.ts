@@ -1,7 +1,7 @@
 import t from 'tap'
 import { systemClock } from '../../lib/common/time/clock.js'
-import { Pulse } from '../../lib/common/time/pulse.js'
-import { StallWatch } from '../../lib/common/time/stall-watch.js'
+import { TimerCoalescer } from '../../lib/common/time/pulse.js'
+import { StallDetector } from '../../lib/common/time/stall-watch.js'
 import { EventQueue } from '../../lib/servent/event-queue.js'
 
 /** A queue whose batches the test confirms one by one. */
@@ -12,7 +12,7 @@ function harness() {
   const queue = new EventQueue({
     name: 'b',
     clock: systemClock,
-    stalls: new StallWatch(new Pulse(systemClock)),
+    stalls: new StallDetector(new TimerCoalescer(systemClock)),
     send: (batch) => {
       batches.push(batch.map(({ length }) => length))
       return new Promise<void>((resolve, reject) => {

@@ -1,9 +1,9 @@
 import t from 'tap'
-import { isUid, uid } from '../../lib/servent/uid.js'
+import { isUid, createUid } from '../../lib/servent/uid.js'
 
 t.test('an id has 24 upper-case hex digits for time, process and chance, and is unique', async (t) => {
   const beforeSeconds = Math.floor(Date.now() / 1_000)
-  const ids = Array.from({ length: 10_000 }, uid)
+  const ids = Array.from({ length: 10_000 }, createUid)
   t.equal(new Set(ids).size, ids.length)
   t.ok(ids.every(isUid))
   const [id] = ids as [string]

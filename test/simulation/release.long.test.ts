@@ -8,7 +8,7 @@ import { chaos, signed } from '../../simulation/scenarios/chaos.js'
 import { Cluster } from '../../simulation/scenarios/cluster.js'
 import { dispatch } from '../../simulation/scenarios/dispatch.js'
 import type { Scenario } from '../../simulation/scenarios/scenario.js'
-import { isWell, replay } from '../../simulation/scenarios/shrink.js'
+import { hasPassed, formatReplayCommand } from '../../simulation/scenarios/shrink.js'
 import { fileMs } from '../fixtures/limits.js'
 import { besideReleases, presentPackage, releasedPackage } from '../fixtures/release.js'
 import { defaultSettings } from './fixtures/settings.js'
@@ -26,8 +26,8 @@ for (const { version, commit } of besideReleases) {
       t.test(`${scenario.name} with seed ${seed} succeeds beside peers of ${version}`, async (t) => {
         const settings = { ...defaultSettings, seed, beside: await releasedPackage(commit) }
         const outcome = await scenario.run(settings, () => {})
-        t.strictSame(outcome.violations.slice(0, 3), [], replay(scenario, settings, 'npm run simulate --'))
-        t.ok(isWell(outcome), 'and the cluster converges')
+        t.strictSame(outcome.violations.slice(0, 3), [], formatReplayCommand(scenario, settings, 'npm run simulate --'))
+        t.ok(hasPassed(outcome), 'and the cluster converges')
       })
     }
   }

@@ -1,6 +1,6 @@
 import t from 'tap'
-import { portOf } from '../../lib/peer/port.js'
-import { writeHead } from '../../lib/socketio/frame.js'
+import { getPeerPort } from '../../lib/peer/port.js'
+import { writeHeader } from '../../lib/socketio/frame.js'
 import { AdapterHub, type LocalServer } from '../../lib/socketio/hub.js'
 import { Dispatcher } from '../../lib/work/index.js'
 import { Simulation, type SimulationOptions } from '../../simulation/index.js'
@@ -20,7 +20,7 @@ class Listener implements LocalServer {
   constructor(peer: object, uid: string, group = 'a\0/') {
     this.uid = uid
     this.group = group
-    this.hub = AdapterHub.of(portOf(peer))
+    this.hub = AdapterHub.of(getPeerPort(peer))
     this.hub.open(this)
   }
 
@@ -36,7 +36,7 @@ class Listener implements LocalServer {
     this.receive(`response of ${from}`, content)
   }
 
-  lost(uid: string): void {
+  onServerLost(uid: string): void {
     this.gone.push(uid)
   }
 }
@@ -151,7 +151,7 @@ t.test('peers without servers get no frames, and calls go on beside', async (t) 
   await sim.run(1_000)
   const [a, b] = [new Listener(sim.peers[0]!, 's0'), new Listener(sim.peers[1]!, 's1')]
   await sim.run(1_000)
-  const { frames } = portOf(sim.peers[2]).counters
+  const { frames } = getPeerPort(sim.peers[2]).counters
   const before = frames.received.messages
   a.publish(10)
   await sim.run(1_000)
@@ -175,22 +175,22 @@ t.test('a peer that restarts without servers gets no frames', async (t) => {
   a!.publish()
   await sim.run(5_000)
   t.ok(sim.peers[0]!.livePeers().includes(restarted.name))
-  t.equal(portOf(restarted).counters.frames.received.messages, 0)
+  t.equal(getPeerPort(restarted).counters.frames.received.messages, 0)
   t.equal(restarted.rejections, 0)
 })
 
 t.test('a frame that arrives while the peer stops is forgotten', async (t) => {
   const [sim] = await setup(2)
   const [peer, other] = sim.peers
-  const { incarnation: sender } = portOf(other)
+  const { incarnation: sender } = getPeerPort(other)
   const stopped = peer!.stop()
-  portOf(peer).frame(writeHead({ sender, receiver: 0, acknowledged: 0, first: 0 }), other!.name)
+  getPeerPort(peer).frame(writeHeader({ sender, receiver: 0, acknowledged: 0, first: 0 }), other!.name)
   await sim.run(5_000)
   await stopped
   sim.crash(1)
   peer!.start()
   await sim.run(100)
-  const { sent } = portOf(peer).counters.frames
+  const { sent } = getPeerPort(peer).counters.frames
   const before = sent.messages
   await sim.run(5_000)
   t.equal(sent.messages, before, 'none goes to a peer that is unknown by now')
@@ -199,7 +199,8 @@ t.test('a frame that arrives while the peer stops is forgotten', async (t) => {
 t.test('a closing server waits for a peer that stands still, but not for a dead one', async (t) => {
   const [sim, [sender, receiver]] = await setup(3, { seed: 1 })
   const seen: number[] = []
-  const close = (): void => void sender!.hub.delivered().then(() => seen.push(receiver!.received.get('s0')!.length))
+  const close = (): void =>
+    void sender!.hub.waitForDelivery().then(() => seen.push(receiver!.received.get('s0')!.length))
   sim.pause(1, 500)
   sender!.publish(100)
   close()
@@ -239,7 +240,7 @@ t.test('a message reaches a namespace that has just opened, but no peer of anoth
   const stranger = new Listener(apart, 'stranger', 'b\0/new')
   await sim.run(2_000)
   const [sender, receiver] = sim.peers.slice(0, 2).map((peer, i) => new Listener(peer, `new${i}`, 'a\0/new'))
-  const { received } = portOf(apart).counters.frames
+  const { received } = getPeerPort(apart).counters.frames
   const before = received.bytes
   sender!.publish(1_000)
   await sim.run(1_000)
@@ -291,9 +292,9 @@ t.test('a closed server is listed once for all messages of a turn', async (t) =>
 
 t.test('a frame behind the leave message of a peer causes no warning at a later stop', async (t) => {
   const [sim, [stays, leaves]] = await setup(2)
-  const sender = portOf(sim.peers[1]).incarnation
+  const sender = getPeerPort(sim.peers[1]).incarnation
   await Promise.all([sim.peers[1]!.stop(), sim.run(2_000)])
-  stays!.hub.frame(writeHead({ sender, receiver: 0, acknowledged: 0, first: 0 }), sim.peers[1]!.name)
+  stays!.hub.frame(writeHeader({ sender, receiver: 0, acknowledged: 0, first: 0 }), sim.peers[1]!.name)
   stays!.publish()
   t.strictSame(await warningsOf(() => Promise.all([sim.peers[0]!.stop(), sim.run(2_000)])), [])
   t.equal(leaves!.received.size, 0)

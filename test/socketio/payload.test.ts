@@ -1,13 +1,13 @@
 import { Server } from 'socket.io'
 import t from 'tap'
-import { partHeadBytes } from '../../lib/socketio/frame.js'
+import { partHeaderBytes } from '../../lib/socketio/frame.js'
 import { decodeMessage, encodeMessage } from '../../lib/socketio/message.js'
-import { dataOf, type Payload, toPayload } from '../../lib/socketio/payload.js'
+import { fromPayload, type Payload, toPayload } from '../../lib/socketio/payload.js'
 
 /** The arguments at another server. */
 function sent(data: unknown[], isJSON = true): readonly unknown[] {
-  const [payload] = decodeMessage(encodeMessage([toPayload(data, {}, isJSON)]).subarray(partHeadBytes))!
-  return dataOf(payload as Payload)
+  const [payload] = decodeMessage(encodeMessage([toPayload(data, {}, isJSON)]).subarray(partHeaderBytes))!
+  return fromPayload(payload as Payload)
 }
 
 const { encoder } = new Server()

@@ -1,7 +1,7 @@
 import t from 'tap'
 import type { PeerPort } from '../../lib/peer/port.js'
-import { frameHeadBytes, readHead, readParts, toParts, writeHead } from '../../lib/socketio/frame.js'
-import { encodeMessage, Kind, messageBytesMax } from '../../lib/socketio/message.js'
+import { frameHeaderBytes, readHeader, readParts, splitIntoParts, writeHeader } from '../../lib/socketio/frame.js'
+import { encodeMessage, HubMessageKind, maxMessageBytes } from '../../lib/socketio/message.js'
 import { RemotePeer } from '../../lib/socketio/remote-peer.js'
 
 /** A peer with a connection that takes `roomBytes` at a time, and the numbers of the parts that were sent. */
@@ -12,14 +12,14 @@ function setup(roomBytes = Infinity): { peer: RemotePeer; sent: number[] } {
     backlog: () => 0,
     send(_to: string, bytes: readonly Uint8Array[]): number {
       const frame = Buffer.concat(bytes)
-      let number = readHead(frame)!.first
+      let number = readHeader(frame)!.first
       readParts(frame, () => void sent.push(number++))
       return frame.length > roomBytes ? 1e9 : 0
     },
   }
   const peer = new RemotePeer('b', port as unknown as PeerPort, 1, () => undefined)
   peer.isAlive = true
-  peer.start(encodeMessage([Kind.servers, []]))
+  peer.start(encodeMessage([HubMessageKind.servers, []]))
   return { peer, sent }
 }
 
@@ -29,57 +29,57 @@ const acknowledge = (peer: RemotePeer, acknowledged: number): boolean => {
 
 /** The peer gets a frame with these parts. */
 function receive(peer: RemotePeer, acknowledged: number, first: number, ...parts: Buffer[]): boolean {
-  const frame = Buffer.concat([writeHead({ sender: 2, receiver: 1, acknowledged, first }), ...parts])
-  peer.acknowledged(readHead(frame)!, frame)
-  return peer.receive(readHead(frame)!, frame)
+  const frame = Buffer.concat([writeHeader({ sender: 2, receiver: 1, acknowledged, first }), ...parts])
+  peer.acknowledged(readHeader(frame)!, frame)
+  return peer.receive(readHeader(frame)!, frame)
 }
 
 t.test('parts wait while the connection is full, and are sent again until they are acknowledged', async (t) => {
   const { peer, sent } = setup(30_000)
-  for (let i = 0; i < 4; i++) peer.add(toParts(encodeMessage('x'.repeat(40_000).split(' '))))
+  for (let i = 0; i < 4; i++) peer.add(splitIntoParts(encodeMessage('x'.repeat(40_000).split(' '))))
   peer.flush()
   t.strictSame(sent, [1, 2])
   t.notOk(peer.isReady, 'volatile messages are left out')
-  peer.drained()
+  peer.handleDrain()
   t.strictSame(sent, [1, 2, 3])
   acknowledge(peer, 2)
   peer.resend()
   t.strictSame(sent, [1, 2, 3, 3])
-  peer.drained()
-  peer.drained()
+  peer.handleDrain()
+  peer.handleDrain()
   t.strictSame(sent, [1, 2, 3, 3, 4, 5])
   acknowledge(peer, 5)
-  t.notOk(peer.check())
-  t.equal(peer.nextNumber, 6)
+  t.notOk(peer.resendIfOverdue())
+  t.equal(peer.nextSequence, 6)
 })
 
 t.test('parts without an acknowledgement are sent again by the second check', async (t) => {
   const { peer, sent } = setup()
   peer.flush()
-  t.ok(peer.check())
+  t.ok(peer.resendIfOverdue())
   t.strictSame(sent, [1])
-  peer.check()
+  peer.resendIfOverdue()
   t.strictSame(sent, [1, 1])
 })
 
 t.test('a peer that acknowledges nothing is given up before memory runs out', async (t) => {
   const { peer } = setup()
-  const parts = toParts(new Uint8Array(messageBytesMax))
+  const parts = splitIntoParts(new Uint8Array(maxMessageBytes))
   t.ok(peer.add(parts))
   t.notOk(peer.add([...parts, ...parts]))
   peer.close()
   t.ok(peer.add(parts), 'and takes no more')
-  t.notOk(peer.check())
-  t.equal(frameHeadBytes, writeHead({ sender: 1, receiver: 1, acknowledged: 0, first: 0 }).length)
+  t.notOk(peer.resendIfOverdue())
+  t.equal(frameHeaderBytes, writeHeader({ sender: 1, receiver: 1, acknowledged: 0, first: 0 }).length)
 })
 
 t.test('frames that arrive in the wrong order drop no messages, and a peer that has forgotten this one does', (t) => {
   const { peer } = setup()
   const [start, second] = [
-    toParts(encodeMessage([Kind.servers, []]), 'start'),
-    toParts(encodeMessage([Kind.closed, 's'])),
+    splitIntoParts(encodeMessage([HubMessageKind.servers, []]), 'start'),
+    splitIntoParts(encodeMessage([HubMessageKind.closed, 's'])),
   ]
-  peer.add(toParts(encodeMessage([Kind.closed, 's'])))
+  peer.add(splitIntoParts(encodeMessage([HubMessageKind.closed, 's'])))
   // a new connection is faster than the one that it replaces
   receive(peer, 1, 2, ...second)
   receive(peer, 0, 1, ...start)
@@ -87,7 +87,7 @@ t.test('frames that arrive in the wrong order drop no messages, and a peer that 
   receive(peer, 1, 2, ...second)
   receive(peer, 0, 1, ...start)
   t.ok(peer.isOpen)
-  t.ok(peer.check(), 'the message waits')
+  t.ok(peer.resendIfOverdue(), 'the message waits')
   receive(peer, 0, 3, ...start)
   t.notOk(peer.isOpen)
   t.end()

@@ -4,12 +4,12 @@ import type { AddressInfo } from 'node:net'
 import { PassThrough } from 'node:stream'
 import t from 'tap'
 import { deferred } from '../../lib/common/async/wait.js'
-import { holdDuring } from '../../lib/stores/held-response.js'
+import { corkDuring } from '../../lib/stores/held-response.js'
 
 t.test('a streamed response that ends during a save arrives whole', async (t) => {
   const save = deferred()
   const server = createServer((_, response) => {
-    void holdDuring(response, save.promise)
+    void corkDuring(response, save.promise)
     for (const part of ['a', 'b', 'c']) response.write(part)
     response.end()
   }).listen(0, '127.0.0.1')
@@ -23,7 +23,7 @@ t.test('overlapping saves hold the headers, but do not stall a stream', async (t
   for (const headersSent of [false, true]) {
     const response = { writableEnded: false, headersSent, socket: new PassThrough() }
     const second = deferred()
-    const holds = [holdDuring(response, Promise.resolve()), holdDuring(response, second.promise)] as const
+    const holds = [corkDuring(response, Promise.resolve()), corkDuring(response, second.promise)] as const
     await holds[0]
     t.equal(response.socket.writableCorked, headersSent ? 0 : 1)
     second.reject(new Error('own'))
@@ -34,7 +34,7 @@ t.test('overlapping saves hold the headers, but do not stall a stream', async (t
 
 t.test('a save holds its own stream of HTTP/2, not the connection', async (t) => {
   const response = { writableEnded: false, socket: new PassThrough(), stream: new PassThrough() }
-  const held = holdDuring(response, Promise.resolve())
+  const held = corkDuring(response, Promise.resolve())
   t.same([response.socket.writableCorked, response.stream.writableCorked], [0, 1])
   await held
 })

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import t from 'tap'
-import { portOf } from '../../lib/peer/port.js'
+import { getPeerPort } from '../../lib/peer/port.js'
 import { Telepathine, TelepathineError } from '../../lib/index.js'
 import { SocketTransport } from '../../lib/net/sockets.js'
 import type { OpenOptions, TransportHandlers } from '../../lib/net/transport.js'
@@ -139,7 +139,7 @@ t.test('an error arrives with name, message, code and data, and with its stack i
   await crew.sim.run(100)
   const caused = { message: 'outer', cause: { name: 'TypeError' }, errors: [{ message: 'inner' }] }
   t.match((await crew.error(crew.work(0).request('caused'))).cause, caused)
-  portOf(crew.peer(1)).understands = () => false
+  getPeerPort(crew.peer(1)).understands = () => false
   const plain = (await crew.error(crew.work(0).request('caused'))).cause as RemoteError
   t.strictSame([plain.message, plain.cause, plain.errors], ['outer', undefined, undefined], 'without causes')
   t.match((await crew.error(crew.work(0).request('unfit'))).cause, { code: 'ERR_VALUE' })

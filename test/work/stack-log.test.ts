@@ -1,7 +1,7 @@
 import { inspect } from 'node:util'
 import t from 'tap'
 import { defineEntity, Entities } from '../../lib/entities/index.js'
-import { portOf } from '../../lib/peer/port.js'
+import { getPeerPort } from '../../lib/peer/port.js'
 import { logStack } from '../../lib/work/stack-log.js'
 import { Simulation } from '../../simulation/index.js'
 import { until } from '../fixtures/until.js'
@@ -28,7 +28,7 @@ t.test('the logger alone gets the stack of a call, a push and a job, as one line
   t.match(lines, [/^info .* call of "mail"/, /^warn .* push of "mail"/, /^warn .* job of "mail"/])
   for (const line of lines)
     t.match(line, /: RangeError: two\\u000alines\\u001b\[2J at \S*faultyStep.*; caused by TypeError: inner at /)
-  t.notMatch(inspect([errors, portOf(peer).problems.standing], { depth: 9 }), 'faultyStep')
+  t.notMatch(inspect([errors, getPeerPort(peer).problems.active], { depth: 9 }), 'faultyStep')
 })
 
 t.test("the logger gets the stack of an entity's method", async (t) => {
@@ -44,7 +44,7 @@ t.test('the lines of a minute are bounded for each stack, for each name, and in 
   const sim = new Simulation({ peers: 1, options: { logger } })
   const linesOf = (nameOf: (n: number) => string, frameOf: (n: number) => number): number => {
     for (let n = 0; n < 100; n++)
-      logStack(portOf(sim.peers[0]!), 'job', nameOf(n), { stack: `Error: ${n}\n    at f${frameOf(n)}` })
+      logStack(getPeerPort(sim.peers[0]!), 'job', nameOf(n), { stack: `Error: ${n}\n    at f${frameOf(n)}` })
     return lines.splice(0).length
   }
   t.equal(

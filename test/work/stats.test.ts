@@ -1,5 +1,5 @@
 import t from 'tap'
-import { portOf } from '../../lib/peer/port.js'
+import { getPeerPort } from '../../lib/peer/port.js'
 import { type ServiceStats, statsFromAdvert, statsToAdvert, StatsWindow } from '../../lib/work/stats.js'
 import { MessageRouter } from '../../lib/work/wire/message-router.js'
 import { queuedCrew } from './fixtures/simulated.js'
@@ -51,8 +51,8 @@ t.test('durable jobs count in the statistics that a worker advertises', async (t
     void crew.work(0).enqueue('mail', n, { attempts: 1 })
     await sim.run(100)
   }
-  const { stats } = portOf(crew.peer(0))
-    .owned(MessageRouter)!
+  const { stats } = getPeerPort(crew.peer(0))
+    .getInstance(MessageRouter)!
     .registry.summary()
     .find(({ service }) => service === 'mail')!
   t.strictSame([Math.round(stats!.calls), Math.round(stats!.errors)], [10, 5])

@@ -13,8 +13,8 @@ import t, { type Test } from 'tap'
 import { subscribe, type CallMessage, type DiagnosticMessages, type ServeMessage } from '../../lib/diagnostics.js'
 import { Telepathine, type TelepathineError } from '../../lib/index.js'
 import { CallError, Dispatcher, openQueue } from '../../lib/work/index.js'
-import { traceBytesMax } from '../../lib/work/wire/call-message.js'
-import { decodeTrace, encodeTrace, stateBytesMax } from '../../lib/work/tracing.js'
+import { maxTraceBytes } from '../../lib/work/wire/call-message.js'
+import { decodeTrace, encodeTrace, maxTraceStateBytes } from '../../lib/work/tracing.js'
 import { Cluster, counter } from '../entities/fixtures/cluster.js'
 import { Crew } from './fixtures/crew.js'
 import { folder } from './fixtures/queued.js'
@@ -437,7 +437,7 @@ t.test('a job carries its trace context through the queue, and each attempt has 
 })
 
 t.test('a trace context reads as it was written', async (t) => {
-  for (const tracestate of ['', 'congo=t61rcWkgMzE,rojo=00f067aa0ba902b7', `a=${'x'.repeat(stateBytesMax - 2)}`]) {
+  for (const tracestate of ['', 'congo=t61rcWkgMzE,rojo=00f067aa0ba902b7', `a=${'x'.repeat(maxTraceStateBytes - 2)}`]) {
     const bytes = encodeTrace({ traceparent, tracestate })
     t.equal(bytes?.length, 25 + tracestate.length)
     t.strictSame(decodeTrace(bytes ?? new Uint8Array(0)), { traceparent, tracestate })
@@ -458,7 +458,7 @@ t.test('an invalid trace parent is not sent', async (t) => {
 })
 
 t.test('a trace state that is too long or not printable is left out, and the parent is sent', async (t) => {
-  for (const tracestate of [`a=${'x'.repeat(stateBytesMax)}`, 'a=ü', 'a=1\r\nx: y']) {
+  for (const tracestate of [`a=${'x'.repeat(maxTraceStateBytes)}`, 'a=ü', 'a=1\r\nx: y']) {
     const bytes = encodeTrace({ traceparent, tracestate }) ?? new Uint8Array(0)
     t.strictSame(decodeTrace(bytes), { traceparent, tracestate: '' })
   }
@@ -468,7 +468,7 @@ t.test('malformed bytes decode to no trace context', async (t) => {
   const whole = encodeTrace({ traceparent, tracestate: 'a=1' }) ?? Buffer.alloc(0)
   for (let length = 0; length < 25; length++) t.equal(decodeTrace(whole.subarray(0, length)), undefined)
   t.equal(decodeTrace(new Uint8Array(25)), undefined, 'ids must not be all zeros')
-  t.equal(decodeTrace(Buffer.concat([whole, Buffer.alloc(traceBytesMax)])), undefined, 'too long')
+  t.equal(decodeTrace(Buffer.concat([whole, Buffer.alloc(maxTraceBytes)])), undefined, 'too long')
   t.equal(decodeTrace(Buffer.concat([whole, Buffer.from('\u0007')])), undefined, 'control characters')
 })
 

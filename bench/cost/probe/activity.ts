@@ -7,10 +7,10 @@ export type Totals = Record<'connections' | 'bytes' | 'reads' | 'datagrams' | 't
 type Method = (this: unknown, ...values: unknown[]) => unknown
 
 /** Counts the work of all sockets and timers of this process. */
-export class Activity {
+export class ActivityCounter {
   /** Turns of the event loop since a socket or timer did something. */
-  quietTurns = 0
-  #totals = zeros()
+  idleIterations = 0
+  #totals = emptyTotals()
 
   watchSockets(): void {
     const onRead = (data: unknown): void => {
@@ -18,7 +18,7 @@ export class Activity {
       this.add('reads')
       this.add('bytes', data.length)
     }
-    const onOutput = (): void => void (this.quietTurns = 0)
+    const onOutput = (): void => void (this.idleIterations = 0)
     observe(net.Socket.prototype, 'connect', () => this.add('connections'))
     observe(net.Socket.prototype, 'push', onRead)
     observe(dgram.Socket.prototype, 'emit', (_event, message) => onRead(message))
@@ -28,17 +28,17 @@ export class Activity {
 
   add(quantity: keyof Totals, amount = 1): void {
     this.#totals[quantity] += amount
-    this.quietTurns = 0
+    this.idleIterations = 0
   }
 
-  async during(run: () => Promise<unknown>): Promise<Totals> {
-    this.#totals = zeros()
+  async measure(run: () => Promise<unknown>): Promise<Totals> {
+    this.#totals = emptyTotals()
     await run()
     return { ...this.#totals }
   }
 }
 
-function zeros(): Totals {
+function emptyTotals(): Totals {
   return { connections: 0, bytes: 0, reads: 0, datagrams: 0, timers: 0, cancellations: 0 }
 }
 

@@ -3,7 +3,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import pg from 'pg'
 
 /** A queue sends its next statement within so many turns of the event loop. */
-const restingTurns = 20
+const idleIterations = 20
 
 /** With these settings, the server sends a notice for each query that it runs within a function. */
 const explainAll = `load 'auto_explain'; set auto_explain.log_min_duration = 0;
@@ -35,8 +35,8 @@ export class CountedDatabase {
   }
 
   /** Resolves when no statement is under way or about to be sent, however slow the server is. */
-  async rested(): Promise<void> {
-    for (let turns = 0; turns < restingTurns; turns++) {
+  async waitUntilIdle(): Promise<void> {
+    for (let turns = 0; turns < idleIterations; turns++) {
       await nextTurn()
       const busy = this.#pools.find((pool) => pool.idleCount < pool.totalCount)
       if (busy === undefined) continue
@@ -48,11 +48,11 @@ export class CountedDatabase {
   /** The medians of several runs. They leave out the run that renews a lease, which ends by the server's real clock. */
   async medians(runs: number, run: () => Promise<unknown>): Promise<DatabaseTotals> {
     const all: DatabaseTotals[] = []
-    await this.rested()
+    await this.waitUntilIdle()
     while (all.length < runs) {
       all.push((this.#totals = { trips: 0, statements: 0 }))
       await run()
-      await this.rested()
+      await this.waitUntilIdle()
     }
     const median = (quantity: keyof DatabaseTotals): number =>
       all.map((totals) => totals[quantity]).sort((a, b) => a - b)[runs >> 1] ?? NaN

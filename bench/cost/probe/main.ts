@@ -6,34 +6,38 @@
 import crypto from 'node:crypto'
 import { syncBuiltinESMExports } from 'node:module'
 import os from 'node:os'
-import { entryOf } from '../../lib/release.js'
+import { resolveEntryPoint } from '../../lib/release.js'
 import { takeReading } from '../cachegrind.js'
 import type { Counts, Round, Workload } from '../workload.js'
 import { workloads } from '../workloads.js'
-import { Activity } from './activity.js'
-import { type Library, Stage } from './stage.js'
-import { TurnTime } from './turn-time.js'
+import { ActivityCounter } from './activity.js'
+import { type Library, WorkloadCluster } from './stage.js'
+import { LoopClock } from './turn-time.js'
 
 const warmUpRounds = 3
 const countedRounds = 3
 
-const [name = '', folder = '', firstPort = '', readings = '', url = ''] = process.argv.slice(2)
+const [name = '', dir = '', firstPort = '', readings = '', url = ''] = process.argv.slice(2)
 const workload = workloads[name] as Workload
-const activity = new Activity()
-const time = new TurnTime(activity)
-removeChance()
+const activity = new ActivityCounter()
+const time = new LoopClock(activity)
+removeRandomness()
 activity.watchSockets()
 time.install()
-const library = { ...(await import(entryOf(folder, '.'))), ...(await import(entryOf(folder, './work'))) } as Library
+const library = {
+  ...(await import(resolveEntryPoint(dir, '.'))),
+  ...(await import(resolveEntryPoint(dir, './work'))),
+} as Library
 // Only now, because loading takes a varying number of turns.
 if (workload.kind !== 'database') time.start()
-const stage = new Stage(folder, library, time, activity, Number(firstPort))
-const counts = workload.kind === 'instructions' ? runRounds(await workload.prepare(stage)) : workload.count(stage, url)
+const cluster = new WorkloadCluster(dir, library, time, activity, Number(firstPort))
+const counts =
+  workload.kind === 'instructions' ? runRounds(await workload.prepare(cluster)) : workload.count(cluster, url)
 console.log(JSON.stringify(await counts))
 process.exit()
 
 /** A flag of V8 seeds `Math.random`. */
-function removeChance(): void {
+function removeRandomness(): void {
   Object.assign(crypto, { randomBytes: (size: number) => Buffer.alloc(size).map(() => Math.random() * 256) })
   os.loadavg = () => [0.5, 0.5, 0.5]
   syncBuiltinESMExports()

@@ -2,23 +2,23 @@ import type * as Root from '../../../lib/index.js'
 import type * as Stores from '../../../lib/stores/index.js'
 import type * as Work from '../../../lib/work/index.js'
 import type * as Simulator from '../../../simulation/index.js'
-import { entryOf } from '../../lib/release.js'
-import type { Activity } from './activity.js'
-import type { TurnTime } from './turn-time.js'
+import { resolveEntryPoint } from '../../lib/release.js'
+import type { ActivityCounter } from './activity.js'
+import type { LoopClock } from './turn-time.js'
 
 export type Library = typeof Root & typeof Work
 
 /** The peers of a workload. They share this process and use loopback, so a count is the sum over all peers. */
-export class Stage {
+export class WorkloadCluster {
   readonly library: Library
-  readonly time: TurnTime
-  readonly activity: Activity
-  readonly #folder: string
+  readonly time: LoopClock
+  readonly activity: ActivityCounter
+  readonly #dir: string
   readonly #firstPort: number
   readonly #peers: Root.Telepathine[] = []
 
-  constructor(folder: string, library: Library, time: TurnTime, activity: Activity, firstPort: number) {
-    this.#folder = folder
+  constructor(dir: string, library: Library, time: LoopClock, activity: ActivityCounter, firstPort: number) {
+    this.#dir = dir
     this.library = library
     this.time = time
     this.activity = activity
@@ -26,11 +26,11 @@ export class Stage {
   }
 
   loadStores(): Promise<typeof Stores> {
-    return import(entryOf(this.#folder, './stores')) as Promise<typeof Stores>
+    return import(resolveEntryPoint(this.#dir, './stores')) as Promise<typeof Stores>
   }
 
   loadSimulation(): Promise<typeof Simulator> {
-    return import(entryOf(this.#folder, './simulation')) as Promise<typeof Simulator>
+    return import(resolveEntryPoint(this.#dir, './simulation')) as Promise<typeof Simulator>
   }
 
   /** Starts a peer on the next port. The first peer is the seed of all others. */
@@ -42,10 +42,10 @@ export class Stage {
   }
 
   /** Starts peers together, waits until all peers know each other, and then lets `restMs` pass. */
-  async grow(count: number, restMs: number): Promise<Root.Telepathine[]> {
+  async grow(count: number, settleMs: number): Promise<Root.Telepathine[]> {
     const added = await Promise.all(Array.from({ length: count }, () => this.start().joined()))
     await this.time.until(() => this.#peers.every((peer) => peer.livePeers().length === this.#peers.length - 1))
-    await this.time.pass(restMs)
+    await this.time.advance(settleMs)
     return added
   }
 

@@ -1,30 +1,30 @@
-import type { Activity } from './activity.js'
+import type { ActivityCounter } from './activity.js'
 
 const epochMs = 1_800_000_000_000
-const patienceMs = 30_000
+const waitTimeoutMs = 30_000
 /** Loopback has delivered all messages after so many turns without activity. */
-const deliveryTurns = 3
+const deliveryIterations = 3
 
 /** The part of a timer of Node.js that peers use, and its schedule. */
-interface TurnTimer {
+interface VirtualTimer {
   dueAt: number
   fire(): void
-  refresh(): TurnTimer
-  ref(): TurnTimer
-  unref(): TurnTimer
+  refresh(): VirtualTimer
+  ref(): VirtualTimer
+  unref(): VirtualTimer
 }
 
 /** Virtual time beside real sockets. It advances with each turn of the event loop, however slow the machine is. */
-export class TurnTime {
-  turnMs = 1
-  readonly #activity: Activity
-  readonly #timers = new Set<TurnTimer>()
+export class LoopClock {
+  stepMs = 1
+  readonly #activity: ActivityCounter
+  readonly #timers = new Set<VirtualTimer>()
   /** A fraction, as real times are: V8 compiles other code for integers. */
   #now = 1_000.5
   #nextDueAt = Infinity
-  #skipsQuiet = false
+  #skipsIdleTime = false
 
-  constructor(activity: Activity) {
+  constructor(activity: ActivityCounter) {
     this.#activity = activity
   }
 
@@ -38,7 +38,7 @@ export class TurnTime {
       (repeats: boolean) =>
       (run: (...values: unknown[]) => void, ms = 1, ...values: unknown[]) =>
         this.#schedule(() => run(...values), Math.max(1, ms), repeats)
-    const clear = (timer: TurnTimer): void => {
+    const clear = (timer: VirtualTimer): void => {
       if (this.#timers.delete(timer)) this.#activity.add('cancellations')
     }
     Object.assign(globalThis, {
@@ -50,30 +50,30 @@ export class TurnTime {
   }
 
   start(): void {
-    const turn = (): void => {
-      setImmediate(turn)
+    const tick = (): void => {
+      setImmediate(tick)
       this.step()
     }
-    turn()
+    tick()
   }
 
-  async until(holds: () => boolean): Promise<void> {
-    const deadline = this.#now + patienceMs
-    while (!holds()) {
-      if (this.#now > deadline) throw new Error(`not true within ${patienceMs} virtual ms: ${String(holds)}`)
+  async until(condition: () => boolean): Promise<void> {
+    const deadline = this.#now + waitTimeoutMs
+    while (!condition()) {
+      if (this.#now > deadline) throw new Error(`not true within ${waitTimeoutMs} virtual ms: ${String(condition)}`)
       await new Promise((resolve) => setImmediate(resolve))
     }
   }
 
   /** Lets time pass, and jumps to the next timer whenever the sockets are quiet. */
-  async pass(ms: number): Promise<void> {
-    this.#skipsQuiet = true
+  async advance(ms: number): Promise<void> {
+    this.#skipsIdleTime = true
     await new Promise<void>((resolve) => this.#schedule(resolve, ms, false))
-    this.#skipsQuiet = false
+    this.#skipsIdleTime = false
   }
 
-  #schedule(run: () => void, ms: number, repeats: boolean): TurnTimer {
-    const timer: TurnTimer = {
+  #schedule(run: () => void, ms: number, repeats: boolean): VirtualTimer {
+    const timer: VirtualTimer = {
       dueAt: Infinity,
       fire: () => {
         if (repeats) timer.refresh()
@@ -94,8 +94,8 @@ export class TurnTime {
 
   /** Advances the time by one turn, and runs the timers that are due. */
   step(): void {
-    const skips = ++this.#activity.quietTurns >= deliveryTurns && this.#skipsQuiet
-    this.#now = skips ? Math.max(this.#now, this.#nextDueAt) : this.#now + this.turnMs
+    const skips = ++this.#activity.idleIterations >= deliveryIterations && this.#skipsIdleTime
+    this.#now = skips ? Math.max(this.#now, this.#nextDueAt) : this.#now + this.stepMs
     if (this.#now < this.#nextDueAt) return
     this.#nextDueAt = Infinity
     for (const timer of this.#timers) {

@@ -7,7 +7,7 @@ import { TelepathineError } from '../../common/errors.js'
 import { systemRandom } from '../../host/entropy.js'
 import type { Dispatcher, Withdraw } from '../../work/index.js'
 import { type Manifest, manifestHash, type SignedManifest } from './manifest.js'
-import type { StoredVersion, Receiver, Store } from './store.js'
+import type { StoredVersion, ArchiveReceiver, VersionStore } from './store.js'
 
 const log = createDebug('telepathine:apps')
 
@@ -20,55 +20,59 @@ const chunkBytes = 2 << 20
  * Copies of an archive that a peer sends before it pauses. Each receiver sends as many, so n peers have the archive
  * after log₃ n rounds. The sender decides: receivers on a busy machine would ask the first peer for more copies.
  */
-const copiesMax = 2
+const maxCopiesPerRound = 2
 /**
  * Shortest pause after the last copy; it lasts twice as long as that copy if that is more. In this time the receivers
  * unpack the archive and publish that they have it. Afterwards the peer sends again, for peers that joined late.
  */
-const restMsMin = 10_000
-const pauseMs = 100
+const minCooldownMs = 10_000
+const retryDelayMs = 100
 /** Time limit for the next chunk. */
-const chunkMs = 10_000
+const chunkTimeoutMs = 10_000
 
-type Ask =
+type DownloadRequest =
   | { readonly what: 'manifest'; readonly hash: string }
   | { readonly what: 'archive'; readonly sha256: string; readonly from: number }
 
 /** Copies of one archive that were sent since the last pause. */
-interface Copies {
+interface UploadRound {
   active: number
   sent: number
-  restsUntil: number
+  cooldownUntil: number
 }
 
 /** This peer does not send at present. The receiver asks another one, or asks again later. */
-class NotNow extends Error {
+class SourceBusyError extends Error {
   readonly code = 'E_LATER'
 }
 
 /** Sends stored versions to other app hosts, and downloads missing ones from them. */
-export class Distribution {
+export class AppDistributor {
   readonly #work: Dispatcher
-  readonly #store: Store
+  readonly #store: VersionStore
   readonly #clock: Clock
   readonly #random = systemRandom()
   /** By the hash of the archive. Bounded by the number of signed versions. */
-  readonly #copies = new Map<string, Copies>()
-  readonly #restMs: number
+  readonly #uploadRounds = new Map<string, UploadRound>()
+  readonly #cooldownMs: number
   #withdraw: Withdraw | undefined
   #sentBytes = 0
 
-  constructor(work: Dispatcher, store: Store, clock: Clock, restMs = restMsMin) {
+  constructor(work: Dispatcher, store: VersionStore, clock: Clock, cooldownMs = minCooldownMs) {
     this.#clock = clock
     this.#work = work
     this.#store = store
-    this.#restMs = restMs
+    this.#cooldownMs = cooldownMs
   }
 
   /** Starts to serve other app hosts. */
   open(): void {
     const limits = { concurrency: 64, queue: 256 }
-    this.#withdraw ??= this.#work.serve(distributionService, (ask: Ask) => this.#answer(ask), limits)
+    this.#withdraw ??= this.#work.serve(
+      distributionService,
+      (request: DownloadRequest) => this.#respond(request),
+      limits,
+    )
   }
 
   /** Stops to serve other app hosts. */
@@ -97,7 +101,7 @@ export class Distribution {
     let stored = this.#store.find(hash)
     while (!stored) {
       stored = await this.manifest(hash, holders(), lowest, signal)
-      if (!stored) await this.#pause(signal)
+      if (!stored) await this.#waitBeforeRetry(signal)
     }
     await this.getArchive(stored.manifest, holders, signal)
     return stored
@@ -107,11 +111,11 @@ export class Distribution {
   async getArchive(manifest: Manifest, holders: () => readonly string[], signal: AbortSignal): Promise<void> {
     if (await this.#store.has(manifest.sha256)) return
     try {
-      await this.#getFromAll(manifest, holders, signal)
+      await this.#downloadFromMany(manifest, holders, signal)
     } catch (error) {
       if (!isDenied(error)) throw error
       log('download from several peers failed verification: %s', error.message)
-      await this.#getFromOne(manifest, holders, error, signal)
+      await this.#downloadFromOne(manifest, holders, error, signal)
     }
   }
 
@@ -123,16 +127,20 @@ export class Distribution {
     signal: AbortSignal,
   ): Promise<StoredVersion | undefined> {
     for (const peer of shuffle(this.#random, [...peers])) {
-      const signed = await this.#ask<SignedManifest>(peer, { what: 'manifest', hash }, signal)
+      const signed = await this.#request<SignedManifest>(peer, { what: 'manifest', hash }, signal)
       // a wrong manifest is skipped: its sender must not be able to refuse the right one
-      if (isSigned(signed) && manifestHash(signed) === hash) return this.#store.verify(signed, lowest)
+      if (isSignedManifest(signed) && manifestHash(signed) === hash) return this.#store.verify(signed, lowest)
     }
     return undefined
   }
 
-  async #ask<T>(peer: string, ask: Ask, signal: AbortSignal): Promise<T | undefined> {
+  async #request<T>(peer: string, request: DownloadRequest, signal: AbortSignal): Promise<T | undefined> {
     try {
-      return await this.#work.request<T>(distributionService, ask, { target: peer, signal, timeout: chunkMs })
+      return await this.#work.request<T>(distributionService, request, {
+        target: peer,
+        signal,
+        timeout: chunkTimeoutMs,
+      })
     } catch (error) {
       if (signal.aborted) throw error
       log('download from %s failed: %s', peer, (error as Error).message)
@@ -141,14 +149,14 @@ export class Distribution {
   }
 
   /** Downloads an archive from any peers that have it. Each continues where the one before stopped. */
-  async #getFromAll(manifest: Manifest, holders: () => readonly string[], signal: AbortSignal): Promise<void> {
+  async #downloadFromMany(manifest: Manifest, holders: () => readonly string[], signal: AbortSignal): Promise<void> {
     await using receiver = await this.#store.receive(manifest)
     while (receiver.bytes < manifest.bytes) {
       const before = receiver.bytes
       for (const peer of shuffle(this.#random, [...holders()])) {
-        if (receiver.bytes < manifest.bytes) await this.#pull(peer, manifest.sha256, receiver, signal)
+        if (receiver.bytes < manifest.bytes) await this.#downloadRemainder(peer, manifest.sha256, receiver, signal)
       }
-      if (receiver.bytes === before) await this.#pause(signal)
+      if (receiver.bytes === before) await this.#waitBeforeRetry(signal)
     }
     await receiver.finish()
   }
@@ -157,49 +165,49 @@ export class Distribution {
    * Downloads the whole archive from one peer at a time. If an archive from several peers fails its checksum, the bad
    * sender is unknown. This way it is found and skipped.
    */
-  async #getFromOne(
+  async #downloadFromOne(
     manifest: Manifest,
     holders: () => readonly string[],
     reason: TelepathineError,
     signal: AbortSignal,
   ): Promise<void> {
-    const wrong = new Set<string>()
+    const badPeers = new Set<string>()
     for (let last = reason; ;) {
-      const left = shuffle(this.#random, [...holders()]).filter((peer) => !wrong.has(peer))
+      const left = shuffle(this.#random, [...holders()]).filter((peer) => !badPeers.has(peer))
       if (left.length === 0) throw last
       for (const peer of left) {
         try {
-          if (await this.#getWhole(peer, manifest, signal)) return
+          if (await this.#downloadEntireArchive(peer, manifest, signal)) return
         } catch (error) {
           if (!isDenied(error)) throw error
           log('%s: %s', peer, error.message)
-          wrong.add(peer)
+          badPeers.add(peer)
           last = error
         }
       }
-      await this.#pause(signal)
+      await this.#waitBeforeRetry(signal)
     }
   }
 
   /** Downloads the whole archive from a peer. Returns false if the peer does not send all of it at present. */
-  async #getWhole(peer: string, manifest: Manifest, signal: AbortSignal): Promise<boolean> {
+  async #downloadEntireArchive(peer: string, manifest: Manifest, signal: AbortSignal): Promise<boolean> {
     await using receiver = await this.#store.receive(manifest)
-    await this.#pull(peer, manifest.sha256, receiver, signal)
-    const isAll = receiver.bytes === manifest.bytes
-    if (isAll) await receiver.finish()
-    return isAll
+    await this.#downloadRemainder(peer, manifest.sha256, receiver, signal)
+    const isComplete = receiver.bytes === manifest.bytes
+    if (isComplete) await receiver.finish()
+    return isComplete
   }
 
   /** Downloads from a peer, starting after the bytes that the receiver has. */
-  async #pull(peer: string, sha256: string, to: Receiver, signal: AbortSignal): Promise<void> {
-    const ask: Ask = { what: 'archive', sha256, from: to.bytes }
+  async #downloadRemainder(peer: string, sha256: string, to: ArchiveReceiver, signal: AbortSignal): Promise<void> {
+    const request: DownloadRequest = { what: 'archive', sha256, from: to.bytes }
     const stalled = new AbortController()
-    const watch = (): (() => void) => this.#clock.after(chunkMs, () => stalled.abort())
+    const watch = (): (() => void) => this.#clock.after(chunkTimeoutMs, () => stalled.abort())
     let cancel = watch()
     try {
       const either = AbortSignal.any([signal, stalled.signal])
       const options = { target: peer, signal: either }
-      for await (const chunk of this.#work.stream<Uint8Array>(distributionService, ask, options)) {
+      for await (const chunk of this.#work.stream<Uint8Array>(distributionService, request, options)) {
         if (!(chunk instanceof Uint8Array)) throw new Error('a chunk must be bytes')
         await to.write(chunk)
         cancel()
@@ -219,27 +227,27 @@ export class Distribution {
     return this.#sentBytes
   }
 
-  #answer(ask: Ask): unknown {
-    if (ask.what === 'manifest') {
-      const stored = this.#store.find(ask.hash)
+  #respond(request: DownloadRequest): unknown {
+    if (request.what === 'manifest') {
+      const stored = this.#store.find(request.hash)
       if (stored) return stored.signed
-    } else if (ask.what === 'archive') {
-      const stored = this.#store.all.find(({ manifest }) => manifest.sha256 === ask.sha256)
-      if (stored && Number.isSafeInteger(ask.from)) return this.#send(stored.manifest, ask.from)
+    } else if (request.what === 'archive') {
+      const stored = this.#store.all.find(({ manifest }) => manifest.sha256 === request.sha256)
+      if (stored && Number.isSafeInteger(request.from)) return this.#send(stored.manifest, request.from)
     }
-    throw new NotNow('this peer does not have the archive')
+    throw new SourceBusyError('this peer does not have the archive')
   }
 
   async *#send({ sha256, bytes }: Manifest, from: number): AsyncGenerator<Uint8Array> {
-    const copies = this.#copies.get(sha256) ?? { active: 0, sent: 0, restsUntil: 0 }
-    this.#copies.set(sha256, copies)
-    const begunAt = this.#clock.now()
-    if (copies.active === 0 && begunAt >= copies.restsUntil) copies.sent = 0
-    if (copies.sent >= copiesMax) throw new NotNow('other peers also have the archive')
-    copies.active++
-    copies.sent++
-    log('sending %s from byte %d: copy %d, %d at a time', sha256, from, copies.sent, copies.active)
-    let isWhole = false
+    const round = this.#uploadRounds.get(sha256) ?? { active: 0, sent: 0, cooldownUntil: 0 }
+    this.#uploadRounds.set(sha256, round)
+    const startedAt = this.#clock.now()
+    if (round.active === 0 && startedAt >= round.cooldownUntil) round.sent = 0
+    if (round.sent >= maxCopiesPerRound) throw new SourceBusyError('other peers also have the archive')
+    round.active++
+    round.sent++
+    log('sending %s from byte %d: copy %d, %d at a time', sha256, from, round.sent, round.active)
+    let isComplete = false
     try {
       const file = await open(this.#store.archivePath(sha256), 'r')
       // the handles of Yarn's Plug'n'Play are not disposable
@@ -251,23 +259,23 @@ export class Distribution {
         this.#sentBytes += bytesRead
         yield buffer.subarray(0, bytesRead)
       }
-      isWhole = true
+      isComplete = true
     } finally {
-      copies.active--
+      round.active--
       // an interrupted copy does not count, because its receiver asks again
-      if (!isWhole) copies.sent--
+      if (!isComplete) round.sent--
       const now = this.#clock.now()
-      copies.restsUntil = now + Math.max(this.#restMs, 2 * (now - begunAt))
+      round.cooldownUntil = now + Math.max(this.#cooldownMs, 2 * (now - startedAt))
     }
   }
 
-  async #pause(signal: AbortSignal): Promise<void> {
-    await sleep(this.#clock, pauseMs, signal)
+  async #waitBeforeRetry(signal: AbortSignal): Promise<void> {
+    await sleep(this.#clock, retryDelayMs, signal)
     signal.throwIfAborted()
   }
 }
 
-function isSigned(value: unknown): value is SignedManifest {
+function isSignedManifest(value: unknown): value is SignedManifest {
   return typeof value === 'object' && value !== null && typeof (value as { text?: unknown }).text === 'string'
 }
 

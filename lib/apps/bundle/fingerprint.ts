@@ -4,14 +4,14 @@ import { dirname, join, sep } from 'node:path'
 import { archiveLimits } from './manifest.js'
 
 /** Names that change while the app stays the same. */
-const ignored = /^\.(git|telepathine)$|\.log$/
+const ignoredNames = /^\.(git|telepathine)$|\.log$/
 
 /**
  * Whether one of the files outside a folder may have changed since a time, unix ms. Only packages can be checked: any
  * other file may have been reached through a link that has moved since.
  */
-export async function hasChangedSince(files: readonly string[], folder: string, time: number): Promise<boolean> {
-  const outside = [...new Set(files)].filter((file) => !file.startsWith(folder + sep))
+export async function hasChangedSince(files: readonly string[], dir: string, time: number): Promise<boolean> {
+  const outside = [...new Set(files)].filter((file) => !file.startsWith(dir + sep))
   if (outside.some((file) => !file.split(sep).includes('node_modules'))) return true
   const found = await Promise.all(outside.map((file) => stat(file).catch(() => undefined)))
   // the clock has whole milliseconds, so a fraction would put an earlier change after that time
@@ -22,14 +22,14 @@ export async function hasChangedSince(files: readonly string[], folder: string, 
  * A text that changes with any file below a folder, also behind links, and with the place of each package above it.
  * With too many files it always differs.
  */
-export async function fingerprint(folder: string): Promise<string> {
+export async function fingerprint(dir: string): Promise<string> {
   const hash = createHash('sha256')
-  for (const place of await packagesAbove(folder)) hash.update(`${place}\0`)
+  for (const packagePath of await ancestorPackagePaths(dir)) hash.update(`${packagePath}\0`)
   const seen = new Set<string>()
-  const folders = [folder]
+  const dirs = [dir]
   let count = 0
-  for (const next of folders) {
-    const names = (await readdir(next).catch(() => [])).filter((name) => !ignored.test(name)).sort()
+  for (const next of dirs) {
+    const names = (await readdir(next).catch(() => [])).filter((name) => !ignoredNames.test(name)).sort()
     count += names.length
     if (count > archiveLimits.files) return randomUUID()
     const paths = names.map((name) => join(next, name))
@@ -40,7 +40,7 @@ export async function fingerprint(folder: string): Promise<string> {
       const id = `${entry.dev}:${entry.ino}`
       // rsync keeps the time of modification, but cannot keep the time of the last change
       if (!entry.isDirectory()) hash.update(`${path}\0${id}:${entry.size}:${entry.ctimeNs}\0`)
-      else if (!seen.has(id)) folders.push(path)
+      else if (!seen.has(id)) dirs.push(path)
       seen.add(id)
     }
   }
@@ -48,14 +48,14 @@ export async function fingerprint(folder: string): Promise<string> {
 }
 
 /** The real paths of the packages above a folder. An update by pnpm moves a link, and leaves the old files alone. */
-async function packagesAbove(folder: string): Promise<string[]> {
-  const above = dirname(folder)
-  if (above === folder) return []
-  const within = async (path: string): Promise<string[]> => {
+async function ancestorPackagePaths(dir: string): Promise<string[]> {
+  const parent = dirname(dir)
+  if (parent === dir) return []
+  const listPackages = async (path: string): Promise<string[]> => {
     const names = (await readdir(path).catch(() => [])).filter((name) => !name.startsWith('.')).sort()
-    const place = (name: string) =>
-      name.startsWith('@') ? within(join(path, name)) : realpath(join(path, name)).catch(() => '')
-    return (await Promise.all(names.map(place))).flat()
+    const resolveEntry = (name: string) =>
+      name.startsWith('@') ? listPackages(join(path, name)) : realpath(join(path, name)).catch(() => '')
+    return (await Promise.all(names.map(resolveEntry))).flat()
   }
-  return [...(await within(join(above, 'node_modules'))), ...(await packagesAbove(above))]
+  return [...(await listPackages(join(parent, 'node_modules'))), ...(await ancestorPackagePaths(parent))]
 }

@@ -1,8 +1,8 @@
 import { createHash, createPrivateKey, createPublicKey, sign, verify, type KeyObject } from 'node:crypto'
 import { TelepathineError } from '../../common/errors.js'
-import { describe } from '../../common/arguments.js'
-import { plainPEM } from '../../common/disk/text-files.js'
-import { formatFault } from '../../common/disk/stored.js'
+import { describeValue } from '../../common/arguments.js'
+import { normalizePEM } from '../../common/disk/text-files.js'
+import { formatErrorMessage } from '../../common/disk/stored.js'
 
 /** Describes one version of an app directory, deployed to a specific cluster. It is signed with a deploy key. */
 export interface Manifest {
@@ -36,10 +36,10 @@ export interface SignedManifest {
 export const archiveLimits = { bytes: 512 << 20, unpackedBytes: 2 ** 31, files: 100_000 } as const
 
 /** Longest manifest, in characters. */
-export const manifestLengthMax = 4_096
+export const maxManifestLength = 4_096
 
 /** Signed with each manifest, so that a signature made for another purpose is never valid here. */
-const context = 'telepathine app manifest 1\n'
+const signaturePrefix = 'telepathine app manifest 1\n'
 
 /**
  * Signs a manifest.
@@ -50,7 +50,7 @@ const context = 'telepathine app manifest 1\n'
 export function signManifest(manifest: Manifest, privateKey: string): SignedManifest {
   const key = readKey(privateKey, createPrivateKey)
   const text = JSON.stringify(manifest)
-  return { text, signature: sign(null, Buffer.from(context + text), key).toString('base64') }
+  return { text, signature: sign(null, Buffer.from(signaturePrefix + text), key).toString('base64') }
 }
 
 /** Hash of a manifest. Peers request a manifest by it. */
@@ -80,50 +80,50 @@ export class ManifestVerifier {
   check(signed: unknown, now: number): Manifest {
     const { text, signature } = (signed ?? {}) as { text?: unknown; signature?: unknown }
     if (this.#keys.length === 0)
-      throw denied('this peer does not accept deployments: it was started without a deploy key')
-    const isText = typeof text === 'string' && text.length <= manifestLengthMax
-    if (!isText || typeof signature !== 'string' || signature.length > 200) {
-      throw denied('the manifest must be an object with the string fields text and signature')
+      throw deniedError('this peer does not accept deployments: it was started without a deploy key')
+    const isValidString = typeof text === 'string' && text.length <= maxManifestLength
+    if (!isValidString || typeof signature !== 'string' || signature.length > 200) {
+      throw deniedError('the manifest must be an object with the string fields text and signature')
     }
-    const fault = formatFault('manifest', signed)
-    if (fault !== undefined) throw denied(`the manifest ${fault}`)
-    const bytes = Buffer.from(context + text)
-    const proof = Buffer.from(signature, 'base64')
-    if (!this.#keys.some((key) => verify(null, bytes, key, proof))) {
-      throw denied('the manifest is not signed by a deploy key of this peer')
+    const issue = formatErrorMessage('manifest', signed)
+    if (issue !== undefined) throw deniedError(`the manifest ${issue}`)
+    const bytes = Buffer.from(signaturePrefix + text)
+    const signatureBytes = Buffer.from(signature, 'base64')
+    if (!this.#keys.some((key) => verify(null, bytes, key, signatureBytes))) {
+      throw deniedError('the manifest is not signed by a deploy key of this peer')
     }
-    const manifest = read(text)
+    const manifest = parseManifest(text)
     if (manifest.cluster !== this.#cluster) {
       const [theirs, ours] = [manifest.cluster, this.#cluster].map((name) => JSON.stringify(name))
-      throw denied(`the manifest must be for cluster ${ours}, got ${theirs}`)
+      throw deniedError(`the manifest must be for cluster ${ours}, got ${theirs}`)
     }
-    if (manifest.expires !== undefined && manifest.expires < now) throw denied('the manifest has expired')
+    if (manifest.expires !== undefined && manifest.expires < now) throw deniedError('the manifest has expired')
     return manifest
   }
 }
 
 /** The error for refused code. */
-export function denied(why: string): TelepathineError {
-  return new TelepathineError('ERR_DENIED', why)
+export function deniedError(reason: string): TelepathineError {
+  return new TelepathineError('ERR_DENIED', reason)
 }
 
-function read(text: string): Manifest {
+function parseManifest(text: string): Manifest {
   let value: unknown
   try {
     value = JSON.parse(text)
   } catch {
-    throw denied('the manifest must be JSON')
+    throw deniedError('the manifest must be JSON')
   }
   const given = value as Record<keyof Manifest, unknown>
   const integer = (name: keyof Manifest, max: number): number => {
     const number = given[name]
     if (Number.isSafeInteger(number) && (number as number) >= 1 && (number as number) <= max) return number as number
-    throw denied(`${name} of the manifest must be an integer from 1 to ${max}, got ${describe(number)}`)
+    throw deniedError(`${name} of the manifest must be an integer from 1 to ${max}, got ${describeValue(number)}`)
   }
   const string = (name: keyof Manifest, pattern: RegExp): string => {
     const found = given[name]
     if (typeof found === 'string' && pattern.test(found)) return found
-    throw denied(`${name} of the manifest must match ${pattern}, got ${describe(found)}`)
+    throw deniedError(`${name} of the manifest must match ${pattern}, got ${describeValue(found)}`)
   }
   return {
     app: string('app', /^[\w-][\w.-]{0,99}$/),
@@ -139,7 +139,7 @@ function read(text: string): Manifest {
 
 function readKey(pem: string, create: (pem: string) => KeyObject): KeyObject {
   try {
-    const key = create(plainPEM(pem))
+    const key = create(normalizePEM(pem))
     if (key.asymmetricKeyType === 'ed25519') return key
   } catch {
     // the message must not quote the value, which may be a secret

@@ -7,8 +7,8 @@ import { pipeline } from 'node:stream/promises'
 import { tmpdir } from 'node:os'
 import { createGzip } from 'node:zlib'
 import { markKeyFree } from './key-removal.js'
-import { keySearch } from './secrets.js'
-import { stage } from './stage.js'
+import { createKeyScanner } from './secrets.js'
+import { stageApp } from './stage.js'
 import { redactError } from '../../common/secrets.js'
 
 /** An app archive created by {@link packApp}. */
@@ -44,20 +44,20 @@ export async function packApp(
   folder: string,
   { signal, privateKey }: { readonly signal?: AbortSignal; readonly privateKey?: string } = {},
 ): Promise<PackedApp> {
-  const place = await mkdtemp(join(tmpdir(), 'telepathine-app-'))
-  const remove = (): Promise<void> => rm(place, { recursive: true, force: true })
+  const tempDir = await mkdtemp(join(tmpdir(), 'telepathine-app-'))
+  const remove = (): Promise<void> => rm(tempDir, { recursive: true, force: true })
   try {
-    const copy = join(place, 'app')
-    const archive = join(place, 'app.tgz')
-    const hasKey = privateKey === undefined ? undefined : keySearch(privateKey)
-    const { files, emptyFolders, leftOut } = await stage(folder, copy, signal, hasKey)
-    const unpacked = new Counter()
-    const packed = new Counter()
+    const copy = join(tempDir, 'app')
+    const archive = join(tempDir, 'app.tgz')
+    const hasKey = privateKey === undefined ? undefined : createKeyScanner(privateKey)
+    const { files, emptyDirs, leftOut } = await stageApp(folder, copy, signal, hasKey)
+    const unpacked = new HashingStream()
+    const packed = new HashingStream()
     // times and owners would make equal apps differ
     const settings = { portable: true, noMtime: true, strict: true, noDirRecurse: true, preservePaths: true }
     const { Pack } = await import('tar')
     const tar = new Pack({ cwd: copy, ...settings })
-    for (const path of [...ordered(files), ...emptyFolders]) tar.add(path)
+    for (const path of [...withPlainNameFirst(files), ...emptyDirs]) tar.add(path)
     tar.end()
     await pipeline(tar, unpacked, createGzip({ level: 6 }), packed, createWriteStream(archive), {
       ...(signal && { signal }),
@@ -84,13 +84,13 @@ export async function packApp(
  * Puts a file with a plain name first, because peers recognise a tar by its first character. There is always one: the
  * worker has the name of the app.
  */
-function ordered(files: readonly string[]): readonly string[] {
+function withPlainNameFirst(files: readonly string[]): readonly string[] {
   const first = files.find((path) => /^[\w@.-][ -~]{0,98}$/.test(path))
   return first === undefined ? files : [first, ...files.filter((path) => path !== first)]
 }
 
 /** Counts and hashes the bytes that pass through. */
-class Counter extends Transform {
+class HashingStream extends Transform {
   bytes = 0
   readonly #hash = createHash('sha256')
 

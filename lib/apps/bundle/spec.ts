@@ -1,7 +1,7 @@
 import { realpath, stat } from 'node:fs/promises'
 import { join, sep } from 'node:path'
 import { TelepathineError } from '../../common/errors.js'
-import { redactedError, refuse } from '../../common/arguments.js'
+import { redactedError, invalidArgument } from '../../common/arguments.js'
 import { checkChoice, checkInteger, OptionReader } from '../../common/options.js'
 import { readSettings } from '../../common/disk/settings.js'
 
@@ -37,7 +37,7 @@ export interface AppSpec {
 }
 
 const namePattern = /^[\w-][\w.-]{0,99}\/[\w-][\w.-]{0,99}$/
-const packageBytesMax = 1 << 20
+const maxPackageJsonBytes = 1 << 20
 
 /** Whether a value is the name of an app: `folder/worker`. */
 export function isAppName(name: unknown): name is string {
@@ -45,7 +45,7 @@ export function isAppName(name: unknown): name is string {
 }
 
 /** The folder in the name of an app. */
-export function folderOf(app: string): string {
+export function appDirName(app: string): string {
   return app.slice(0, app.indexOf('/'))
 }
 
@@ -58,7 +58,7 @@ export function checkAppName(name: unknown): string {
   if (isAppName(name)) return name
   const allowed =
     'folder/worker, using letters, digits, dots, dashes and underscores, with no leading dot in either part'
-  throw refuse('app', name, allowed, 'ERR_KEY')
+  throw invalidArgument('app', name, allowed, 'ERR_KEY')
 }
 
 /**
@@ -70,22 +70,23 @@ export function checkAppName(name: unknown): string {
  */
 export async function findApp(name: string, folder: string, version?: number): Promise<AppSpec> {
   const worker = checkAppName(name).split('/')[1] ?? ''
-  const home = await realpath(folder).catch(() => undefined)
-  const candidates = home === undefined ? [] : ['', '.js', '.cjs', '.mjs'].map((ending) => join(home, worker + ending))
-  for (const candidate of [...candidates, ...(home ? [join(home, worker, 'index.js')] : [])]) {
+  const realDir = await realpath(folder).catch(() => undefined)
+  const candidates =
+    realDir === undefined ? [] : ['', '.js', '.cjs', '.mjs'].map((extension) => join(realDir, worker + extension))
+  for (const candidate of [...candidates, ...(realDir ? [join(realDir, worker, 'index.js')] : [])]) {
     const file = await realpath(candidate).catch(() => undefined)
-    if (home === undefined || file === undefined || !(await stat(file)).isFile()) continue
-    if (!file.startsWith(home + sep)) break
-    return { name, file, folder: home, config: await readConfig(home), version }
+    if (realDir === undefined || file === undefined || !(await stat(file)).isFile()) continue
+    if (!file.startsWith(realDir + sep)) break
+    return { name, file, folder: realDir, config: await readConfig(realDir), version }
   }
   throw redactedError('ERR_KEY', `${folder} must contain ${worker}, ${worker}.js, .cjs or .mjs`)
 }
 
-async function readConfig(folder: string): Promise<AppConfig> {
-  const path = join(folder, 'package.json')
+async function readConfig(dir: string): Promise<AppConfig> {
+  const path = join(dir, 'package.json')
   const found = await stat(path).catch(() => undefined)
   if (!found) return checkConfig({})
-  if (found.size > packageBytesMax) throw redactedError('ERR_OPTION', `${path} is too large`)
+  if (found.size > maxPackageJsonBytes) throw redactedError('ERR_OPTION', `${path} is too large`)
   try {
     const part = (content: unknown): unknown => (content as { telepathine?: unknown }).telepathine
     return checkConfig((await readSettings(path, part)) ?? {})

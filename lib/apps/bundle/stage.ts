@@ -1,19 +1,19 @@
 import { copyFile, mkdir, readdir, readFile, realpath, stat } from 'node:fs/promises'
 import { basename, dirname, join, posix, sep } from 'node:path'
 import { TelepathineError } from '../../common/errors.js'
-import { pathFault } from '../../files/name.js'
+import { pathError } from '../../files/name.js'
 import { archiveLimits } from './manifest.js'
-import { type KeySearch, secretName } from './secrets.js'
+import { type KeyScanner, excludedNamePattern } from './secrets.js'
 
 /** What package managers and build tools keep in `node_modules` for themselves. */
-const toolState = /^\.(pnpm.*|store|cache|vite.*|ignored|package-lock\.json|modules\.yaml|yarn-.*)$/
+const toolStatePattern = /^\.(pnpm.*|store|cache|vite.*|ignored|package-lock\.json|modules\.yaml|yarn-.*)$/
 
 /** Contents of a copy. */
-export interface Staged {
+export interface StagedApp {
   /** Paths of the files, sorted. */
   readonly files: readonly string[]
   /** Paths of the folders that are empty in the copy, sorted. */
-  readonly emptyFolders: readonly string[]
+  readonly emptyDirs: readonly string[]
   /** Paths that were left out: possible secrets, and links to programs of packages. */
   readonly leftOut: readonly string[]
   readonly bytes: number
@@ -27,93 +27,93 @@ export interface Staged {
  * @param hasKey finds the files that contain the signing key; they are left out
  * @throws TelepathineError `ERR_VALUE` for files that cannot be copied, `ERR_TOO_LARGE`
  */
-export async function stage(folder: string, to: string, signal?: AbortSignal, hasKey?: KeySearch): Promise<Staged> {
-  const staging = new Staging(to, signal, hasKey)
-  await staging.packageAt(await realpath(folder), '', new Map())
-  const { files, emptyFolders, leftOut, bytes } = staging
-  return { files: files.sort(), emptyFolders: emptyFolders.sort(), leftOut: leftOut.sort(), bytes }
+export async function stageApp(dir: string, to: string, signal?: AbortSignal, hasKey?: KeyScanner): Promise<StagedApp> {
+  const copier = new AppCopier(to, signal, hasKey)
+  await copier.copyPackage(await realpath(dir), '', new Map())
+  const { files, emptyDirs, leftOut, bytes } = copier
+  return { files: files.sort(), emptyDirs: emptyDirs.sort(), leftOut: leftOut.sort(), bytes }
 }
 
 /** Real paths of the packages that a folder of the copy can import, by name. */
-type Found = ReadonlyMap<string, string>
+type ResolvedPackages = ReadonlyMap<string, string>
 
-class Staging {
+class AppCopier {
   readonly files: string[] = []
   readonly leftOut: string[] = []
-  readonly emptyFolders: string[] = []
+  readonly emptyDirs: string[] = []
   bytes = 0
-  readonly #hasKey: KeySearch | undefined
-  readonly #to: string
+  readonly #hasKey: KeyScanner | undefined
+  readonly #targetDir: string
   readonly #signal: AbortSignal | undefined
 
-  constructor(to: string, signal: AbortSignal | undefined, hasKey: KeySearch | undefined) {
+  constructor(to: string, signal: AbortSignal | undefined, hasKey: KeyScanner | undefined) {
     this.#hasKey = hasKey
-    this.#to = to
+    this.#targetDir = to
     this.#signal = signal
   }
 
   /** Copies a package, and those of its dependencies that cannot yet be `found` from its place in the copy. */
-  async packageAt(from: string, path: string, found: Found): Promise<void> {
-    await this.#folder(from, path, [from], { isPackage: true })
-    const needed = await dependenciesOf(from)
-    if (path === '') await hoist(needed, from)
-    await this.#besidePackages(join(from, 'node_modules'), posix.join(path, 'node_modules'))
+  async copyPackage(from: string, path: string, found: ResolvedPackages): Promise<void> {
+    await this.#copyDir(from, path, [from], { isPackage: true })
+    const needed = await findDependencies(from)
+    if (path === '') await hoistDependencies(needed, from)
+    await this.#copyLooseModules(join(from, 'node_modules'), posix.join(path, 'node_modules'))
     const here = new Map(found)
     const missing = [...needed].filter(([name, real]) => found.get(name) !== real)
     for (const [name, real] of missing) here.set(name, real)
-    for (const [name, real] of missing) await this.packageAt(real, posix.join(path, 'node_modules', name), here)
+    for (const [name, real] of missing) await this.copyPackage(real, posix.join(path, 'node_modules', name), here)
   }
 
   /** Copies the single files in a `node_modules`, which can be imported like packages. */
-  async #besidePackages(modules: string, path: string): Promise<void> {
+  async #copyLooseModules(modules: string, path: string): Promise<void> {
     for (const name of await readdir(modules).catch(() => [])) {
-      const what = await stat(join(modules, name)).catch(() => undefined)
+      const stats = await stat(join(modules, name)).catch(() => undefined)
       // the links in .bin would become copies, whose relative imports fail
-      if (name === '.bin' || secretName.test(name) || !what) this.leftOut.push(`${path}/${name}`)
-      else if (what.isFile() && !toolState.test(name))
-        await this.#file(join(modules, name), `${path}/${name}`, what.size)
+      if (name === '.bin' || excludedNamePattern.test(name) || !stats) this.leftOut.push(`${path}/${name}`)
+      else if (stats.isFile() && !toolStatePattern.test(name))
+        await this.#copyFile(join(modules, name), `${path}/${name}`, stats.size)
     }
   }
 
   /** @param above real paths of the folders around this one; following a link to one of them would never end */
-  async #folder(from: string, path: string, above: readonly string[], { isPackage = false } = {}): Promise<void> {
-    const before = this.files.length + this.emptyFolders.length
+  async #copyDir(from: string, path: string, above: readonly string[], { isPackage = false } = {}): Promise<void> {
+    const before = this.files.length + this.emptyDirs.length
     for (const name of await readdir(from)) {
       if (isPackage && name === 'node_modules') continue
       const inner = path === '' ? name : `${path}/${name}`
-      if (secretName.test(name)) {
+      if (excludedNamePattern.test(name)) {
         this.leftOut.push(inner)
         continue
       }
       const real = await realpath(join(from, name)).catch(() => {
-        const fault = name.includes('\uFFFD') ? 'has a name that is not UTF-8' : 'is a broken link'
-        throw new TelepathineError('ERR_VALUE', `${inner} ${fault}: it cannot be packed`)
+        const issue = name.includes('\uFFFD') ? 'has a name that is not UTF-8' : 'is a broken link'
+        throw new TelepathineError('ERR_VALUE', `${inner} ${issue}: it cannot be packed`)
       })
-      const what = await stat(real)
-      if (what.isDirectory()) {
+      const stats = await stat(real)
+      if (stats.isDirectory()) {
         if (above.includes(real)) {
           throw new TelepathineError(
             'ERR_VALUE',
             `${inner} is a link to one of its parent directories: it cannot be packed`,
           )
         }
-        await this.#folder(real, inner, [...above, real])
-      } else if (what.isFile()) {
-        await this.#file(real, inner, what.size)
+        await this.#copyDir(real, inner, [...above, real])
+      } else if (stats.isFile()) {
+        await this.#copyFile(real, inner, stats.size)
       } else {
         throw new TelepathineError('ERR_VALUE', `${inner} is neither a file nor a directory: it cannot be packed`)
       }
     }
-    if (isPackage || this.files.length + this.emptyFolders.length > before) return
-    if ((pathFault(path) ?? archiveFault(`${path}/`)) !== undefined) return void this.leftOut.push(path)
-    this.emptyFolders.push(path)
-    await mkdir(join(this.#to, path), { recursive: true })
+    if (isPackage || this.files.length + this.emptyDirs.length > before) return
+    if ((pathError(path) ?? archivePathError(`${path}/`)) !== undefined) return void this.leftOut.push(path)
+    this.emptyDirs.push(path)
+    await mkdir(join(this.#targetDir, path), { recursive: true })
   }
 
-  async #file(real: string, path: string, size: number): Promise<void> {
+  async #copyFile(real: string, path: string, size: number): Promise<void> {
     this.#signal?.throwIfAborted()
-    const fault = pathFault(path) ?? archiveFault(path)
-    if (fault !== undefined) throw new TelepathineError('ERR_VALUE', `${path} ${fault}: it cannot be packed`)
+    const issue = pathError(path) ?? archivePathError(path)
+    if (issue !== undefined) throw new TelepathineError('ERR_VALUE', `${path} ${issue}: it cannot be packed`)
     const isSearched = this.#hasKey !== undefined && size < archiveLimits.unpackedBytes
     if (isSearched && this.#hasKey(await readFile(real))) return void this.leftOut.push(path)
     this.bytes += size
@@ -122,45 +122,45 @@ class Staging {
       const rule = `at most ${archiveLimits.files} files and ${archiveLimits.unpackedBytes} bytes`
       throw new TelepathineError('ERR_TOO_LARGE', `the app must have ${rule}`)
     }
-    await mkdir(dirname(join(this.#to, path)), { recursive: true })
-    await copyFile(real, join(this.#to, path))
+    await mkdir(dirname(join(this.#targetDir, path)), { recursive: true })
+    await copyFile(real, join(this.#targetDir, path))
   }
 }
 
 /** The tar reader cuts off long paths with a line break. */
-function archiveFault(path: string): string | undefined {
+function archivePathError(path: string): string | undefined {
   const isCutOff = path.includes('\n') && Buffer.byteLength(path) >= 100
   return isCutOff ? 'contains a line break and is 100 bytes or longer' : undefined
 }
 
 /** The packages in the `node_modules` of a package, in a pnpm store those beside it, and those that it declares. */
-async function dependenciesOf(folder: string): Promise<Map<string, string>> {
-  const own = await packagesIn(join(folder, 'node_modules'))
-  const above = dirname(folder)
+async function findDependencies(dir: string): Promise<Map<string, string>> {
+  const own = await listPackages(join(dir, 'node_modules'))
+  const above = dirname(dir)
   const parent = basename(above).startsWith('@') ? dirname(above) : above
   const isStored = basename(parent) === 'node_modules' && parent.split(sep).includes('.pnpm')
-  const beside = isStored ? await packagesIn(parent) : new Map<string, string>()
-  for (const [name, real] of beside) if (real !== folder && !own.has(name)) own.set(name, real)
-  for (const name of await declaredBy(folder)) {
-    const real = own.has(name) ? undefined : await packageAbove(folder, name)
-    if (real !== undefined && real !== folder) own.set(name, real)
+  const siblings = isStored ? await listPackages(parent) : new Map<string, string>()
+  for (const [name, real] of siblings) if (real !== dir && !own.has(name)) own.set(name, real)
+  for (const name of await readDeclaredDependencies(dir)) {
+    const real = own.has(name) ? undefined : await findInAncestors(dir, name)
+    if (real !== undefined && real !== dir) own.set(name, real)
   }
   return own
 }
 
 /** Adds what the packages from outside an app need in turn, so that the copy has each of them once. */
-async function hoist(packages: Map<string, string>, app: string): Promise<void> {
+async function hoistDependencies(packages: Map<string, string>, app: string): Promise<void> {
   for (const real of packages.values()) {
     if (real.startsWith(app + sep)) continue
-    for (const [name, inner] of await dependenciesOf(real)) {
+    for (const [name, inner] of await findDependencies(real)) {
       if (!packages.has(name) && !inner.startsWith(real + sep)) packages.set(name, inner)
     }
   }
 }
 
-async function declaredBy(folder: string): Promise<string[]> {
+async function readDeclaredDependencies(dir: string): Promise<string[]> {
   try {
-    const text = (await readFile(join(folder, 'package.json'), 'utf8')).replace(/^\uFEFF/, '')
+    const text = (await readFile(join(dir, 'package.json'), 'utf8')).replace(/^\uFEFF/, '')
     const { dependencies, optionalDependencies, peerDependencies } = JSON.parse(text) as Record<string, object>
     const names = Object.keys({ ...dependencies, ...optionalDependencies, ...peerDependencies })
     return names.filter((name) => /^(@[\w.-]+\/)?[\w-][\w.-]*$/.test(name))
@@ -171,17 +171,17 @@ async function declaredBy(folder: string): Promise<string[]> {
 }
 
 /** The real path of a package in the `node_modules` above a folder, as Node.js finds it. */
-async function packageAbove(folder: string, name: string): Promise<string | undefined> {
-  const above = dirname(folder)
-  if (above === folder) return undefined
+async function findInAncestors(dir: string, name: string): Promise<string | undefined> {
+  const above = dirname(dir)
+  if (above === dir) return undefined
   const real = await realpath(join(above, 'node_modules', name)).catch(() => undefined)
-  return real !== undefined && (await stat(real)).isDirectory() ? real : packageAbove(above, name)
+  return real !== undefined && (await stat(real)).isDirectory() ? real : findInAncestors(above, name)
 }
 
-async function packagesIn(modules: string): Promise<Map<string, string>> {
+async function listPackages(modules: string): Promise<Map<string, string>> {
   const packages = new Map<string, string>()
   for (const name of await readdir(modules).catch(() => [])) {
-    if (name === '.bin' || toolState.test(name) || secretName.test(name)) continue
+    if (name === '.bin' || toolStatePattern.test(name) || excludedNamePattern.test(name)) continue
     const inner = name.startsWith('@') ? await readdir(join(modules, name)) : undefined
     for (const each of inner?.map((last) => `${name}/${last}`) ?? [name]) {
       const real = await realpath(join(modules, each)).catch(() => undefined)

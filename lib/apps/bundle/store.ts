@@ -3,17 +3,17 @@ import { mkdir, readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/p
 import { join } from 'node:path'
 import { systemClock } from '../../common/time/clock.js'
 import { createDebug } from '../../common/debug.js'
-import { createDurable, type DurableFile } from '../../common/disk/durable-file.js'
-import { checkFormat, formatOf, writeWhole } from '../../common/disk/stored.js'
+import { createDurableFile, type DurableFile } from '../../common/disk/durable-file.js'
+import { checkFormat, currentFormat, writeFileAtomically } from '../../common/disk/stored.js'
 import {
-  denied,
+  deniedError,
   type Manifest,
   manifestHash,
-  manifestLengthMax,
+  maxManifestLength,
   type ManifestVerifier,
   type SignedManifest,
 } from './manifest.js'
-import { type Aside, claimsFolder, Tenancy } from './tenancy.js'
+import { type TempPath, claimsDirName, StoreClaims } from './tenancy.js'
 import { unpack } from './unpack.js'
 
 const log = createDebug('telepathine:apps')
@@ -27,10 +27,10 @@ export interface StoredVersion {
 }
 
 /** The latest versions of each app are kept even if no order needs them. */
-const versionsKept = 2
+const retainedVersionCount = 2
 
 /** What a store needs to know of its host. */
-export interface StoreOwner {
+export interface VersionStoreOwner {
   /** Whether an app from this archive runs. */
   runs(sha256: string): boolean
   /** Whether the version with this manifest must be kept. */
@@ -47,24 +47,29 @@ export interface StoreOwner {
  * opens, so a removed deploy key takes effect for stored versions as well. Several hosts may share the folder: each
  * claims the archives that it stores or runs; see {@link Tenancy}.
  */
-export class Store {
-  readonly #folder: string
+export class VersionStore {
+  readonly #dir: string
   readonly #verifier: ManifestVerifier
   /** By app, the highest version first. Bounded by the number of signed versions. */
   readonly #versions = new Map<string, StoredVersion[]>()
   /** Archives that are being unpacked, each once for all callers. */
   readonly #unpacking = new Map<string, Promise<string>>()
   /** Archives of removed versions that may still run. */
-  readonly #outdated = new Set<string>()
-  readonly #owner: StoreOwner
-  readonly #tenancy: Tenancy
+  readonly #obsoleteArchives = new Set<string>()
+  readonly #owner: VersionStoreOwner
+  readonly #claims: StoreClaims
   #opened: Promise<void> | undefined
-  #keeping: Promise<void> = Promise.resolve()
+  #lastSave: Promise<void> = Promise.resolve()
 
-  constructor(folder: string, verifier: ManifestVerifier, runs: StoreOwner['runs'], owner: Partial<StoreOwner> = {}) {
-    this.#folder = folder
+  constructor(
+    dir: string,
+    verifier: ManifestVerifier,
+    runs: VersionStoreOwner['runs'],
+    owner: Partial<VersionStoreOwner> = {},
+  ) {
+    this.#dir = dir
     this.#verifier = verifier
-    this.#tenancy = new Tenancy(folder)
+    this.#claims = new StoreClaims(dir)
     this.#owner = { runs, needs: () => false, now: () => systemClock.wall(), ...owner }
   }
 
@@ -79,7 +84,7 @@ export class Store {
 
   /** Lets other hosts remove the versions that only this one has needed. */
   close(): Promise<void> {
-    return this.#tenancy.close()
+    return this.#claims.close()
   }
 
   /** The stored versions of an app, the highest first. */
@@ -105,7 +110,7 @@ export class Store {
    */
   verify(signed: unknown, lowest?: number): StoredVersion {
     const manifest = this.#verifier.check(signed, this.#owner.now())
-    const version = versionOf(manifest, signed as SignedManifest)
+    const version = toStoredVersion(manifest, signed as SignedManifest)
     this.#checkVersion(version, lowest)
     return version
   }
@@ -117,19 +122,19 @@ export class Store {
 
   /** Path of an archive, whether it exists or not. */
   archivePath(sha256: string): string {
-    return join(this.#folder, 'archives', `${sha256}.tgz`)
+    return join(this.#dir, 'archives', `${sha256}.tgz`)
   }
 
   /** Starts to receive an archive. */
-  async receive(manifest: Manifest): Promise<Receiver> {
+  async receive(manifest: Manifest): Promise<ArchiveReceiver> {
     await this.open()
-    await this.#tenancy.claim(manifest.sha256)
-    const aside = await this.#tenancy.aside()
+    await this.#claims.claim(manifest.sha256)
+    const temp = await this.#claims.createTempPath()
     try {
-      const file = await createDurable(aside.path, 'wx', 0o600)
-      return new Receiver(manifest, aside, this.archivePath(manifest.sha256), file)
+      const file = await createDurableFile(temp.path, 'wx', 0o600)
+      return new ArchiveReceiver(manifest, temp, this.archivePath(manifest.sha256), file)
     } catch (error) {
-      await aside[Symbol.asyncDispose]()
+      await temp[Symbol.asyncDispose]()
       throw error
     }
   }
@@ -141,43 +146,43 @@ export class Store {
    * @param lowest as for {@link Store.verify}
    * @throws TelepathineError `ERR_DENIED` if a later version was stored in the meantime
    */
-  keep(version: StoredVersion, lowest?: number): Promise<void> {
-    const keeping = this.#keeping.then(() => this.#keep(version, lowest))
-    this.#keeping = keeping.catch(() => undefined)
-    return keeping
+  save(version: StoredVersion, lowest?: number): Promise<void> {
+    const saving = this.#lastSave.then(() => this.#save(version, lowest))
+    this.#lastSave = saving.catch(() => undefined)
+    return saving
   }
 
   /** Resolves to the folder of a version. Unpacks the archive if necessary. */
-  unpacked({ sha256, ...rest }: Manifest): Promise<string> {
-    const folder = this.#tree(sha256)
+  ensureUnpacked({ sha256, ...rest }: Manifest): Promise<string> {
+    const dir = this.#unpackedPath(sha256)
     let unpacking = this.#unpacking.get(sha256)
     if (!unpacking) {
-      unpacking = this.#unpack({ sha256, ...rest }, folder).finally(() => this.#unpacking.delete(sha256))
+      unpacking = this.#unpack({ sha256, ...rest }, dir).finally(() => this.#unpacking.delete(sha256))
       this.#unpacking.set(sha256, unpacking)
     }
     return unpacking
   }
 
-  async #keep(added: StoredVersion, lowest: number | undefined): Promise<void> {
+  async #save(added: StoredVersion, lowest: number | undefined): Promise<void> {
     const { app, version } = added.manifest
     if (this.find(added.hash)) return
     this.#checkVersion(added, lowest)
-    const folder = join(this.#folder, 'manifests', app)
-    await mkdir(folder, { recursive: true, mode: 0o700 })
-    const text = JSON.stringify({ ...formatOf('manifest'), ...added.signed })
-    await writeWhole(join(folder, `${version}.json`), text, { isShared: true })
+    const dir = join(this.#dir, 'manifests', app)
+    await mkdir(dir, { recursive: true, mode: 0o700 })
+    const text = JSON.stringify({ ...currentFormat('manifest'), ...added.signed })
+    await writeFileAtomically(join(dir, `${version}.json`), text, { isShared: true })
     this.#add(added)
-    const older = this.versions(app).slice(versionsKept)
+    const older = this.versions(app).slice(retainedVersionCount)
     const removed = older.filter((each) => each !== added && !this.#owner.needs(each.hash))
     this.#versions.set(
       app,
       this.versions(app).filter((each) => !removed.includes(each)),
     )
     for (const { manifest } of removed) {
-      await rm(join(folder, `${manifest.version}.json`), { force: true })
-      this.#outdated.add(manifest.sha256)
+      await rm(join(dir, `${manifest.version}.json`), { force: true })
+      this.#obsoleteArchives.add(manifest.sha256)
     }
-    await this.#removeOutdated()
+    await this.#removeObsoleteArchives()
   }
 
   #checkVersion({ manifest, hash }: StoredVersion, lowest: number | undefined): void {
@@ -185,81 +190,82 @@ export class Store {
     const limit = lowest ?? this.versions(app)[0]?.manifest.version ?? 0
     if (version < limit) {
       const rule = `version of ${app} must be at least ${limit}, got ${version}`
-      throw denied(`${rule}: to return to an older version, deploy with --rollback`)
+      throw deniedError(`${rule}: to return to an older version, deploy with --rollback`)
     }
     if (this.versions(app).some((each) => each.manifest.version === version && each.hash !== hash)) {
-      throw denied(`version ${version} of ${app} already exists with different contents: deploy a higher version`)
+      throw deniedError(`version ${version} of ${app} already exists with different contents: deploy a higher version`)
     }
   }
 
   /** Removes archives and folders of removed versions that no longer run, unless another host claims them. */
-  async #removeOutdated(): Promise<void> {
-    for (const sha256 of this.#outdated) {
-      if (this.#isKept(sha256)) this.#outdated.delete(sha256)
+  async #removeObsoleteArchives(): Promise<void> {
+    for (const sha256 of this.#obsoleteArchives) {
+      if (this.#isReferenced(sha256)) this.#obsoleteArchives.delete(sha256)
       else if (!this.#owner.runs(sha256) && !this.#unpacking.has(sha256)) {
-        this.#outdated.delete(sha256)
-        await this.#tenancy.release(sha256)
-        if ((await this.#tenancy.sweep()).has(sha256)) continue
+        this.#obsoleteArchives.delete(sha256)
+        await this.#claims.release(sha256)
+        if ((await this.#claims.sweep()).has(sha256)) continue
         await rm(this.archivePath(sha256), { force: true })
-        await rm(this.#tree(sha256), { recursive: true, force: true })
+        await rm(this.#unpackedPath(sha256), { recursive: true, force: true })
       }
     }
   }
 
-  #isKept(sha256: string): boolean {
+  #isReferenced(sha256: string): boolean {
     return this.all.some(({ manifest }) => manifest.sha256 === sha256)
   }
 
-  #tree(sha256: string): string {
-    return join(this.#folder, 'trees', sha256)
+  #unpackedPath(sha256: string): string {
+    return join(this.#dir, 'trees', sha256)
   }
 
-  async #unpack(manifest: Manifest, folder: string): Promise<string> {
-    await this.#tenancy.claim(manifest.sha256)
-    if (await exists(folder)) return folder
-    await using aside = await this.#tenancy.aside()
-    await unpack(this.archivePath(manifest.sha256), aside.path, manifest)
-    await rename(aside.path, folder).catch(async (error: unknown) => {
+  async #unpack(manifest: Manifest, dir: string): Promise<string> {
+    await this.#claims.claim(manifest.sha256)
+    if (await exists(dir)) return dir
+    await using temp = await this.#claims.createTempPath()
+    await unpack(this.archivePath(manifest.sha256), temp.path, manifest)
+    await rename(temp.path, dir).catch(async (error: unknown) => {
       // another host may have unpacked the same archive meanwhile
-      if (!(await exists(folder))) throw error
+      if (!(await exists(dir))) throw error
     })
-    return folder
+    return dir
   }
 
   async #open(): Promise<void> {
-    const format = join(this.#folder, 'format.json')
-    const content = await contentOf(format)
+    const format = join(this.#dir, 'format.json')
+    const content = await readJsonFile(format)
     checkFormat('app store', format, content)
     for (const name of ['archives', 'trees', 'manifests', 'incoming']) {
-      await mkdir(join(this.#folder, name), { recursive: true, mode: 0o700 })
+      await mkdir(join(this.#dir, name), { recursive: true, mode: 0o700 })
     }
-    if (content === undefined) await writeWhole(format, JSON.stringify(formatOf('app store')), { isShared: true })
+    if (content === undefined)
+      await writeFileAtomically(format, JSON.stringify(currentFormat('app store')), { isShared: true })
     // without this file, a package.json above the store would decide the module type of the apps
-    const moduleType = join(this.#folder, 'trees', 'package.json')
-    if ((await contentOf(moduleType)) === undefined) await writeFile(moduleType, '{}\n')
+    const moduleType = join(this.#dir, 'trees', 'package.json')
+    if ((await readJsonFile(moduleType)) === undefined) await writeFile(moduleType, '{}\n')
     // A host claims an archive before it writes it, so each of these has its claim or manifest by now.
     const [archives, trees] = await Promise.all([
-      readdir(join(this.#folder, 'archives')),
-      readdir(join(this.#folder, 'trees')),
+      readdir(join(this.#dir, 'archives')),
+      readdir(join(this.#dir, 'trees')),
     ])
-    const isEarlierHostStoring = await this.#tenancy.sweepIncoming()
-    const named = await this.#tenancy.sweep()
-    const manifests = join(this.#folder, 'manifests')
+    const isEarlierHostStoring = await this.#claims.sweepIncoming()
+    const referenced = await this.#claims.sweep()
+    const manifests = join(this.#dir, 'manifests')
     for (const app of await readdir(manifests, { withFileTypes: true })) {
-      if (!app.isDirectory() || app.name === claimsFolder) continue
+      if (!app.isDirectory() || app.name === claimsDirName) continue
       for (const name of await readdir(join(manifests, app.name))) {
-        if (name.endsWith('.json')) named.add(await this.#load(join(manifests, app.name, name)))
+        if (name.endsWith('.json')) referenced.add(await this.#load(join(manifests, app.name, name)))
       }
     }
-    if (!isEarlierHostStoring) await this.#removeUnnamed({ archives, trees }, named)
+    if (!isEarlierHostStoring) await this.#removeUnreferenced({ archives, trees }, referenced)
   }
 
   /** Removes archives and folders that no manifest or claim names. Manifests count even if their key is not trusted. */
-  async #removeUnnamed(found: Record<string, readonly string[]>, named: ReadonlySet<string>): Promise<void> {
+  async #removeUnreferenced(found: Record<string, readonly string[]>, referenced: ReadonlySet<string>): Promise<void> {
     for (const [kind, names] of Object.entries(found)) {
       for (const name of names) {
-        if (name === 'package.json' || named.has(name.replace(/\.tgz$/, ''))) continue
-        await rm(join(this.#folder, kind, name), { recursive: true, force: true })
+        if (name === 'package.json' || referenced.has(name.replace(/\.tgz$/, ''))) continue
+        await rm(join(this.#dir, kind, name), { recursive: true, force: true })
       }
     }
   }
@@ -271,13 +277,13 @@ export class Store {
    */
   async #load(path: string): Promise<string> {
     let sha256 = ''
-    const signed = await contentOf(path)
+    const signed = await readJsonFile(path)
     checkFormat('manifest', path, signed)
     try {
       sha256 = String((JSON.parse((signed as SignedManifest).text) as { sha256?: unknown }).sha256)
       const manifest = this.#verifier.check(signed, 0)
-      await this.#tenancy.claim(manifest.sha256)
-      if (await this.has(manifest.sha256)) this.#add(versionOf(manifest, signed as SignedManifest))
+      await this.#claims.claim(manifest.sha256)
+      if (await this.has(manifest.sha256)) this.#add(toStoredVersion(manifest, signed as SignedManifest))
     } catch (error) {
       log('ignoring %s: %s', path, error)
     }
@@ -296,9 +302,9 @@ async function exists(path: string): Promise<boolean> {
 }
 
 /** The parsed content of a small JSON file; undefined if it is missing or damaged. */
-async function contentOf(path: string): Promise<unknown> {
+async function readJsonFile(path: string): Promise<unknown> {
   try {
-    if ((await stat(path)).size > 2 * manifestLengthMax) throw new Error('too large')
+    if ((await stat(path)).size > 2 * maxManifestLength) throw new Error('too large')
     return JSON.parse(await readFile(path, 'utf8'))
   } catch (error) {
     log('ignoring %s: %s', path, error)
@@ -306,15 +312,15 @@ async function contentOf(path: string): Promise<unknown> {
   }
 }
 
-function versionOf(manifest: Manifest, { text, signature }: SignedManifest): StoredVersion {
+function toStoredVersion(manifest: Manifest, { text, signature }: SignedManifest): StoredVersion {
   const signed = { text, signature }
   return { manifest, signed, hash: manifestHash(signed) }
 }
 
 /** Receives an archive. The file gets its name only if size and hash are those of the manifest. */
-export class Receiver {
+export class ArchiveReceiver {
   readonly #manifest: Manifest
-  readonly #aside: Aside
+  readonly #temp: TempPath
   readonly #path: string
   readonly #file: DurableFile
   readonly #hash = createHash('sha256')
@@ -323,9 +329,9 @@ export class Receiver {
   /** Whether more bytes have arrived than the manifest says. */
   isTooLong = false
 
-  constructor(manifest: Manifest, aside: Aside, path: string, file: DurableFile) {
+  constructor(manifest: Manifest, temp: TempPath, path: string, file: DurableFile) {
     this.#manifest = manifest
-    this.#aside = aside
+    this.#temp = temp
     this.#path = path
     this.#file = file
   }
@@ -334,7 +340,7 @@ export class Receiver {
   async write(chunk: Uint8Array): Promise<void> {
     this.bytes += chunk.length
     this.isTooLong = this.bytes > this.#manifest.bytes
-    if (this.isTooLong) throw denied('the archive is larger than its manifest says')
+    if (this.isTooLong) throw deniedError('the archive is larger than its manifest says')
     this.#hash.update(chunk)
     await this.#file.writeFile(chunk)
   }
@@ -342,16 +348,16 @@ export class Receiver {
   /** @throws TelepathineError `ERR_DENIED` if size or hash differ from the manifest */
   async finish(): Promise<void> {
     if (this.bytes !== this.#manifest.bytes || this.#hash.digest('hex') !== this.#manifest.sha256) {
-      throw denied('the archive must match its signed manifest: it was modified or truncated in transit')
+      throw deniedError('the archive must match its signed manifest: it was modified or truncated in transit')
     }
     await this.#file.sync()
     await this.#file.close()
-    await rename(this.#aside.path, this.#path)
+    await rename(this.#temp.path, this.#path)
   }
 
   /** Removes an unfinished archive. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#file.close().catch(() => undefined)
-    await this.#aside[Symbol.asyncDispose]()
+    await this.#temp[Symbol.asyncDispose]()
   }
 }

@@ -5,8 +5,8 @@ import { Writable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { createGunzip } from 'node:zlib'
 import type { Parser, ReadEntry } from 'tar'
-import { pathFault } from '../../files/name.js'
-import { denied, type Manifest } from './manifest.js'
+import { pathError } from '../../files/name.js'
+import { deniedError, type Manifest } from './manifest.js'
 
 /**
  * Unpacks an archive with a verified hash into a new folder. It may contain only regular files and folders, with paths
@@ -17,44 +17,44 @@ import { denied, type Manifest } from './manifest.js'
  *
  * @throws TelepathineError `ERR_DENIED` with the reason
  */
-export async function unpack(archive: string, folder: string, manifest: Manifest): Promise<void> {
+export async function unpack(archive: string, dir: string, manifest: Manifest): Promise<void> {
   const tar = await import('tar')
-  await mkdir(folder, { recursive: false, mode: 0o700 })
-  const unpacking = new Unpacking(folder, manifest, new tar.Parser({ strict: true }))
+  await mkdir(dir, { recursive: false, mode: 0o700 })
+  const extractor = new TarExtractor(dir, manifest, new tar.Parser({ strict: true }))
   try {
-    await pipeline(createReadStream(archive), createGunzip(), unpacking)
-    await unpacking.finished()
+    await pipeline(createReadStream(archive), createGunzip(), extractor)
+    await extractor.finished()
   } catch (error) {
-    await unpacking.giveUp(error as Error)
-    await rm(folder, { recursive: true, force: true })
-    throw isSystemError(error) ? error : denied(`the archive was rejected: ${(error as Error).message}`)
+    await extractor.abort(error as Error)
+    await rm(dir, { recursive: true, force: true })
+    throw isSystemError(error) ? error : deniedError(`the archive was rejected: ${(error as Error).message}`)
   }
 }
 
 /** Writes the files of a tar. Checks each limit before it writes. */
-class Unpacking extends Writable {
-  readonly #folder: string
+class TarExtractor extends Writable {
+  readonly #dir: string
   readonly #manifest: Manifest
   readonly #parser: Parser
-  #written: Promise<void> = Promise.resolve()
+  #pendingWrites: Promise<void> = Promise.resolve()
   /** The last file that has begun. Only this one can still wait for bytes. */
-  #last: ReadEntry | undefined
+  #currentEntry: ReadEntry | undefined
   #failure: Error | undefined
   #bytes = 0
   #files = 0
 
-  constructor(folder: string, manifest: Manifest, parser: Parser) {
+  constructor(dir: string, manifest: Manifest, parser: Parser) {
     super()
-    this.#folder = folder
+    this.#dir = dir
     this.#manifest = manifest
     this.#parser = parser
-    this.#parser.on('entry', (entry: ReadEntry) => this.#entry(entry))
+    this.#parser.on('entry', (entry: ReadEntry) => this.#handleEntry(entry))
     this.#parser.on('error', (error: Error) => (this.#failure ??= error))
   }
 
   /** Resolves once all files are written. */
   async finished(): Promise<void> {
-    await this.#written
+    await this.#pendingWrites
     if (this.#failure) throw this.#failure
     const { files, unpackedBytes } = this.#manifest
     if (this.#files !== files) throw new Error(`it must contain ${files} files, got ${this.#files}`)
@@ -62,17 +62,17 @@ class Unpacking extends Writable {
   }
 
   /** Resolves once no file is open. Node.js 26 ends a process that leaves one to the garbage collector. */
-  async giveUp(why: Error): Promise<void> {
-    this.#failure ??= why
-    this.#last?.end()
-    await this.#written
+  async abort(reason: Error): Promise<void> {
+    this.#failure ??= reason
+    this.#currentEntry?.end()
+    await this.#pendingWrites
   }
 
   override _write(chunk: Buffer, _: BufferEncoding, done: (error?: Error) => void): void {
     // the parser would decompress a second layer, whose bytes are not counted here
-    const isPacked = this.#bytes === 0 && !/^[\w@.-]/.test(chunk.toString('latin1', 0, 1))
+    const isCompressed = this.#bytes === 0 && !/^[\w@.-]/.test(chunk.toString('latin1', 0, 1))
     this.#bytes += chunk.length
-    if (isPacked) return done(new Error('it must be a plain tar'))
+    if (isCompressed) return done(new Error('it must be a plain tar'))
     if (this.#bytes > this.#manifest.unpackedBytes) return done(new Error('it is larger than the manifest says'))
     const hasRoom = this.#parser.write(chunk)
     if (this.#failure) return done(this.#failure)
@@ -85,14 +85,14 @@ class Unpacking extends Writable {
     this.#parser.end()
   }
 
-  #entry(entry: ReadEntry): void {
-    const fault = this.#failure ? undefined : this.#faultOf(entry)
+  #handleEntry(entry: ReadEntry): void {
+    const issue = this.#failure ? undefined : this.#validateEntry(entry)
     const name = JSON.stringify(entry.path.slice(0, 200))
-    if (fault !== undefined) this.#failure = new Error(`${name} ${fault}`)
+    if (issue !== undefined) this.#failure = new Error(`${name} ${issue}`)
     if (this.#failure || entry.type === 'Directory') entry.resume()
-    else this.#last = entry
+    else this.#currentEntry = entry
     if (this.#failure) return
-    this.#written = this.#written
+    this.#pendingWrites = this.#pendingWrites
       .then(() => this.#write(entry))
       .catch((error: NodeJS.ErrnoException) => {
         const isTaken = error.code === 'EEXIST'
@@ -101,21 +101,21 @@ class Unpacking extends Writable {
       })
   }
 
-  #faultOf(entry: ReadEntry): string | undefined {
+  #validateEntry(entry: ReadEntry): string | undefined {
     if (entry.type !== 'File' && entry.type !== 'Directory') return `must be a file or a directory, got a ${entry.type}`
-    const fault = pathFault(entry.type === 'Directory' ? entry.path.replace(/\/$/, '') : entry.path)
-    if (fault !== undefined || entry.type === 'Directory') return fault
+    const issue = pathError(entry.type === 'Directory' ? entry.path.replace(/\/$/, '') : entry.path)
+    if (issue !== undefined || entry.type === 'Directory') return issue
     if (++this.#files > this.#manifest.files)
       return `exceeds the ${this.#manifest.files} files declared in the manifest`
     return undefined
   }
 
   async #write(entry: ReadEntry): Promise<void> {
-    const path = join(this.#folder, entry.path)
+    const path = join(this.#dir, entry.path)
     if (entry.type === 'Directory') return void (await mkdir(path, { recursive: true, mode: 0o755 }))
     await mkdir(dirname(path), { recursive: true, mode: 0o755 })
-    const isProgram = ((entry.mode ?? 0) & 0o111) !== 0
-    const file = await open(path, 'wx', isProgram ? 0o755 : 0o644)
+    const isExecutable = ((entry.mode ?? 0) & 0o111) !== 0
+    const file = await open(path, 'wx', isExecutable ? 0o755 : 0o644)
     try {
       for await (const chunk of entry as AsyncIterable<Buffer>) await file.writeFile(chunk)
     } finally {

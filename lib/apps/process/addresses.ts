@@ -2,8 +2,8 @@
 import { readdir, readFile, readlink } from 'node:fs/promises'
 
 /** The port or path in an error `EADDRINUSE` of Node.js; undefined for other texts. */
-export function addressIn(text: string): number | string | undefined {
-  const [, address] = /(?:listen EADDRINUSE: address already in use|bind EADDRINUSE) ([^\s"',]+)/.exec(text) ?? []
+export function parseAddressInUse(message: string): number | string | undefined {
+  const [, address] = /(?:listen EADDRINUSE: address already in use|bind EADDRINUSE) ([^\s"',]+)/.exec(message) ?? []
   const [, port] = /:(\d+)$/.exec(address ?? '') ?? []
   return port === undefined ? address : Number(port)
 }
@@ -13,16 +13,16 @@ export function addressIn(text: string): number | string | undefined {
  *
  * @param pid the app's process, which leads its group; undefined while it has none
  */
-export async function mayHold(pid: number | undefined, address: number | string | undefined): Promise<boolean> {
+export async function mayOwnAddress(pid: number | undefined, address: number | string | undefined): Promise<boolean> {
   if (process.platform !== 'linux' || pid === undefined || address === undefined) return true
   try {
-    const sockets = await socketsAt(address)
+    const sockets = await findSockets(address)
     // without a socket the holder is unknown: the old version may have left the file of one
     if (sockets.size === 0) return true
-    for (const member of await familyOf(pid)) {
-      const folder = `/proc/${member}/fd`
-      const names = await readdir(folder).catch(unlessGone([]))
-      const links = await Promise.all(names.map((name) => readlink(`${folder}/${name}`).catch(unlessGone(''))))
+    for (const member of await findProcessTree(pid)) {
+      const fdDir = `/proc/${member}/fd`
+      const names = await readdir(fdDir).catch(fallbackIfMissing([]))
+      const links = await Promise.all(names.map((name) => readlink(`${fdDir}/${name}`).catch(fallbackIfMissing(''))))
       if (links.some((link) => sockets.has(link))) return true
     }
     return false
@@ -33,11 +33,13 @@ export async function mayHold(pid: number | undefined, address: number | string 
 }
 
 /** The sockets at an address, as the links of open files name them. */
-async function socketsAt(address: number | string): Promise<Set<string>> {
+async function findSockets(address: number | string): Promise<Set<string>> {
   const isPort = typeof address === 'number'
   const tables = isPort ? ['tcp', 'tcp6', 'udp', 'udp6'] : ['unix']
-  const texts = await Promise.all(tables.map((name) => readFile(`/proc/net/${name}`, 'utf8').catch(unlessGone(''))))
-  const rows = texts.flatMap((text) => text.split('\n').slice(1)).map((line) => line.trim().split(/\s+/))
+  const contents = await Promise.all(
+    tables.map((name) => readFile(`/proc/net/${name}`, 'utf8').catch(fallbackIfMissing(''))),
+  )
+  const rows = contents.flatMap((message) => message.split('\n').slice(1)).map((line) => line.trim().split(/\s+/))
   const inodes = isPort
     ? rows.filter((row) => Number.parseInt(row[1]?.split(':')[1] ?? '', 16) === address).map((row) => row[9])
     : rows.filter((row) => row[7] === address).map((row) => row[6])
@@ -46,20 +48,20 @@ async function socketsAt(address: number | string): Promise<Set<string>> {
 }
 
 /** The members of a process group, and their descendants. */
-async function familyOf(leader: number): Promise<Set<number>> {
-  const family = new Set([leader])
+async function findProcessTree(leader: number): Promise<Set<number>> {
+  const pids = new Set([leader])
   const parents = new Map<number, number>()
   for (const pid of (await readdir('/proc')).map(Number).filter(Number.isInteger)) {
     const stat = await readFile(`/proc/${pid}/stat`, 'latin1').catch(() => '')
     const [, parent, group] = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
     parents.set(pid, Number(parent))
-    if (Number(group) === leader) family.add(pid)
+    if (Number(group) === leader) pids.add(pid)
   }
-  for (const member of family) for (const [pid, parent] of parents) if (parent === member) family.add(pid)
-  return family
+  for (const member of pids) for (const [pid, parent] of parents) if (parent === member) pids.add(pid)
+  return pids
 }
 
-function unlessGone<T>(fallback: T): (error: NodeJS.ErrnoException) => T {
+function fallbackIfMissing<T>(fallback: T): (error: NodeJS.ErrnoException) => T {
   return (error) => {
     if (error.code === 'ENOENT' || error.code === 'ESRCH') return fallback
     throw error

@@ -7,15 +7,15 @@ import type { Telepathine } from '../../telepathine.js'
 const log = createDebug('telepathine:apps')
 
 /** Losses within this time are reported together. */
-const reportMs = 1_000
+const reportIntervalMs = 1_000
 
 /** Sends the events of apps to the cluster. The peer's limits apply, and each event beyond them is reported. */
-export class News {
+export class AppEventPublisher {
   readonly #peer: Pick<Telepathine, 'say'>
   readonly #clock: Clock
   readonly #print: (app: string, line: string) => void
   /** By app: the unreported losses. */
-  readonly #lost = new Map<string, { readonly count: number; readonly error: TelepathineError }>()
+  readonly #dropped = new Map<string, { readonly count: number; readonly error: TelepathineError }>()
   #cancelReport: (() => void) | undefined
 
   /** @param print adds a line to the output of an app */
@@ -30,29 +30,36 @@ export class News {
     try {
       this.#peer.say(`apps:news:${app}`, value)
     } catch (error) {
-      this.#lost.set(app, { count: (this.#lost.get(app)?.count ?? 0) + 1, error: error as TelepathineError })
-      this.#cancelReport ??= this.#clock.after(reportMs, () => this.report())
+      this.#dropped.set(app, { count: (this.#dropped.get(app)?.count ?? 0) + 1, error: error as TelepathineError })
+      this.#cancelReport ??= this.#clock.after(reportIntervalMs, () => this.reportDropped())
     }
   }
 
   /** Sends a refusal of code. The host also reports it by an event of its own. */
-  refused(refusal: object): void {
+  publishRejection(rejection: object): void {
     try {
-      this.#peer.say('apps:refused', refusal)
+      this.#peer.say('apps:refused', rejection)
     } catch (error) {
       log('cannot send a rejection: %s', error)
     }
   }
 
   /** Reports the losses so far. */
-  report(): void {
+  reportDropped(): void {
     this.#cancelReport?.()
     this.#cancelReport = undefined
-    for (const [app, { count, error }] of this.#lost) {
-      this.#lost.delete(app)
+    for (const [app, { count, error }] of this.#dropped) {
+      this.#dropped.delete(app)
       const loss = `${count} ${count === 1 ? 'message' : 'messages'} without a task could not be sent: ${error.message}`
       const remedy = 'send fewer or smaller messages'
-      reportToAll({ code: error.code, subject: app, cause: `${app}: ${loss}`, remedy, lost: 'messages', count })
+      reportToAll({
+        code: error.code,
+        subject: app,
+        cause: `${app}: ${loss}`,
+        remedy,
+        reportLostMessages: 'messages',
+        count,
+      })
       this.#print(app, `… ${loss}`)
     }
   }

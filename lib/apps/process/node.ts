@@ -1,6 +1,6 @@
 import { accessSync, constants, realpathSync, statSync } from 'node:fs'
 import { delimiter, isAbsolute, join } from 'node:path'
-import { otherRuntime } from '../../common/runtime.js'
+import { nonNodeRuntime } from '../../common/runtime.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { AppSpec } from '../bundle/spec.js'
 
@@ -11,14 +11,14 @@ import type { AppSpec } from '../bundle/spec.js'
  * @throws TelepathineError `ERR_OPTION` if this peer cannot run the app
  */
 export function findNode({ name, config }: AppSpec): string {
-  const runtime = otherRuntime()
+  const runtime = nonNodeRuntime()
   if (runtime === undefined) return process.execPath
   if (config.serialization !== 'json') {
     const rule = `serialization of ${name} must be json for a peer on ${runtime}, got ${config.serialization}`
     throw new TelepathineError('ERR_OPTION', `${rule}: change it, or run the peer with Node.js`)
   }
-  const folders = (process.env['PATH'] ?? '').split(delimiter).filter((folder) => isAbsolute(folder))
-  const node = folders.map((folder) => join(folder, process.platform === 'win32' ? 'node.exe' : 'node')).find(isNode)
+  const dirs = (process.env['PATH'] ?? '').split(delimiter).filter((dir) => isAbsolute(dir))
+  const node = dirs.map((dir) => join(dir, process.platform === 'win32' ? 'node.exe' : 'node')).find(isNode)
   if (node !== undefined) return node
   throw new TelepathineError('ERR_OPTION', `${name} needs Node.js, also for a peer on ${runtime}: put node on the PATH`)
 }

@@ -2,11 +2,11 @@ import type { Readable } from 'node:stream'
 import { StringDecoder } from 'node:string_decoder'
 import { RateLimit } from './rate-limit.js'
 
-const linesPerSecond = 100
+const maxLinesPerSecond = 100
 /** Excludes the line ending. */
-const lineBytesMax = 64 * 1_024
-const truncated = `… [truncated at ${lineBytesMax / 1_024} KiB]`
-const dropped = `… further lines are dropped: the limit is ${linesPerSecond} a second`
+const maxLineBytes = 64 * 1_024
+const truncatedSuffix = `… [truncated at ${maxLineBytes / 1_024} KiB]`
+const droppedNotice = `… further lines are dropped: the limit is ${maxLinesPerSecond} a second`
 const lineFeed = 0x0a
 const carriageReturn = 0x0d
 
@@ -14,21 +14,21 @@ const carriageReturn = 0x0d
  * Splits a program's output into lines and forwards a limited number of them. Memory stays bounded even if the program
  * never ends a line, because only the beginning of a line is kept.
  */
-export class OutputLines {
-  readonly #line: (line: string) => void
+export class OutputLineReader {
+  readonly #onLine: (line: string) => void
   readonly #now: () => number
-  readonly #rate = new RateLimit(linesPerSecond)
+  readonly #rateLimit = new RateLimit(maxLinesPerSecond)
 
   /** @param now milliseconds of a monotonic clock */
   constructor(line: (line: string) => void, now: () => number) {
-    this.#line = line
+    this.#onLine = line
     this.#now = now
   }
 
   /** Reads a stream to its end. */
-  follow(stream: Readable): void {
+  read(stream: Readable): void {
     // The extra byte holds the CR that may follow a line of the maximum length.
-    const head = Buffer.alloc(lineBytesMax + 1)
+    const head = Buffer.alloc(maxLineBytes + 1)
     let length = 0
     const append = (chunk: Buffer, from: number, to: number): void => {
       if (length < head.length) chunk.copy(head, length, from, to)
@@ -37,8 +37,8 @@ export class OutputLines {
     const endLine = (): void => {
       const bytes = length
       length = 0
-      if (this.#rate.allows(this.#now())) this.#line(decodeLine(head, bytes))
-      else if (this.#rate.count === linesPerSecond + 1) this.#line(dropped)
+      if (this.#rateLimit.tryAcquire(this.#now())) this.#onLine(decodeLine(head, bytes))
+      else if (this.#rateLimit.count === maxLinesPerSecond + 1) this.#onLine(droppedNotice)
     }
     stream.on('data', (chunk: Buffer) => {
       let from = 0
@@ -57,7 +57,7 @@ export class OutputLines {
 /** Decodes a line of `length` bytes, of which `head` holds as many as fit. */
 function decodeLine(head: Buffer, length: number): string {
   const end = head[length - 1] === carriageReturn ? length - 1 : length
-  if (end <= lineBytesMax) return head.toString('utf8', 0, end)
+  if (end <= maxLineBytes) return head.toString('utf8', 0, end)
   // The decoder omits a character that the limit splits.
-  return new StringDecoder().write(head.subarray(0, lineBytesMax)) + truncated
+  return new StringDecoder().write(head.subarray(0, maxLineBytes)) + truncatedSuffix
 }

@@ -1,7 +1,7 @@
 /** Allows a number of events in each second. */
 export class RateLimit {
   readonly #perSecond: number
-  #since = -Infinity
+  #windowStart = -Infinity
   #count = 0
 
   constructor(perSecond: number) {
@@ -14,9 +14,9 @@ export class RateLimit {
   }
 
   /** @param now milliseconds of a monotonic clock */
-  allows(now: number): boolean {
-    if (now - this.#since >= 1_000) {
-      this.#since = now
+  tryAcquire(now: number): boolean {
+    if (now - this.#windowStart >= 1_000) {
+      this.#windowStart = now
       this.#count = 0
     }
     return ++this.#count <= this.#perSecond

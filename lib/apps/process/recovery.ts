@@ -1,10 +1,10 @@
 import { TelepathineError } from '../../common/errors.js'
 import { dropOldest } from '../../common/pure/bounded.js'
-import { type AppRunner, type Crash, ProcessLost, Uncaught } from './runner.js'
+import { type AppRunner, type Crash, ProcessLostError, UncaughtTaskError } from './runner.js'
 import type { TaskOptions } from '../tasks.js'
 
 /** Number of jobs whose crashes are remembered. Beyond, the oldest are forgotten. */
-const historiesMax = 10_000
+const maxCrashHistories = 10_000
 
 /** Crashes of the app's process while a job ran in it. */
 interface CrashHistory {
@@ -16,11 +16,11 @@ interface CrashHistory {
 }
 
 /** Provides the app's processes to a {@link Recovery}. */
-export interface RecoveryOwner {
+export interface CrashRecoveryOwner {
   /** The process that all tasks share. @throws TelepathineError `ERR_DRAINING` if the app no longer runs here */
-  shared(): AppRunner
+  sharedRunner(): AppRunner
   /** A further process of the same app, not yet started. @throws TelepathineError as `shared` does */
-  another(): AppRunner
+  createRunner(): AppRunner
 }
 
 /**
@@ -31,17 +31,17 @@ export interface RecoveryOwner {
  * its own, until one of them ends it. A job that has caused a crash before, or was present at two, also runs in a
  * process of its own. Other tasks are then not interrupted by it a second time.
  */
-export class Recovery {
-  readonly #owner: RecoveryOwner
+export class CrashRecovery {
+  readonly #owner: CrashRecoveryOwner
   /** By the token of the job. */
   readonly #histories = new Map<string, CrashHistory>()
   /** Resolves when the last of the jobs that run alone has ended. */
-  #queue: Promise<unknown> = Promise.resolve()
-  #waiting = 0
+  #isolationQueue: Promise<unknown> = Promise.resolve()
+  #waitingCount = 0
   /** The process of the job that runs alone. */
-  #own: AppRunner | undefined
+  #isolatedRunner: AppRunner | undefined
 
-  constructor(owner: RecoveryOwner) {
+  constructor(owner: CrashRecoveryOwner) {
     this.#owner = owner
   }
 
@@ -53,88 +53,88 @@ export class Recovery {
    */
   async run(token: string, input: unknown, options: TaskOptions): Promise<unknown> {
     for (;;) {
-      const needsOwn = this.#needsOwn(token)
+      const needsIsolation = this.#needsIsolation(token)
       try {
-        const value = needsOwn
-          ? await this.#runAlone(token, input, options)
-          : await this.#owner.shared().run(input, options)
-        if (value !== cleared) {
+        const value = needsIsolation
+          ? await this.#runIsolated(token, input, options)
+          : await this.#owner.sharedRunner().run(input, options)
+        if (value !== noLongerSuspected) {
           this.#histories.delete(token)
           return value
         }
       } catch (error) {
-        if (!this.#isToRepeat(token, error, needsOwn)) throw error
+        if (!this.#shouldRetry(token, error, needsIsolation)) throw error
       }
     }
   }
 
   /** Ends the process of the job that runs alone. */
   async stop(): Promise<void> {
-    await this.#own?.stop()
+    await this.#isolatedRunner?.stop()
   }
 
-  #needsOwn(token: string): boolean {
+  #needsIsolation(token: string): boolean {
     const history = this.#histories.get(token)
     // with one task at a time, every job runs alone
-    if (this.#owner.shared().spec.config.concurrency === 1) return false
-    return history !== undefined && (history.isCause || history.crashes > 1 || !history.crash.isExplained)
+    if (this.#owner.sharedRunner().spec.config.concurrency === 1) return false
+    return history !== undefined && (history.isCause || history.crashes > 1 || !history.crash.isCauseKnown)
   }
 
-  async #runAlone(token: string, input: unknown, options: TaskOptions): Promise<unknown> {
+  async #runIsolated(token: string, input: unknown, options: TaskOptions): Promise<unknown> {
     // jobs that have caused a crash may fill half of the concurrency; suspected jobs are few, and need no limit
-    const limit = Math.floor(this.#owner.shared().spec.config.concurrency / 2)
-    if (this.#histories.get(token)?.isCause === true && this.#waiting >= limit) throw busy()
-    this.#waiting++
-    const turn = this.#queue.then(async () => {
+    const limit = Math.floor(this.#owner.sharedRunner().spec.config.concurrency / 2)
+    if (this.#histories.get(token)?.isCause === true && this.#waitingCount >= limit) throw busyError()
+    this.#waitingCount++
+    const result = this.#isolationQueue.then(async () => {
       // another job may have turned out to cause the crash meanwhile
-      if (!this.#needsOwn(token)) return cleared
-      if (this.#owner.shared().state === 'stopped') throw stopped()
+      if (!this.#needsIsolation(token)) return noLongerSuspected
+      if (this.#owner.sharedRunner().state === 'stopped') throw stoppedError()
       if (options.signal.aborted) throw new TelepathineError('ERR_ABORTED', 'the job was returned to the queue')
-      return this.#runIn(this.#owner.another(), input, options)
+      return this.#runInNewProcess(this.#owner.createRunner(), input, options)
     })
-    this.#queue = turn.catch(() => undefined)
+    this.#isolationQueue = result.catch(() => undefined)
     try {
-      return await turn
+      return await result
     } finally {
-      this.#waiting--
+      this.#waitingCount--
     }
   }
 
-  async #runIn(own: AppRunner, input: unknown, options: TaskOptions): Promise<unknown> {
-    this.#own = own
+  async #runInNewProcess(runner: AppRunner, input: unknown, options: TaskOptions): Promise<unknown> {
+    this.#isolatedRunner = runner
     try {
-      const isUp = await own.start().then(
+      const isUp = await runner.start().then(
         () => true,
         () => false,
       )
       // an app that listens on a port or locks a file can run only once on a machine
-      return await (isUp ? own : this.#owner.shared()).run(input, options)
+      return await (isUp ? runner : this.#owner.sharedRunner()).run(input, options)
     } finally {
-      this.#own = undefined
-      await own.stop()
+      this.#isolatedRunner = undefined
+      await runner.stop()
     }
   }
 
   /** Records a failure, and returns whether to repeat the job. */
-  #isToRepeat(token: string, error: unknown, hadOwn: boolean): boolean {
-    if (!(error instanceof ProcessLost)) {
-      if (error instanceof Uncaught) this.#remember(token, { isExplained: true }, { isCause: true })
+  #shouldRetry(token: string, error: unknown, wasIsolated: boolean): boolean {
+    if (!(error instanceof ProcessLostError)) {
+      if (error instanceof UncaughtTaskError) this.#recordCrash(token, { isCauseKnown: true }, { isCause: true })
       return false
     }
-    const { crash, isAlone } = error
+    const { crash, wasOnlyTask } = error
     // this peer ended the process, to stop or replace the app
     if (crash === undefined) return true
-    const isCause = !crash.isExplained && (isAlone || hadOwn)
-    this.#remember(token, crash, { isCause })
+    const isCause = !crash.isCauseKnown && (wasOnlyTask || wasIsolated)
+    this.#recordCrash(token, crash, { isCause })
     return !isCause
   }
 
-  #remember(token: string, crash: Crash, { isCause }: { isCause: boolean }): void {
+  #recordCrash(token: string, crash: Crash, { isCause }: { isCause: boolean }): void {
     const before = this.#histories.get(token)
     if (isCause) {
       // this job caused the crash, so the other suspected jobs need not run alone
-      crash.isExplained = true
-      if (before !== undefined) before.crash.isExplained = true
+      crash.isCauseKnown = true
+      if (before !== undefined) before.crash.isCauseKnown = true
     }
     this.#histories.delete(token)
     this.#histories.set(token, {
@@ -142,17 +142,17 @@ export class Recovery {
       crash,
       isCause: isCause || before?.isCause === true,
     })
-    dropOldest(this.#histories, historiesMax)
+    dropOldest(this.#histories, maxCrashHistories)
   }
 }
 
 /** Returned instead of an answer if a job no longer has to run alone. */
-const cleared = Symbol('cleared')
+const noLongerSuspected = Symbol('cleared')
 
-function stopped(): TelepathineError {
+function stoppedError(): TelepathineError {
   return new TelepathineError('ERR_DRAINING', 'the app is stopped on this peer')
 }
 
-function busy(): TelepathineError {
+function busyError(): TelepathineError {
   return new TelepathineError('ERR_DRAINING', 'other jobs that crashed the app run first')
 }

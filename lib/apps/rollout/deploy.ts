@@ -36,7 +36,7 @@ export interface Deployment {
 }
 
 /** Time that an app must stay up locally before it is sent to a peer. */
-const trialMs = 500
+const trialUptimeMs = 500
 
 const deployOptions = new OptionReader<DeployOptions>(['app', 'version', 'cluster', 'privateKey', 'expires'], {
   warnsIn: 'deployApp()',
@@ -58,8 +58,8 @@ export function deployApp(
   const { app, version, cluster, privateKey, expires } = deployOptions.read(options)
   const { archive } = packed
   const removal = archive === undefined ? undefined : removeKey({ ...packed, archive }, privateKey)
-  const { sha256, bytes, unpackedBytes, files } = removal?.figures ?? packed
-  if (removal) for (const [name, value] of Object.entries(removal.figures)) Reflect.set(packed, name, value)
+  const { sha256, bytes, unpackedBytes, files } = removal?.stats ?? packed
+  if (removal) for (const [name, value] of Object.entries(removal.stats)) Reflect.set(packed, name, value)
   if (removal && removal.paths.length > 0) {
     const cause = `${app} is deployed without the files that contain its signing key: ${removal.paths.join(', ')}`
     warnOnce(cause, cause, 'ERR_DENIED')
@@ -98,18 +98,18 @@ export async function tryApp(name: string, folder: string): Promise<void> {
     spec,
     { variables: [], clock: systemClock },
     {
-      changed: () => undefined,
-      news: () => undefined,
-      printed: () => undefined,
+      onStateChange: () => undefined,
+      onEvent: () => undefined,
+      onOutput: () => undefined,
     },
   )
   try {
     await runner.start()
-    await runner.staysUp(trialMs)
+    await runner.verifyStaysUp(trialUptimeMs)
     if (runner.notice !== undefined) warnOnce(name, `${name}: ${runner.notice}`, 'ERR_NO_WORKER')
   } catch (error) {
     // the running version may hold the app's port or lock on this machine
-    if (!runner.isPlaceTaken) throw error
+    if (!runner.isResourceInUse) throw error
   } finally {
     await runner.stop()
   }

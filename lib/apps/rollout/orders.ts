@@ -1,20 +1,20 @@
 import { readFile } from 'node:fs/promises'
 import { type Clock, systemClock } from '../../common/time/clock.js'
 import { createDebug } from '../../common/debug.js'
-import { checkFormat, formatOf, StoredFile } from '../../common/disk/stored.js'
+import { checkFormat, currentFormat, StoredFile } from '../../common/disk/stored.js'
 import { isAppName } from '../bundle/spec.js'
-import { isLater, readVersions, readWant, type VersionName, type Want } from './wants.js'
-import { warnUnheard } from '../../common/warnings.js'
+import { isNewerCommand, parseVersions, parseDesiredState, type VersionRef, type Want } from './wants.js'
+import { warnUnhandledError } from '../../common/warnings.js'
 
 const log = createDebug('telepathine:apps')
 
 /** Further apps are ignored, so that made-up names cannot fill the memory. */
-const ordersMax = 10_000
+const maxAppCount = 10_000
 /** The last version that ran, and the one before it for a rollback. */
-const ranMax = 2
+const maxRunHistory = 2
 
 /** The latest order for an app. */
-export interface Order {
+export interface StoredCommand {
   readonly want: Want
   /**
    * Whether the app has run for this order. If so, a restart of the cluster skips the try on a first peer: a single
@@ -22,7 +22,7 @@ export interface Order {
    */
   readonly isProven: boolean
   /** The last versions that have run, for any order, the highest first. Earlier releases ignore this field. */
-  readonly ran: readonly VersionName[]
+  readonly ran: readonly VersionRef[]
 }
 
 /**
@@ -31,20 +31,23 @@ export interface Order {
  *
  * The file is a list whose first entry names the format. Earlier releases skip that entry, because it has no app.
  */
-export class Orders {
+export class CommandStore {
   readonly #path: string
   readonly #file: StoredFile
-  readonly #orders = new Map<string, Order>()
+  readonly #commands = new Map<string, StoredCommand>()
   /** The file must not be overwritten before it has been read. */
   #isLoaded = false
 
   constructor(path: string, clock: Clock = systemClock) {
     this.#path = path
     const text = (): string => {
-      return JSON.stringify([formatOf('orders'), ...Array.from(this.#orders, ([app, order]) => ({ app, ...order }))])
+      return JSON.stringify([
+        currentFormat('orders'),
+        ...Array.from(this.#commands, ([app, order]) => ({ app, ...order })),
+      ])
     }
-    const failed = (error: Error): void => warnUnheard(error)
-    this.#file = new StoredFile({ kind: 'orders', path, text, clock, failed, isShared: true })
+    const onError = (error: Error): void => warnUnhandledError(error)
+    this.#file = new StoredFile({ kind: 'orders', path, text, clock, onError, isShared: true })
   }
 
   /**
@@ -55,19 +58,19 @@ export class Orders {
   async load(now: number): Promise<void> {
     const entries = await this.#read()
     checkFormat('orders', this.#path, entries[0])
-    const isAhead = this.#orders.size > 0
+    const hasUnsavedCommands = this.#commands.size > 0
     for (const each of entries) {
-      const { app, want, isProven, ran } = (each ?? {}) as Partial<Record<'app' | keyof Order, unknown>>
-      const read = readWant(want, now)
+      const { app, want, isProven, ran } = (each ?? {}) as Partial<Record<'app' | keyof StoredCommand, unknown>>
+      const read = parseDesiredState(want, now)
       if (!isAppName(app) || !read) continue
-      const known = this.#orders.get(app)
-      const latest = known && !isLater(read, known.want) ? known : { want: read, isProven: isProven === true }
+      const known = this.#commands.get(app)
+      const latest = known && !isNewerCommand(read, known.want) ? known : { want: read, isProven: isProven === true }
       // the file of an earlier release has no list
       const proven = isProven === true ? [{ hash: read.hash, version: read.version ?? 0 }] : []
-      this.#orders.set(app, { ...latest, ran: readVersions(ran ?? proven).slice(0, ranMax) })
+      this.#commands.set(app, { ...latest, ran: parseVersions(ran ?? proven).slice(0, maxRunHistory) })
     }
     this.#isLoaded = true
-    if (isAhead) this.#save()
+    if (hasUnsavedCommands) this.#save()
   }
 
   #save(): void {
@@ -86,40 +89,40 @@ export class Orders {
   }
 
   /** Orders by app. */
-  get all(): ReadonlyMap<string, Order> {
-    return this.#orders
+  get all(): ReadonlyMap<string, StoredCommand> {
+    return this.#commands
   }
 
   /** Stores an order if it is later than the known one; returns whether it did. */
-  take(app: string, want: Want): boolean {
-    const known = this.#orders.get(app)
-    if (!isLater(want, known?.want) || (!known && this.#orders.size >= ordersMax)) return false
-    this.#orders.set(app, { want, isProven: false, ran: known?.ran ?? [] })
+  setIfNewer(app: string, want: Want): boolean {
+    const known = this.#commands.get(app)
+    if (!isNewerCommand(want, known?.want) || (!known && this.#commands.size >= maxAppCount)) return false
+    this.#commands.set(app, { want, isProven: false, ran: known?.ran ?? [] })
     this.#save()
     return true
   }
 
   /** Records that the app has run for this order. */
-  prove(app: string, order: string): void {
-    const known = this.#orders.get(app)
+  markProven(app: string, order: string): void {
+    const known = this.#commands.get(app)
     if (!known || known.isProven || known.want.order !== order) return
-    this.#orders.set(app, { ...known, isProven: true })
+    this.#commands.set(app, { ...known, isProven: true })
     this.#save()
   }
 
   /** Records that a version of an app has run. */
-  recordRun(app: string, name: VersionName): void {
-    const known = this.#orders.get(app)
+  recordRun(app: string, name: VersionRef): void {
+    const known = this.#commands.get(app)
     if (!known || known.ran.some(({ version }) => version === name.version)) return
-    const ran = [name, ...known.ran].sort((a, b) => b.version - a.version).slice(0, ranMax)
+    const ran = [name, ...known.ran].sort((a, b) => b.version - a.version).slice(0, maxRunHistory)
     if (!ran.includes(name)) return
-    this.#orders.set(app, { ...known, ran })
+    this.#commands.set(app, { ...known, ran })
     this.#save()
   }
 
   /** Whether an order names the version with this manifest, or it is among the last that ran. */
   needs(hash: string): boolean {
-    return [...this.#orders.values()].some(({ want, ran }) => [want, ...ran].some((name) => name.hash === hash))
+    return [...this.#commands.values()].some(({ want, ran }) => [want, ...ran].some((name) => name.hash === hash))
   }
 
   /** Resolves after the last write. A failed write is no longer repeated. */

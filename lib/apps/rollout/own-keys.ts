@@ -5,10 +5,10 @@ import type { Telepathine } from '../../telepathine.js'
 const log = createDebug('telepathine:apps')
 
 /** The keys that an app host publishes. A write that the peer refuses, as under overload, is repeated. */
-export class OwnKeys {
+export class PublishedKeys {
   readonly #peer: Pick<Telepathine, 'set' | 'delete'>
   readonly #values = new Map<string, unknown>()
-  readonly #refused = new Set<string>()
+  readonly #failedKeys = new Set<string>()
 
   constructor(peer: Pick<Telepathine, 'set' | 'delete'>) {
     this.#peer = peer
@@ -20,7 +20,7 @@ export class OwnKeys {
   }
 
   /** Publishes a value, unless it equals the last one. */
-  update(key: string, value: unknown): void {
+  setIfChanged(key: string, value: unknown): void {
     if (!isDeepStrictEqual(value, this.#values.get(key))) this.set(key, value)
   }
 
@@ -40,17 +40,17 @@ export class OwnKeys {
 
   /** Repeats the refused writes. */
   retry(): void {
-    for (const key of this.#refused) this.#write(key)
+    for (const key of this.#failedKeys) this.#write(key)
   }
 
   #write(key: string): void {
     try {
       if (this.#values.has(key)) this.#peer.set(key, this.#values.get(key))
       else this.#peer.delete(key)
-      this.#refused.delete(key)
+      this.#failedKeys.delete(key)
     } catch (error) {
       log('cannot publish %s: %s', key, error)
-      this.#refused.add(key)
+      this.#failedKeys.add(key)
     }
   }
 }

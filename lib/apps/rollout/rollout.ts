@@ -1,7 +1,7 @@
 import type { Standing } from './wants.js'
 
 /** Time that a new version has to take tasks, before it replaces one that does. It may not be meant to take any. */
-export const handOverMs = 60_000
+export const handoffTimeoutMs = 60_000
 
 /**
  * Whether a peer may start a deployed version. One peer tries it first. If the version stays up there, the others
@@ -26,21 +26,22 @@ export type RolloutStep =
  * @param chosen the peers that are to run the app, in the order of their tries
  * @param standingOf the published status of a peer
  */
-export function rolloutStep(
+export function getRolloutStep(
   me: string,
   order: string,
   chosen: readonly string[],
-  standingOf: (peer: string) => Standing | undefined,
+  getStatus: (peer: string) => Standing | undefined,
 ): RolloutStep {
-  const at = (peer: string): Standing | undefined => {
-    const standing = standingOf(peer)
-    return standing?.order === order ? standing : undefined
+  const statusForCommand = (peer: string): Standing | undefined => {
+    const status = getStatus(peer)
+    return status?.order === order ? status : undefined
   }
-  if (chosen.some((peer) => peer !== me && at(peer)?.state === 'running')) return { kind: 'next' }
-  const failed = (peer: string): Standing | undefined => (at(peer)?.state === 'failed' ? at(peer) : undefined)
+  if (chosen.some((peer) => peer !== me && statusForCommand(peer)?.state === 'running')) return { kind: 'next' }
+  const failed = (peer: string): Standing | undefined =>
+    statusForCommand(peer)?.state === 'failed' ? statusForCommand(peer) : undefined
   const first = chosen.find((peer) => peer === me || failed(peer)?.tried !== false) ?? me
   if (first === me) return { kind: 'first' }
-  const standing = failed(first)
-  if (!standing) return { kind: 'wait' }
-  return { kind: 'never', peer: first, error: standing.error ?? 'unknown error' }
+  const status = failed(first)
+  if (!status) return { kind: 'wait' }
+  return { kind: 'never', peer: first, error: status.error ?? 'unknown error' }
 }

@@ -60,18 +60,18 @@ export interface Standing {
 }
 
 /** A version of an app folder. */
-export interface VersionName {
+export interface VersionRef {
   /** Hash of the manifest; undefined: the app in each peer's own folder, whose version is 0. */
   readonly hash: string | undefined
   readonly version: number
 }
 
 /** Prefixes of the keys for orders and for each peer's status. The name of the app follows. */
-export const wantKey = 'apps:want:'
-export const standingKey = 'apps:at:'
+export const commandKeyPrefix = 'apps:want:'
+export const statusKeyPrefix = 'apps:at:'
 
 /** All states. */
-export const standingStates: readonly Standing['state'][] = [
+export const appStates: readonly Standing['state'][] = [
   'fetching',
   'ready',
   'starting',
@@ -80,77 +80,77 @@ export const standingStates: readonly Standing['state'][] = [
   'failed',
   'stopped',
 ]
-const peersMax = 100_000
-const versionsMax = 256
+const maxPeers = 100_000
+const maxVersions = 256
 /** Longest published error message, in characters. */
-export const errorLengthMax = 2_000
+export const maxErrorLength = 2_000
 /** Largest accepted lead of another peer's clock. An order from the distant future could never be replaced. */
-const aheadMsMax = 86_400_000
+const maxClockSkewMs = 86_400_000
 
 /** Identifier and time of a new order, later than the one before. */
-export function newOrder(before: Want | undefined, now: number): Pick<Want, 'order' | 'at'> {
+export function createCommandStamp(before: Want | undefined, now: number): Pick<Want, 'order' | 'at'> {
   return { order: randomBytes(8).toString('hex'), at: Math.max(now, (before?.at ?? 0) + 1) }
 }
 
 /** Whether order `a` replaces `b`. The relation is a total order, so all peers converge on the same one. */
-export function isLater(a: Want, b: Want | undefined): boolean {
+export function isNewerCommand(a: Want, b: Want | undefined): boolean {
   return b === undefined || a.at > b.at || (a.at === b.at && a.order > b.order)
 }
 
 /** Reads an order that a peer published; undefined if it is malformed. */
-export function readWant(value: unknown, now: number): Want | undefined {
+export function parseDesiredState(value: unknown, now: number): Want | undefined {
   if (typeof value !== 'object' || value === null) return undefined
   const { run, order, at, peers, hash, version, replacesWorker } = value as Partial<Record<keyof Want, unknown>>
-  if (!isWhole(at, now + aheadMsMax)) return undefined
+  if (!isPositiveInteger(at, now + maxClockSkewMs)) return undefined
   if (typeof run !== 'boolean' || typeof order !== 'string' || !/^[0-9a-f]{16}$/.test(order)) return undefined
-  if (peers !== undefined && !isWhole(peers, peersMax)) return undefined
+  if (peers !== undefined && !isPositiveInteger(peers, maxPeers)) return undefined
   if (hash !== undefined && !isHash(hash)) return undefined
-  if (version !== undefined && !isWhole(version, Number.MAX_SAFE_INTEGER)) return undefined
+  if (version !== undefined && !isPositiveInteger(version, Number.MAX_SAFE_INTEGER)) return undefined
   return { run, order, at, peers, hash, version, ...(replacesWorker === true && { replacesWorker }) }
 }
 
 /** Reads a status that a peer published; undefined if it is malformed. */
-export function readStanding(value: unknown): Standing | undefined {
+export function parseStatus(value: unknown): Standing | undefined {
   if (typeof value !== 'object' || value === null) return undefined
   const { state, order, version, holds, error, notice, tried } = value as Partial<Record<keyof Standing, unknown>>
-  if (!standingStates.includes(state as Standing['state']) || typeof order !== 'string') return undefined
+  if (!appStates.includes(state as Standing['state']) || typeof order !== 'string') return undefined
   return {
     state: state as Standing['state'],
     order,
-    version: isWhole(version, Number.MAX_SAFE_INTEGER) ? version : undefined,
+    version: isPositiveInteger(version, Number.MAX_SAFE_INTEGER) ? version : undefined,
     holds: typeof holds === 'string' ? holds : undefined,
-    error: typeof error === 'string' ? error.slice(0, errorLengthMax) : undefined,
-    ...(typeof notice === 'string' && { notice: notice.slice(0, errorLengthMax) }),
+    error: typeof error === 'string' ? error.slice(0, maxErrorLength) : undefined,
+    ...(typeof notice === 'string' && { notice: notice.slice(0, maxErrorLength) }),
     tried: tried === true,
   }
 }
 
 /** Reads a published or stored list of versions, without its malformed entries. */
-export function readVersions(value: unknown): VersionName[] {
-  return (Array.isArray(value) ? value.slice(0, versionsMax) : []).flatMap((each): VersionName[] => {
-    const { hash, version } = (each ?? {}) as Partial<Record<keyof VersionName, unknown>>
+export function parseVersions(value: unknown): VersionRef[] {
+  return (Array.isArray(value) ? value.slice(0, maxVersions) : []).flatMap((each): VersionRef[] => {
+    const { hash, version } = (each ?? {}) as Partial<Record<keyof VersionRef, unknown>>
     if (hash === undefined && version === 0) return [{ hash, version }]
-    return isHash(hash) && isWhole(version, Number.MAX_SAFE_INTEGER) ? [{ hash, version }] : []
+    return isHash(hash) && isPositiveInteger(version, Number.MAX_SAFE_INTEGER) ? [{ hash, version }] : []
   })
 }
 
 /** The app in the key of an order; undefined for other keys. */
-export function wantedApp(key: string): string | undefined {
-  const name = key.slice(wantKey.length)
-  return key.startsWith(wantKey) && isAppName(name) ? name : undefined
+export function appNameFromKey(key: string): string | undefined {
+  const name = key.slice(commandKeyPrefix.length)
+  return key.startsWith(commandKeyPrefix) && isAppName(name) ? name : undefined
 }
 
 /**
  * The peers that should run an app. Rendezvous hashing gives the same result on every peer without communication, and
  * changes it little when a peer joins or leaves.
  */
-export function chosenPeers(app: string, want: Want, hosts: readonly string[]): readonly string[] {
+export function selectPeers(app: string, want: Want, hosts: readonly string[]): readonly string[] {
   if (want.peers === undefined || want.peers >= hosts.length) return hosts
-  return rankedPeers(app, hosts).slice(0, want.peers)
+  return rankPeers(app, hosts).slice(0, want.peers)
 }
 
 /** Peers by their rendezvous hash for an app, the first choice in front. */
-export function rankedPeers(app: string, peers: readonly string[]): string[] {
+export function rankPeers(app: string, peers: readonly string[]): string[] {
   const ranked = peers.map((peer) => ({ peer, rank: createHash('sha256').update(`${app}\n${peer}`).digest('hex') }))
   return ranked.sort((a, b) => (a.rank < b.rank ? -1 : 1)).map(({ peer }) => peer)
 }
@@ -159,6 +159,6 @@ function isHash(value: unknown): value is string {
   return typeof value === 'string' && /^[0-9a-f]{64}$/.test(value)
 }
 
-function isWhole(value: unknown, max: number): value is number {
+function isPositiveInteger(value: unknown, max: number): value is number {
   return Number.isSafeInteger(value) && (value as number) >= 1 && (value as number) <= max
 }

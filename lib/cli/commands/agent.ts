@@ -1,9 +1,9 @@
 import { join as path } from 'node:path'
 import type { Command } from 'commander'
 import { deferred } from '../../common/async/wait.js'
-import { addJoinOptions, join, type JoinOptions } from '../nanite/join.js'
-import { integer, repeatable } from '../common/arguments.js'
-import { aborted, exit, listenForSignals, stopPeer } from '../common/shutdown.js'
+import { addJoinOptions, joinCluster, type JoinOptions } from '../nanite/join.js'
+import { integerInRange, repeatable } from '../common/arguments.js'
+import { waitForAbort, exit, listenForSignals, stopPeer } from '../common/shutdown.js'
 import { print, printJSON } from '../common/output.js'
 import { useOutputAs } from '../common/stdio.js'
 
@@ -25,8 +25,8 @@ export function agent(program: Command): void {
     .argument('<dir>', 'directory containing actors/*.js and an optional init.js')
   addJoinOptions(command)
     .option('--tag <tag>', 'tag that mappers can use to select this agent (repeatable)', repeatable)
-    .option('--ping-time <seconds>', 'interval between status updates', integer(1, 86_400))
-    .option('--prefetch <number>', 'maximum number of concurrent requests', integer(1, 1_000_000))
+    .option('--ping-time <seconds>', 'interval between status updates', integerInRange(1, 86_400))
+    .option('--prefetch <number>', 'maximum number of concurrent requests', integerInRange(1, 1_000_000))
     .option('--json', 'output newline-delimited JSON')
     .addHelpText(
       'after',
@@ -43,7 +43,7 @@ async function run(dir: string, options: Options): Promise<void> {
     import('../nanite/folder.js'),
   ])
   const started = deferred()
-  const peer = await join(options, requested, started.promise)
+  const peer = await joinCluster(options, requested, started.promise)
   try {
     const { tag: tags, pingTime, prefetch } = options
     const self = new Agent(peer, {
@@ -52,12 +52,12 @@ async function run(dir: string, options: Options): Promise<void> {
       ...(pingTime !== undefined && { pingTime }),
       ...(prefetch !== undefined && { prefetch }),
     })
-    await Promise.race([loadActors(dir, self), aborted(requested)])
+    await Promise.race([loadActors(dir, self), waitForAbort(requested)])
     started.resolve()
     const { name } = peer
     if (options.json) printJSON({ type: 'up', name, services: self.services, pid: process.pid })
     else print(`${name} serves ${self.services.join(' ')}\n  call it:  telepathine mapper --seed ${name}`)
-    await aborted(requested)
+    await waitForAbort(requested)
   } finally {
     await stopPeer(peer, { grace: graceMs }, forced)
   }

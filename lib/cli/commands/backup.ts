@@ -13,13 +13,13 @@ export function backup(program: Command): void {
     .argument('<copy>', 'destination directory (must be new or empty)')
     .addHelpText('after', examples('backup ./queue ./queue-backup'))
     .action(async (from: string, to: string) => {
-      const folder = resolve(from)
-      if (!existsSync(join(folder, 'data.mdb'))) {
-        const given = from.includes('://') ? `${from}; back up a server with its own tools, such as pg_dump` : folder
+      const dir = resolve(from)
+      if (!existsSync(join(dir, 'data.mdb'))) {
+        const given = from.includes('://') ? `${from}; back up a server with its own tools, such as pg_dump` : dir
         throw new Error(`queue must be a queue directory, got ${given}`)
       }
       const { openQueue } = await import('../../work/index.js')
-      const queue = await openQueue(pathToFileURL(folder).href)
+      const queue = await openQueue(pathToFileURL(dir).href)
       try {
         await queue.backup(to)
       } finally {

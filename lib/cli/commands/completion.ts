@@ -14,20 +14,20 @@ export function completion(program: Command): void {
         `For zsh, add this to ~/.zshrc after compinit:\n  source <(telepathine completion zsh)\n` +
         examples('completion bash'),
     )
-    .action((shell: 'bash' | 'zsh') => print(shell === 'bash' ? bash(program) : zsh(program)))
+    .action((shell: 'bash' | 'zsh') => print(shell === 'bash' ? bashScript(program) : zshScript(program)))
 }
 
 /** Completions of one command. */
-interface Words {
+interface Completions {
   readonly name: string
   readonly options: string
   /** Values of options: `['--preset', 'local lan wan']`. */
   readonly values: readonly (readonly [option: string, words: string])[]
   /** Values of the first argument, if it has a fixed set. */
-  readonly first: string
+  readonly firstArgument: string
 }
 
-function wordsOf(program: Command): Words[] {
+function listCompletions(program: Command): Completions[] {
   const commands = program.commands.map((command) => {
     const options = command.createHelp().visibleOptions(command)
     const choosing = options.filter(({ long, argChoices }) => long && argChoices)
@@ -35,15 +35,15 @@ function wordsOf(program: Command): Words[] {
       name: command.name(),
       options: options.map((option) => option.long ?? option.short ?? '').join(' '),
       values: choosing.map(({ long = '', argChoices = [] }) => [long, argChoices.join(' ')] as const),
-      first: command.registeredArguments[0]?.argChoices?.join(' ') ?? '',
+      firstArgument: command.registeredArguments[0]?.argChoices?.join(' ') ?? '',
     }
   })
   const names = commands.map(({ name }) => name).join(' ')
-  return [...commands, { name: 'help', options: '', values: [], first: names }]
+  return [...commands, { name: 'help', options: '', values: [], firstArgument: names }]
 }
 
 /** Options of the program itself. */
-function optionsOf(program: Command): string {
+function globalOptions(program: Command): string {
   return program
     .createHelp()
     .visibleOptions(program)
@@ -51,31 +51,31 @@ function optionsOf(program: Command): string {
     .join(' ')
 }
 
-function bash(program: Command): string {
-  const commands = wordsOf(program)
-  const cases = commands.flatMap(({ name, options, values, first }) => [
+function bashScript(program: Command): string {
+  const commands = listCompletions(program)
+  const cases = commands.flatMap(({ name, options, values, firstArgument }) => [
     ...values.map(([option, words]) => `    ${name}:*:${option}) words='${words}' ;;`),
     ...(options === '' ? [] : [`    ${name}:-*:*) words='${options}' ;;`]),
-    ...(first === '' ? [] : [`    ${name}:*:${name}) words='${first}' ;;`]),
+    ...(firstArgument === '' ? [] : [`    ${name}:*:${name}) words='${firstArgument}' ;;`]),
   ])
   return `_telepathine() {
   local words='' word="\${COMP_WORDS[COMP_CWORD]}" before="\${COMP_WORDS[COMP_CWORD-1]}"
   case "\${COMP_WORDS[1]}:$word:$before" in
 ${cases.join('\n')}
   esac
-  [ "$COMP_CWORD" -eq 1 ] && words='${commands.map(({ name }) => name).join(' ')} ${optionsOf(program)}'
+  [ "$COMP_CWORD" -eq 1 ] && words='${commands.map(({ name }) => name).join(' ')} ${globalOptions(program)}'
   COMPREPLY=($(compgen -W "$words" -- "$word"))
 }
 complete -o default -F _telepathine telepathine`
 }
 
-function zsh(program: Command): string {
+function zshScript(program: Command): string {
   const quote = (text: string): string => `'${text.replaceAll("'", String.raw`'\''`).replaceAll(':', String.raw`\:`)}'`
   const names = program.commands.map((command) => `    ${quote(command.name())}:${quote(command.description())}`)
-  const cases = wordsOf(program).flatMap(({ name, options, values, first }) => [
+  const cases = listCompletions(program).flatMap(({ name, options, values, firstArgument }) => [
     ...values.map(([option, words]) => `    ${name}:*:${option}) compadd -- ${words} ;;`),
     ...(options === '' ? [] : [`    ${name}:-*:*) compadd -- ${options} ;;`]),
-    ...(first === '' ? [] : [`    ${name}:*:${name}) compadd -- ${first} ;;`]),
+    ...(firstArgument === '' ? [] : [`    ${name}:*:${name}) compadd -- ${firstArgument} ;;`]),
   ])
   return `#compdef telepathine
 _telepathine() {
@@ -86,7 +86,7 @@ ${names.join('\n')}
   )
   if (( CURRENT == 2 )); then
     if [[ "$PREFIX" == -* ]]; then
-      compadd -- ${optionsOf(program)}
+      compadd -- ${globalOptions(program)}
     else
       _describe command commands
     fi

@@ -1,5 +1,5 @@
 import type { Command } from 'commander'
-import { aborted, interruption } from '../common/shutdown.js'
+import { waitForAbort, createInterruptSignal } from '../common/shutdown.js'
 import { useOutputAs } from '../common/stdio.js'
 
 /** Adds the command `demo`: runs a cluster of five processes on this machine and prints what happens. */
@@ -13,16 +13,16 @@ export function demo(program: Command): void {
 
 async function run(stay: boolean): Promise<void> {
   if (stay) useOutputAs('log')
-  const [{ Cluster }, { Screen }, { show }] = await Promise.all([
+  const [{ DemoCluster }, { Screen }, { runDemo }] = await Promise.all([
     import('../demo/cluster.js'),
     import('../demo/screen.js'),
     import('../demo/story.js'),
   ])
-  const cluster = new Cluster()
+  const cluster = new DemoCluster()
   const screen = new Screen(process.stdout)
-  const interrupted = aborted(interruption()).then(() => 'interrupted' as const)
+  const interrupted = waitForAbort(createInterruptSignal()).then(() => 'interrupted' as const)
   try {
-    const ending = await Promise.race([show(cluster, screen, stay), interrupted])
+    const ending = await Promise.race([runDemo(cluster, screen, stay), interrupted])
     if (ending === 'interrupted') throw new Error('interrupted')
     if (!stay) return
     await interrupted

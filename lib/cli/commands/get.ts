@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander'
 import type { PeerAddress } from '../common/arguments.js'
-import { type AskOptions, peerCommand, clientFor, examples, statePath } from '../common/ask.js'
+import { type PeerCommandOptions, peerCommand, createClient, examples, statePath } from '../common/ask.js'
 import { printJSON, printValue } from '../common/output.js'
 
 /** Adds the command `get`: prints the value of a key. */
@@ -14,11 +14,13 @@ export function get(program: Command): void {
     .option('--map <name>', 'read the key from this shared map')
     .option('--json', 'output the key, value, expiresAt and owner as JSON')
     .addHelpText('after', examples('get :1111 mode --map settings', 'get :1111 load --peer 127.0.0.1:2222 --json'))
-    .action(async (address: PeerAddress, key: string, options: AskOptions & { peer?: string; map?: string }) => {
-      const query = options.peer === undefined ? '' : `?peer=${encodeURIComponent(options.peer)}`
-      const path = `${statePath(options.map)}/${encodeURIComponent(key)}${query}`
-      const found = (await clientFor(address, options).ask(path)) as { readonly value: unknown }
-      if (options.json) printJSON(found)
-      else printValue(found.value)
-    })
+    .action(
+      async (address: PeerAddress, key: string, options: PeerCommandOptions & { peer?: string; map?: string }) => {
+        const query = options.peer === undefined ? '' : `?peer=${encodeURIComponent(options.peer)}`
+        const path = `${statePath(options.map)}/${encodeURIComponent(key)}${query}`
+        const found = (await createClient(address, options).request(path)) as { readonly value: unknown }
+        if (options.json) printJSON(found)
+        else printValue(found.value)
+      },
+    )
 }

@@ -1,14 +1,14 @@
 import type { Command } from 'commander'
 import { examples } from '../common/ask.js'
-import { followCommand } from '../common/follow.js'
-import { plain } from '../common/output.js'
+import { addStreamCommand } from '../common/follow.js'
+import { sanitize } from '../common/output.js'
 
 /** Adds the command `hear`: prints events as they arrive. */
 export function hear(program: Command): void {
-  followCommand(program, {
+  addStreamCommand(program, {
     name: 'hear',
     description: 'stream events from all peers',
-    of: 'event',
-    show: ({ event, from, data }) => plain(`${String(from)} ${String(event)} ${JSON.stringify(data)}`),
+    subject: 'event',
+    format: ({ event, from, data }) => sanitize(`${String(from)} ${String(event)} ${JSON.stringify(data)}`),
   }).addHelpText('after', examples('hear :1111', "hear :1111 'order:*' --json"))
 }

@@ -1,7 +1,7 @@
 import { type Command, Option } from 'commander'
 import type { PeerAddress } from '../common/arguments.js'
-import { type AskOptions, peerCommand, clientFor, examples, statePath } from '../common/ask.js'
-import { plain, print, printJSON } from '../common/output.js'
+import { type PeerCommandOptions, peerCommand, createClient, examples, statePath } from '../common/ask.js'
+import { sanitize, print, printJSON } from '../common/output.js'
 
 /** Adds the command `keys`: lists the keys of a peer. */
 export function keys(program: Command): void {
@@ -13,12 +13,12 @@ export function keys(program: Command): void {
     .option('--map <name>', 'list the keys in this shared map')
     .option('--json', 'output as JSON')
     .addHelpText('after', examples('keys :1111 --map settings', 'keys :1111 --peer 127.0.0.1:2222 --json'))
-    .action(async (address: PeerAddress, options: AskOptions & { peer?: string; map?: string }) => {
+    .action(async (address: PeerAddress, options: PeerCommandOptions & { peer?: string; map?: string }) => {
       const query = options.peer === undefined ? '' : `?peer=${encodeURIComponent(options.peer)}`
       const path = `${statePath(options.map)}${query}`
-      const found = (await clientFor(address, options).ask(path)) as { readonly keys: readonly string[] }
+      const found = (await createClient(address, options).request(path)) as { readonly keys: readonly string[] }
       const sorted = found.keys.toSorted()
       if (options.json) printJSON(sorted)
-      else for (const key of sorted) print(plain(key))
+      else for (const key of sorted) print(sanitize(key))
     })
 }

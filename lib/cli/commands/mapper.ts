@@ -3,9 +3,9 @@ import { join as path } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Command } from 'commander'
 import type { Mapper } from '../../nanite/index.js'
-import { addJoinOptions, join, type JoinOptions } from '../nanite/join.js'
+import { addJoinOptions, joinCluster, type JoinOptions } from '../nanite/join.js'
 import { warn } from '../common/output.js'
-import { aborted, exit, exitSoonAfter, listenForSignals, shortlyAfter, stopPeer } from '../common/shutdown.js'
+import { waitForAbort, exit, exitSoonAfter, listenForSignals, delayAbort, stopPeer } from '../common/shutdown.js'
 import { useOutputAs } from '../common/stdio.js'
 
 interface Options extends JoinOptions {
@@ -14,10 +14,10 @@ interface Options extends JoinOptions {
 }
 
 /** Milliseconds to wait for agents, and without a new agent until the set counts as complete. */
-const agentsMs = 5_000
-const quietMs = 300
+const discoveryTimeoutMs = 5_000
+const discoveryQuietMs = 300
 /** Milliseconds to wait for answers after the end of the input. */
-const answersMs = 60_000
+const responseTimeoutMs = 60_000
 
 /** Adds the command `mapper`: a shell for requests to nanite agents. */
 export function mapper(program: Command): void {
@@ -38,14 +38,14 @@ If you pipe requests in, the shell waits for the responses before it exits.`,
 
 async function run(options: Options): Promise<void> {
   useOutputAs('report')
-  const [nanite, { runShell, tableOf }] = await Promise.all([
+  const [nanite, { runShell, formatAgents }] = await Promise.all([
     import('../../nanite/index.js'),
     import('../nanite/shell.js'),
   ])
   const { requested, forced } = listenForSignals()
   exitSoonAfter(requested)
-  const abandoned = AbortSignal.any([forced, shortlyAfter(requested)])
-  const peer = await join(options, requested)
+  const abandoned = AbortSignal.any([forced, delayAbort(requested)])
+  const peer = await joinCluster(options, requested)
   const self = new nanite.Mapper(peer)
   const { stdin: input, stdout: output } = process
   const isTerminal = input.isTTY && output.isTTY
@@ -59,24 +59,24 @@ async function run(options: Options): Promise<void> {
   }
   try {
     await waitForAgents(self, requested)
-    if (isTerminal) output.write(`${peer.name}, reachable agents:\n${tableOf(self)}`)
+    if (isTerminal) output.write(`${peer.name}, reachable agents:\n${formatAgents(self)}`)
     const shell = runShell(self, { input, output, isTerminal, history: options.history, unserved })
-    await Promise.race([shell, aborted(requested)])
-    if (isTerminal) await Promise.race([self.stop(), aborted(abandoned)])
+    await Promise.race([shell, waitForAbort(requested)])
+    if (isTerminal) await Promise.race([self.stop(), waitForAbort(abandoned)])
   } finally {
-    await stopPeer(peer, { grace: answersMs }, abandoned)
+    await stopPeer(peer, { grace: responseTimeoutMs }, abandoned)
   }
   await exit()
 }
 
 /** Waits until the set of agents is complete. Requests from a pipe would otherwise find none. */
-async function waitForAgents(among: Mapper, interrupted: AbortSignal): Promise<void> {
-  const until = Date.now() + agentsMs
+async function waitForAgents(client: Mapper, interrupted: AbortSignal): Promise<void> {
+  const until = Date.now() + discoveryTimeoutMs
   let before: number
   let count = 0
   do {
     before = count
-    await delay(before === 0 ? quietMs / 10 : quietMs)
-    count = among.agents().length
+    await delay(before === 0 ? discoveryQuietMs / 10 : discoveryQuietMs)
+    count = client.agents().length
   } while (!interrupted.aborted && Date.now() < until && (count === 0 || count > before))
 }

@@ -1,7 +1,7 @@
 import type { Command } from 'commander'
 import type { PeerAddress } from '../common/arguments.js'
-import { type AskOptions, peerCommand, clientFor, examples } from '../common/ask.js'
-import { plain, print, printJSON, printTable, shortAge } from '../common/output.js'
+import { type PeerCommandOptions, peerCommand, createClient, examples } from '../common/ask.js'
+import { sanitize, print, printJSON, printTable, shortAge } from '../common/output.js'
 
 interface Member {
   readonly name: string
@@ -18,8 +18,8 @@ export function members(program: Command): void {
     .description('list cluster members and their states')
     .option('--json', 'output as JSON')
     .addHelpText('after', examples('members :1111', 'members :1111 --json'))
-    .action(async (address: PeerAddress, options: AskOptions) => {
-      const found = (await clientFor(address, options).ask('/peers')) as readonly Member[]
+    .action(async (address: PeerAddress, options: PeerCommandOptions) => {
+      const found = (await createClient(address, options).request('/peers')) as readonly Member[]
       if (options.json) return printJSON(found)
       const now = Date.now()
       const rows = found.map(({ name, state, self, since, metadata }) => {
@@ -28,7 +28,7 @@ export function members(program: Command): void {
       })
       printTable(['PEER', 'STATE', 'FOR', ''], rows)
       const lines = found.flatMap(({ name, problems = [] }) =>
-        problems.map(({ cause, remedy }) => plain(`${name}: ${cause}; ${remedy}`)),
+        problems.map(({ cause, remedy }) => sanitize(`${name}: ${cause}; ${remedy}`)),
       )
       return lines.length === 0 ? undefined : print(['', 'PROBLEMS', ...lines].join('\n'))
     })

@@ -1,10 +1,10 @@
 import type { Command } from 'commander'
-import { codeOf } from '../../common/thrown.js'
+import { errorCodeOf } from '../../common/thrown.js'
 import type { NCServer } from '../../netcluster/index.js'
 import { warn } from '../common/output.js'
 import { exit } from '../common/shutdown.js'
 import { useOutputAs } from '../common/stdio.js'
-import { explain } from '../settings/diagnostics.js'
+import { explainError } from '../settings/diagnostics.js'
 import { readServerConfig } from '../settings/server-config.js'
 
 /** Adds the command `ncserver`: runs the channel server of this machine. */
@@ -26,17 +26,17 @@ async function run(path: string | undefined): Promise<void> {
   const server = new Server()
   server.on('error', ({ message }) => warn(message))
   if (path !== undefined) server.config = await readServerConfig(path)
-  const asked = new Promise<void>((resolve) => {
+  const stopRequested = new Promise<void>((resolve) => {
     for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => resolve())
   })
   if (path !== undefined) process.on('SIGHUP', () => void reload(server, path))
   await server.start()
   process.stdout.write(`${status(server)}\n`)
-  await asked
+  await stopRequested
   // An error during the stop means lost messages, so the command must fail.
   server.on('error', () => (process.exitCode = 1))
   // the server's peer warns if other servers have not confirmed the last messages
-  process.on('warning', (warning) => codeOf(warning) === 'ERR_TIMEOUT' && (process.exitCode = 1))
+  process.on('warning', (warning) => errorCodeOf(warning) === 'ERR_TIMEOUT' && (process.exitCode = 1))
   await server.stop()
   await exit()
 }
@@ -46,7 +46,7 @@ async function reload(server: NCServer, path: string): Promise<void> {
     await server.reload(await readServerConfig(path))
     process.stdout.write(`${status(server)}\n`)
   } catch (error) {
-    warn(explain(error))
+    warn(explainError(error))
   }
 }
 

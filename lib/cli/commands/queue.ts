@@ -2,12 +2,12 @@ import { type Command, InvalidArgumentError, Option } from 'commander'
 import type { FinishedRows, JobPage, JobRow, JobStatusRow } from '../../http/live/protocol.js'
 import type { Discarded } from '../../work/index.js'
 import type { PeerAddress } from '../common/arguments.js'
-import { type AskOptions, peerCommand, clientFor, examples } from '../common/ask.js'
-import { type PeerClient, PeerRefusal } from '../common/client.js'
-import { printDead, printFinished, printJob, printPage, printQueues, type Queued } from '../common/job-output.js'
+import { type PeerCommandOptions, peerCommand, createClient, examples } from '../common/ask.js'
+import { type PeerClient, PeerHTTPError } from '../common/client.js'
+import { printDead, printFinished, printJob, printPage, printQueues, type QueueSummary } from '../common/job-output.js'
 import { print, printJSON, printValue, warn } from '../common/output.js'
 
-interface QueueOptions extends AskOptions {
+interface QueueOptions extends PeerCommandOptions {
   readonly retry?: string
   readonly discard?: string
   readonly outcome?: string
@@ -25,11 +25,11 @@ interface QueueOptions extends AskOptions {
 }
 
 /** Longest input or result in a table, and of a single job. */
-const [cellLength, valueLength] = [60, 100_000]
+const [maxCellLength, maxValueLength] = [60, 100_000]
 /** A list of dead letters without pages ends after so many. */
-const lettersMax = 100
+const maxDeadLetters = 100
 /** Time that the peer has to discard all dead letters. */
-const discardSeconds = 3_600
+const discardTimeoutSeconds = 3_600
 
 /** Adds the command `queue`: shows and changes the jobs in the queue of a peer. */
 export function queue(program: Command): void {
@@ -67,7 +67,7 @@ export function queue(program: Command): void {
     .option(
       '--per-second <number>',
       'rate limit for [name], in jobs started per second; Infinity removes the limit',
-      rate,
+      parseRate,
     )
     .option('--json', 'output as JSON')
     .option('--overview', 'with --json and no [name], include workers, job ages and idle job names')
@@ -84,7 +84,7 @@ export function queue(program: Command): void {
       ),
     )
     .action(async (address: PeerAddress, name: string | undefined, options: QueueOptions) => {
-      const client = clientFor(address, options)
+      const client = createClient(address, options)
       const { retry, discard, outcome, job, json } = options
       if (options.discardAll) return discardAll(address, name, options)
       if ((options.before ?? options.dryRun) !== undefined)
@@ -93,20 +93,20 @@ export function queue(program: Command): void {
         warn('the job name has no effect with a token, which identifies the job')
       }
       if (job !== undefined) {
-        await needOnCall(client, '--job')
-        const found = await client.ask(
-          `/jobs/${encodeURIComponent(job)}/status${json ? '' : `?preview=${valueLength}`}`,
+        await requireNewerRelease(client, '--job')
+        const found = await client.request(
+          `/jobs/${encodeURIComponent(job)}/status${json ? '' : `?preview=${maxValueLength}`}`,
         )
         return json ? printJSON(found) : printJob(found as JobStatusRow)
       }
       if (retry !== undefined) {
-        return void (await client.ask(`/retries/${encodeURIComponent(retry)}`, { method: 'POST' }))
+        return void (await client.request(`/retries/${encodeURIComponent(retry)}`, { method: 'POST' }))
       }
       if (discard !== undefined) {
-        return void (await client.ask(`/jobs/${encodeURIComponent(discard)}`, { method: 'DELETE' }))
+        return void (await client.request(`/jobs/${encodeURIComponent(discard)}`, { method: 'DELETE' }))
       }
       if (outcome !== undefined) {
-        const { status, value } = await client.askWithStatus(`/jobs/${encodeURIComponent(outcome)}`)
+        const { status, value } = await client.requestWithStatus(`/jobs/${encodeURIComponent(outcome)}`)
         if (status === 202) throw new Error(`${outcome} has no outcome yet`)
         return json ? printJSON(value ?? null) : printValue(value ?? null)
       }
@@ -115,102 +115,102 @@ export function queue(program: Command): void {
       const isChange = (pause ?? resume ?? perSecond) !== undefined
       if (name === undefined) {
         if (isChange || state !== undefined) throw new Error('missing job name; add it after <host:port>')
-        if (options.overview && (await isOld(client))) warn(tooOld(client, '--overview'))
-        if (json) return printJSON(await client.ask(options.overview ? '/queues?overview=true' : '/queues'))
-        return printQueues(await overviewOf(client))
+        if (options.overview && (await isOldRelease(client))) warn(tooOldMessage(client, '--overview'))
+        if (json) return printJSON(await client.request(options.overview ? '/queues?overview=true' : '/queues'))
+        return printQueues(await fetchOverview(client))
       }
       const path = `/queues/${encodeURIComponent(name)}`
       if (isChange) {
         const isPaused = pause ?? (resume && false)
-        return void (await client.ask(path, { method: 'PUT', json: { isPaused, perSecond } }))
+        return void (await client.request(path, { method: 'PUT', json: { isPaused, perSecond } }))
       }
-      const list: List = (query) => {
+      const list: FetchJobs = (query) => {
         const given = Object.entries(query).flatMap(([key, value]) =>
           value === undefined ? [] : `${key}=${encodeURIComponent(value)}`,
         )
-        return client.ask(`${path}?${given.join('&')}`)
+        return client.request(`${path}?${given.join('&')}`)
       }
-      if (state === 'finished') await needOnCall(client, '--state finished')
-      const order = await orderOf(client, options)
+      if (state === 'finished') await requireNewerRelease(client, '--state finished')
+      const order = await resolveOrder(client, options)
       return (state === undefined ? listDead : listState)(list, { ...options, ...(order && { order }) })
     })
 }
 
 /** Asks for the jobs of one name. */
-type List = (query: Readonly<Record<string, string | number | undefined>>) => Promise<unknown>
+type FetchJobs = (query: Readonly<Record<string, string | number | undefined>>) => Promise<unknown>
 
 /** Whether the peer lists the routes of a release up to 1.3.0. Such a peer ignores an unknown query in silence. */
-async function isOld(client: PeerClient): Promise<boolean> {
-  const description = await client.ask('/openapi.json').catch((error: unknown) => {
+async function isOldRelease(client: PeerClient): Promise<boolean> {
+  const description = await client.request('/openapi.json').catch((error: unknown) => {
     // A proxy may hide this route.
-    if (!(error instanceof PeerRefusal)) throw error
+    if (!(error instanceof PeerHTTPError)) throw error
   })
   const { paths = {} } = (description ?? {}) as { paths?: object }
   return '/queues' in paths && !('/discards' in paths)
 }
 
-function tooOld({ name }: PeerClient, what: string): string {
+function tooOldMessage({ name }: PeerClient, what: string): string {
   return `the peer ${name} is too old for ${what}; use a peer with a release later than 1.3.0`
 }
 
-async function needOnCall(client: PeerClient, what: string): Promise<void> {
-  if (await isOld(client)) throw new Error(tooOld(client, what))
+async function requireNewerRelease(client: PeerClient, what: string): Promise<void> {
+  if (await isOldRelease(client)) throw new Error(tooOldMessage(client, what))
 }
 
 /** The order in which the peer will list the jobs. */
-async function orderOf(client: PeerClient, { order, state, json }: QueueOptions): Promise<string | undefined> {
+async function resolveOrder(client: PeerClient, { order, state, json }: QueueOptions): Promise<string | undefined> {
   const wanted = order ?? (state === undefined && !json ? 'newest' : undefined)
-  if (wanted !== 'newest' || !(await isOld(client))) return wanted
-  warn(`listing oldest first: ${tooOld(client, '--order newest')}`)
+  if (wanted !== 'newest' || !(await isOldRelease(client))) return wanted
+  warn(`listing oldest first: ${tooOldMessage(client, '--order newest')}`)
   return 'oldest'
 }
 
 /** A command asks only once, so it can afford the full counts of a large queue. */
-async function overviewOf(client: PeerClient): Promise<Queued[]> {
-  const overview = (await client.ask('/queues?overview=true')) as Queued[]
+async function fetchOverview(client: PeerClient): Promise<QueueSummary[]> {
+  const overview = (await client.request('/queues?overview=true')) as QueueSummary[]
   if (overview.every(({ atLeast = [] }) => atLeast.length === 0)) return overview
-  const counted = new Map(((await client.ask('/queues')) as Queued[]).map((each) => [each.name, each]))
+  const counted = new Map(((await client.request('/queues')) as QueueSummary[]).map((each) => [each.name, each]))
   return overview.map((each) => (counted.has(each.name) ? { ...each, ...counted.get(each.name), atLeast: [] } : each))
 }
 
-async function listState(list: List, options: QueueOptions): Promise<void> {
+async function listState(list: FetchJobs, options: QueueOptions): Promise<void> {
   const { state, from, order, json } = options
   if (json) return printJSON(await list({ state, from, order }))
-  if (state === 'finished') return printFinished((await list({ state, from, preview: cellLength })) as FinishedRows)
+  if (state === 'finished') return printFinished((await list({ state, from, preview: maxCellLength })) as FinishedRows)
   if (state === 'dead' && order !== undefined) return listDead(list, options)
   printPage((await list({ state, from, order })) as JobPage)
 }
 
-async function listDead(list: List, { json, from, order = 'oldest' }: QueueOptions): Promise<void> {
-  const preview = json ? undefined : cellLength
+async function listDead(list: FetchJobs, { json, from, order = 'oldest' }: QueueOptions): Promise<void> {
+  const preview = json ? undefined : maxCellLength
   // JetStream and RabbitMQ refuse a request for pages.
-  const withoutPages = (error: unknown): undefined => {
-    if (from !== undefined || !(error instanceof PeerRefusal) || error.code !== 'ERR_OPTION') throw error
+  const ignoreUnsupportedPaging = (error: unknown): undefined => {
+    if (from !== undefined || !(error instanceof PeerHTTPError) || error.code !== 'ERR_OPTION') throw error
   }
   const page = json
     ? undefined
-    : ((await list({ state: 'dead', order, from, preview }).catch(withoutPages)) as JobPage | undefined)
+    : ((await list({ state: 'dead', order, from, preview }).catch(ignoreUnsupportedPaging)) as JobPage | undefined)
   const letters = page?.jobs ?? ((await list({ order, preview })) as JobRow[])
   if (json) printJSON(letters)
   else printDead(letters)
   if (page?.next !== undefined) warn(`more: --state dead --order ${order} --from ${page.next}`)
-  if (page === undefined && letters.length === lettersMax)
-    warn(`there may be more than these ${order} ${lettersMax} dead letters`)
+  if (page === undefined && letters.length === maxDeadLetters)
+    warn(`there may be more than these ${order} ${maxDeadLetters} dead letters`)
 }
 
 async function discardAll(address: PeerAddress, name: string | undefined, options: QueueOptions): Promise<void> {
   if (name === undefined) throw new Error('missing job name; add it after <host:port>')
   const { before, dryRun, json } = options
   const body = { name, before: /^\d+$/.test(before ?? '') ? Number(before) : before, dryRun }
-  await needOnCall(clientFor(address, options), '--discard-all')
-  const client = clientFor(address, { ...options, timeout: discardSeconds })
-  const { count, isCut } = (await client.ask('/discards', { method: 'POST', json: body })) as Discarded
+  await requireNewerRelease(createClient(address, options), '--discard-all')
+  const client = createClient(address, { ...options, timeout: discardTimeoutSeconds })
+  const { count, isCut } = (await client.request('/discards', { method: 'POST', json: body })) as Discarded
   if (json) return printJSON({ count, isCut })
   print(`${dryRun ? 'would discard' : 'discarded'} ${isCut ? 'at least ' : ''}${count}`)
 }
 
 /** JSON has no Infinity, and the peer takes the null in its place for no limit. */
-function rate(text: string): number {
+function parseRate(text: string): number {
   const perSecond = Number(text)
   if (perSecond > 0) return perSecond
   throw new InvalidArgumentError('It must be a number greater than 0, or Infinity.')

@@ -1,6 +1,6 @@
 import type { Command } from 'commander'
-import { integer, jsonOrText, type PeerAddress } from '../common/arguments.js'
-import { type AskOptions, peerCommand, clientFor, examples } from '../common/ask.js'
+import { integerInRange, jsonOrText, type PeerAddress } from '../common/arguments.js'
+import { type PeerCommandOptions, peerCommand, createClient, examples } from '../common/ask.js'
 
 /** Adds the command `say`: sends an event to all peers. */
 export function say(program: Command): void {
@@ -11,7 +11,7 @@ export function say(program: Command): void {
     .option(
       '--ttl <seconds>',
       'how long the event is replayed to peers that join later (default: 20)',
-      integer(0, 31_536_000),
+      integerInRange(0, 31_536_000),
     )
     .option('--no-newcomers', 'do not replay the event to peers that join later')
     .addHelpText('after', examples('say :1111 order:new \'{"id":42}\'', 'say :1111 greeting hello --no-newcomers'))
@@ -20,8 +20,8 @@ export function say(program: Command): void {
       if (options.ttl !== undefined) query.set('durationMS', String(options.ttl * 1_000))
       if (!options.newcomers) query.set('newcomers', 'false')
       const path = `/events/${encodeURIComponent(event)}?${query.toString()}`
-      await clientFor(address, options).ask(path, { method: 'POST', json: data ?? null })
+      await createClient(address, options).request(path, { method: 'POST', json: data ?? null })
     })
 }
 
-type SayCommandOptions = AskOptions & { readonly ttl?: number; readonly newcomers: boolean }
+type SayCommandOptions = PeerCommandOptions & { readonly ttl?: number; readonly newcomers: boolean }

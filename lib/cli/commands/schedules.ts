@@ -1,10 +1,10 @@
 import type { Command } from 'commander'
 import type { ScheduleRow } from '../../http/live/protocol.js'
 import type { PeerAddress } from '../common/arguments.js'
-import { type AskOptions, clientFor, examples, peerCommand } from '../common/ask.js'
+import { type PeerCommandOptions, createClient, examples, peerCommand } from '../common/ask.js'
 import { print, printJSON, printTable } from '../common/output.js'
 
-interface ScheduleOptions extends AskOptions {
+interface ScheduleOptions extends PeerCommandOptions {
   readonly run?: string
   readonly pause?: string
   readonly resume?: string
@@ -23,31 +23,31 @@ export function schedules(program: Command): void {
     .addHelpText('after', examples('schedules :1111', 'schedules :1111 --run report', 'schedules :1111 --pause report'))
     .addHelpText('after', '\nIf a schedule has an ID, pass the ID instead of the name.')
     .action(async (address: PeerAddress, options: ScheduleOptions) => {
-      const client = clientFor(address, options)
+      const client = createClient(address, options)
       const { run, pause, resume, remove, json } = options
       const change = (method: 'POST' | 'DELETE', kind: string, name: string): Promise<unknown> =>
-        client.ask(`/${kind}/${encodeURIComponent(name)}`, { method })
+        client.request(`/${kind}/${encodeURIComponent(name)}`, { method })
       if (run !== undefined) return print(((await change('POST', 'schedules', run)) as { token: string }).token)
       if (pause !== undefined) return void (await change('POST', 'pauses', pause))
       if (resume !== undefined) return void (await change('DELETE', 'pauses', resume))
       if (remove !== undefined) return void (await change('DELETE', 'schedules', remove))
-      const found = (await client.ask('/schedules')) as readonly ScheduleRow[]
+      const found = (await client.request('/schedules')) as readonly ScheduleRow[]
       if (json) return printJSON(found)
       const head = ['JOB', 'WHEN', 'NEXT', 'LAST', 'OUTCOME']
-      if (found.every(({ name, id = name }) => id === name)) return printTable(head, found.map(rowOf))
+      if (found.every(({ name, id = name }) => id === name)) return printTable(head, found.map(toTableRow))
       printTable(
         ['ID', ...head],
-        found.map((row) => [row.id ?? row.name, ...rowOf(row)]),
+        found.map((row) => [row.id ?? row.name, ...toTableRow(row)]),
       )
     })
 }
 
-function rowOf({ name, when, timeZone, isPaused, nextAt, lastAt, lastOutcome, lastError }: ScheduleRow): string[] {
+function toTableRow({ name, when, timeZone, isPaused, nextAt, lastAt, lastOutcome, lastError }: ScheduleRow): string[] {
   const times = typeof when === 'number' ? `every ${when} ms` : [when, timeZone].filter(Boolean).join(' ')
   const outcome = lastError === undefined ? lastOutcome : `${lastError.code}: ${lastError.reason ?? lastError.message}`
-  return [name, times, isPaused ? 'paused' : timeOf(nextAt), timeOf(lastAt), outcome ?? '-']
+  return [name, times, isPaused ? 'paused' : formatTime(nextAt), formatTime(lastAt), outcome ?? '-']
 }
 
-function timeOf(ms: number | undefined): string {
+function formatTime(ms: number | undefined): string {
   return ms === undefined ? '-' : new Date(ms).toISOString().replace('.000Z', 'Z')
 }

@@ -1,14 +1,14 @@
 import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Command, Option } from 'commander'
-import { appName, jsonOrText, type PeerAddress, integer, repeatable } from '../common/arguments.js'
-import { type PeerClient, PeerRefusal, type PeerRequest } from '../common/client.js'
-import { type AskOptions, peerCommand, clientFor, examples } from '../common/ask.js'
+import { parseAppName, jsonOrText, type PeerAddress, integerInRange, repeatable } from '../common/arguments.js'
+import { type PeerClient, PeerHTTPError, type PeerRequest } from '../common/client.js'
+import { type PeerCommandOptions, peerCommand, createClient, examples } from '../common/ask.js'
 import { printJSON, printValue, warn } from '../common/output.js'
-import { interruption, shortlyAfter } from '../common/shutdown.js'
+import { createInterruptSignal, delayAbort } from '../common/shutdown.js'
 import { waitForTerminal } from '../common/stdio.js'
 
-interface SendOptions extends AskOptions {
+interface SendOptions extends PeerCommandOptions {
   readonly job?: boolean
   readonly stream?: boolean
   readonly timeout?: number
@@ -33,7 +33,11 @@ export function send(program: Command): void {
     .argument('[json]', 'task input, parsed as JSON if valid and otherwise sent as text; use - to read from stdin')
     .option('--job', 'treat <app> as a service or job name registered with serve()')
     .option('--stream', 'print each result as a line of JSON as soon as it arrives')
-    .option('--timeout <seconds>', 'task timeout; does not apply with --durable (default: 30)', integer(1, 86_400))
+    .option(
+      '--timeout <seconds>',
+      'task timeout; does not apply with --durable (default: 30)',
+      integerInRange(1, 86_400),
+    )
     .option('--target <peer>', 'run the task on this peer')
     .option('--tag <tag>', 'only use peers with this tag (repeatable)', repeatable)
     .addOption(new Option('--key <key>', 'idempotency key, used to detect duplicate tasks'))
@@ -46,16 +50,16 @@ export function send(program: Command): void {
     .option(
       '--wait-timeout <seconds>',
       'with --wait, how long to wait for the result (default: no limit)',
-      integer(1, 86_400),
+      integerInRange(1, 86_400),
     )
     .addOption(
       new Option('--delay <seconds>', 'delay before the task starts; implies --durable')
-        .argParser(integer(0, 31_536_000))
+        .argParser(integerInRange(0, 31_536_000))
         .implies({ durable: true }),
     )
     .addOption(
       new Option('--attempts <number>', 'maximum number of attempts; implies --durable (default: 5)')
-        .argParser(integer(1, 1_000))
+        .argParser(integerInRange(1, 1_000))
         .implies({ durable: true }),
     )
     .option('--json', 'output as JSON, even if the result is a string')
@@ -69,75 +73,80 @@ export function send(program: Command): void {
       ),
     )
     .action(async (address: PeerAddress, name: string, given: string | undefined, options: SendOptions) => {
-      const client = clientFor(address, { timeout: taskSeconds, ...options })
-      const path = options.job ? `/jobs/${encodeURIComponent(name)}` : `/apps/${appName(name, jobHint)}`
+      const client = createClient(address, { timeout: defaultTimeoutSeconds, ...options })
+      const path = options.job ? `/jobs/${encodeURIComponent(name)}` : `/apps/${parseAppName(name, jobHint)}`
       const task = given === '-' ? await text(process.stdin) : given
-      const question = {
+      const request = {
         method: 'POST',
         json: task === undefined ? null : jsonOrText(task),
-        headers: headersOf(options),
-        signal: interruption(),
+        headers: toTaskHeaders(options),
+        signal: createInterruptSignal(),
       } as const
-      if (options.durable) return sendDurable(client, path, question, options)
+      if (options.durable) return sendDurable(client, path, request, options)
       if (!options.stream) {
-        const result = await client.ask(path, question)
+        const result = await client.request(path, request)
         return options.json ? printJSON(result ?? null) : printValue(result ?? null)
       }
-      for await (const line of client.follow(path, question)) {
-        await waitForTerminal(question.signal)
+      for await (const line of client.stream(path, request)) {
+        await waitForTerminal(request.signal)
         if (line.type === 'chunk') printJSON(line['value'])
-        else if (line.type === 'end') return finish(line)
+        else if (line.type === 'end') return handleStreamEnd(line)
       }
       throw new Error(`${client.name} closed the connection before the end of the stream`)
     })
 }
 
 /** The time limit that a peer gives a task by default. */
-const taskSeconds = 30
+const defaultTimeoutSeconds = 30
 
-type Task = PeerRequest & { readonly signal: AbortSignal }
+type TaskRequest = PeerRequest & { readonly signal: AbortSignal }
 
-interface Stored {
+interface EnqueueResponse {
   readonly token: string
   readonly done?: false
 }
 
 /** Milliseconds between two requests for the outcome. */
-const pollMs = 500
+const pollIntervalMs = 500
 
-async function sendDurable(client: PeerClient, path: string, question: Task, options: SendOptions): Promise<void> {
+async function sendDurable(
+  client: PeerClient,
+  path: string,
+  request: TaskRequest,
+  options: SendOptions,
+): Promise<void> {
   const { delay, attempts, wait, json } = options
   const headers = {
-    ...question.headers,
+    ...request.headers,
     prefer: 'respond-async',
     'x-telepathine-durable': 'true',
     ...(delay !== undefined && { 'x-telepathine-delay-ms': String(delay * 1_000) }),
     ...(attempts !== undefined && { 'x-telepathine-attempts': String(attempts) }),
   }
-  const job = { ...question, headers }
+  const job = { ...request, headers }
   if (wait) return sendAndWait(client, path, job, options)
-  const { token } = (await client.ask(path, job)) as Stored
+  const { token } = (await client.request(path, job)) as EnqueueResponse
   return json ? printJSON({ token }) : printValue(token)
 }
 
-async function sendAndWait(client: PeerClient, path: string, job: Task, options: SendOptions): Promise<void> {
+async function sendAndWait(client: PeerClient, path: string, job: TaskRequest, options: SendOptions): Promise<void> {
   const { waitTimeout, json } = options
-  const overdue = waitTimeout === undefined ? undefined : AbortSignal.timeout(waitTimeout * 1_000)
-  const signal = overdue === undefined ? job.signal : AbortSignal.any([job.signal, overdue])
+  const timeoutSignal = waitTimeout === undefined ? undefined : AbortSignal.timeout(waitTimeout * 1_000)
+  const signal = timeoutSignal === undefined ? job.signal : AbortSignal.any([job.signal, timeoutSignal])
   let token: string | undefined
   try {
     // The peer may already have stored the job, and only its response has the token.
-    token = ((await client.ask(path, { ...job, signal: shortlyAfter(signal) })) as Stored).token
+    token = ((await client.request(path, { ...job, signal: delayAbort(signal) })) as EnqueueResponse).token
     // Printed now, because the command may be killed. Scripts expect only the result on stdout.
     warn(`waiting for job ${token}`)
     for (;;) {
-      const { status, value } = await client.askWithStatus(`/jobs/${token}`, { signal })
+      const { status, value } = await client.requestWithStatus(`/jobs/${token}`, { signal })
       if (status !== 202) return json ? printJSON(value ?? null) : printValue(value ?? null)
-      await sleep(pollMs, undefined, { signal })
+      await sleep(pollIntervalMs, undefined, { signal })
     }
   } catch (cause) {
-    if (!signal.aborted || cause instanceof PeerRefusal) throw cause
-    const why = overdue?.aborted ? `timed out after ${waitTimeout} s` : 'interrupted'
+    if (!signal.aborted || cause instanceof PeerHTTPError) throw cause
+    const why = timeoutSignal?.aborted ? `timed out after ${waitTimeout} s` : 'interrupted'
     const state =
       token === undefined
         ? `${client.name}; the job may have been stored`
@@ -146,7 +155,7 @@ async function sendAndWait(client: PeerClient, path: string, job: Task, options:
   }
 }
 
-function headersOf({ timeout, target, tag, key, idempotent }: SendOptions): Readonly<Record<string, string>> {
+function toTaskHeaders({ timeout, target, tag, key, idempotent }: SendOptions): Readonly<Record<string, string>> {
   return {
     ...(timeout !== undefined && { 'x-telepathine-timeout-ms': String(timeout * 1_000) }),
     ...(target !== undefined && { 'x-telepathine-target': target }),
@@ -156,7 +165,7 @@ function headersOf({ timeout, target, tag, key, idempotent }: SendOptions): Read
   }
 }
 
-function finish(line: Readonly<Record<string, unknown>>): void {
+function handleStreamEnd(line: Readonly<Record<string, unknown>>): void {
   if (line['ok'] === true) {
     if (line['value'] !== undefined) printJSON(line['value'])
     return

@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander'
-import { jsonOrText, type PeerAddress, integer } from '../common/arguments.js'
-import { type AskOptions, peerCommand, clientFor, examples, statePath } from '../common/ask.js'
+import { jsonOrText, type PeerAddress, integerInRange } from '../common/arguments.js'
+import { type PeerCommandOptions, peerCommand, createClient, examples, statePath } from '../common/ask.js'
 
 /** Adds the command `set`: sets or deletes a key of a peer. */
 export function set(program: Command): void {
@@ -8,7 +8,7 @@ export function set(program: Command): void {
     .description("set or delete one of a peer's replicated keys")
     .argument('<key>', 'key name')
     .argument('[value]', 'new value, parsed as JSON if valid and otherwise stored as text', jsonOrText)
-    .option('--ttl <seconds>', 'time until the key expires', integer(1, 2 ** 31))
+    .option('--ttl <seconds>', 'time until the key expires', integerInRange(1, 2 ** 31))
     .option('--map <name>', "write to this shared map instead of the peer's own keys")
     .addOption(new Option('--delete', 'delete the key').conflicts('ttl'))
     .addHelpText(
@@ -21,17 +21,17 @@ export function set(program: Command): void {
       ),
     )
     .action(async (address: PeerAddress, key: string, value: unknown, options: SetOptions, command: Command) => {
-      const client = clientFor(address, options)
+      const client = createClient(address, options)
       const path = `${statePath(options.map)}/${encodeURIComponent(key)}`
       if (options.delete) {
         if (value !== undefined) command.error('error: give a value or --delete, not both')
-        await client.ask(path, { method: 'DELETE' })
+        await client.request(path, { method: 'DELETE' })
         return
       }
       if (value === undefined) command.error("error: missing required argument 'value'")
       const query = options.ttl === undefined ? '' : `?expiresAt=${Date.now() + options.ttl * 1_000}`
-      await client.ask(path + query, { method: 'PUT', json: value })
+      await client.request(path + query, { method: 'PUT', json: value })
     })
 }
 
-type SetOptions = AskOptions & { ttl?: number; delete?: boolean; map?: string }
+type SetOptions = PeerCommandOptions & { ttl?: number; delete?: boolean; map?: string }

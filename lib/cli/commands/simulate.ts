@@ -5,32 +5,34 @@ import { totalmem } from 'node:os'
 import { join } from 'node:path'
 import { getHeapStatistics } from 'node:v8'
 import { InvalidArgumentError, Option, type Command } from 'commander'
-import { otherRuntime } from '../../common/runtime.js'
+import { nonNodeRuntime } from '../../common/runtime.js'
 import { choices, heapBytes, run, type Request } from '../../../simulation/run.js'
-import { interruption } from '../common/shutdown.js'
+import { createInterruptSignal } from '../common/shutdown.js'
 
 /** Largest heap, for which 15 % of the machine's memory stay free. */
-const heapMaxMiB = Math.floor((totalmem() / 2 ** 20) * 0.85)
+const maxHeapMiB = Math.floor((totalmem() / 2 ** 20) * 0.85)
 
 /** Set for the process with the largest heap, which must not start another one whatever heap it reports. */
-const grownVariable = 'TELEPATHINE_LARGEST_HEAP'
+const respawnedEnvVar = 'TELEPATHINE_LARGEST_HEAP'
 
 /** Options that only some scenarios have. */
-const special: Readonly<Record<string, readonly [flags: string, about: string, parse?: (text: string) => unknown]>> = {
+const scenarioOptions: Readonly<
+  Record<string, readonly [flags: string, about: string, parse?: (text: string) => unknown]>
+> = {
   watch: ['--watch', 'replay the run in the terminal, which takes about 20 seconds'],
-  updates: ['--updates <n>', 'number of updates, or the per-peer limit in overload', whole(1)],
-  crashes: ['--crashes <n>', 'number of crashes', whole(1)],
-  joins: ['--joins <n>', 'number of joins, or joins plus departures in churn', whole(1)],
-  seconds: ['--seconds <n>', 'how long to measure, in virtual seconds', whole(1)],
-  pausing: ['--pausing <share>', 'fraction of peers that stall intermittently', share],
-  count: ['--count <n>', 'number of random seeds to run, starting from --seed', whole(1)],
-  steps: ['--steps <n>', 'run only the first <n> steps', whole(0)],
+  updates: ['--updates <n>', 'number of updates, or the per-peer limit in overload', integerAtLeast(1)],
+  crashes: ['--crashes <n>', 'number of crashes', integerAtLeast(1)],
+  joins: ['--joins <n>', 'number of joins, or joins plus departures in churn', integerAtLeast(1)],
+  seconds: ['--seconds <n>', 'how long to measure, in virtual seconds', integerAtLeast(1)],
+  pausing: ['--pausing <share>', 'fraction of peers that stall intermittently', parseFraction],
+  count: ['--count <n>', 'number of random seeds to run, starting from --seed', integerAtLeast(1)],
+  steps: ['--steps <n>', 'run only the first <n> steps', integerAtLeast(0)],
   without: ['--without <kinds>', 'comma-separated step kinds to skip', (text) => text.split(',')],
   shrink: ['--shrink', 'search for a shorter run that still fails'],
   beside: [
     '--beside <folder>',
     'run half of the peers on another release, using the built package in this directory',
-    packageFolder,
+    parsePackageDir,
   ],
 }
 
@@ -51,14 +53,14 @@ export function simulate(program: Command): void {
   const command = program
     .command('simulate')
     .description('simulate a cluster in virtual time to measure it and test it under injected faults')
-    .argument('[scenario]', 'scenario to run', scenarioName)
-    .option('--peers <n>', 'number of peers', whole(2))
-    .option('--seed <n>', 'random seed (default: 1)', whole(0))
-    .option('--loss <share>', 'fraction of datagrams to drop, from 0 to 1', share)
-    .option('--latency <least,most>', 'minimum and maximum latency in milliseconds', range)
+    .argument('[scenario]', 'scenario to run', parseScenarioName)
+    .option('--peers <n>', 'number of peers', integerAtLeast(2))
+    .option('--seed <n>', 'random seed (default: 1)', integerAtLeast(0))
+    .option('--loss <share>', 'fraction of datagrams to drop, from 0 to 1', parseFraction)
+    .option('--latency <least,most>', 'minimum and maximum latency in milliseconds', parseRange)
     .option('--svg <file>', 'save a chart as an SVG file; with --watch, save an animation of the run')
     .option('--json', 'output as JSON')
-  for (const [name, [flags, about, parse]] of Object.entries(special)) {
+  for (const [name, [flags, about, parse]] of Object.entries(scenarioOptions)) {
     const option = new Option(flags, `${about} (applies to ${scenariosWith(name)})`)
     command.addOption(parse === undefined ? option : option.argParser(parse))
   }
@@ -70,45 +72,45 @@ export function simulate(program: Command): void {
       command.outputHelp()
       return
     }
-    const request = requestOf(command, scenario, options)
-    process.exitCode = fits(request) || !canGrow() ? await runHere(request) : await runWithMoreMemory()
+    const request = buildRequest(command, scenario, options)
+    process.exitCode = hasEnoughHeap(request) || !canIncreaseHeap() ? await runHere(request) : await runWithMoreMemory()
   })
 }
 
 async function runHere(request: Request): Promise<number> {
   if (request.play !== undefined && process.stderr.isTTY)
     process.stderr.write('Recording the run before playing it. Press Ctrl-C to cancel.\n')
-  const isWell = await run(request, {
+  const succeeded = await run(request, {
     print: (line) => void process.stdout.write(`${line}\n`),
     log: (line) => void process.stderr.write(`${line}\n`),
   })
-  return isWell ? 0 : 1
+  return succeeded ? 0 : 1
 }
 
 /** Whether the heap of this process is large enough for the peers, or as large as this machine allows. */
-function fits({ scenario, settings: { peers = 0 } }: Request): boolean {
-  return getHeapStatistics().heap_size_limit >= Math.min(heapBytes(scenario, peers), heapMaxMiB * 2 ** 20)
+function hasEnoughHeap({ scenario, settings: { peers = 0 } }: Request): boolean {
+  return getHeapStatistics().heap_size_limit >= Math.min(heapBytes(scenario, peers), maxHeapMiB * 2 ** 20)
 }
 
 /** Whether a new process may get a larger heap. Bun and Deno do not take the flags of Node.js. */
-function canGrow(): boolean {
-  return otherRuntime() === undefined && process.env[grownVariable] === undefined
+function canIncreaseHeap(): boolean {
+  return nonNodeRuntime() === undefined && process.env[respawnedEnvVar] === undefined
 }
 
 /** Runs the same command in a process with the largest heap. Returns its exit code. */
 async function runWithMoreMemory(): Promise<number> {
-  const flags = [`--max-old-space-size=${heapMaxMiB}`, '--max-semi-space-size=64']
+  const flags = [`--max-old-space-size=${maxHeapMiB}`, '--max-semi-space-size=64']
   const args = [...process.execArgv, ...flags, ...process.argv.slice(1)]
-  const child = spawn(process.execPath, args, { stdio: 'inherit', env: { ...process.env, [grownVariable]: '1' } })
+  const child = spawn(process.execPath, args, { stdio: 'inherit', env: { ...process.env, [respawnedEnvVar]: '1' } })
   for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => child.kill(signal))
   const [code] = (await once(child, 'exit')) as [number | null]
   return code ?? 1
 }
 
-function requestOf(command: Command, scenario: string, options: Options): Request {
+function buildRequest(command: Command, scenario: string, options: Options): Request {
   const known = choices.find(({ name }) => name === scenario)?.options ?? []
   for (const name of Object.keys(options)) {
-    if (!(name in special) || known.includes(name)) continue
+    if (!(name in scenarioOptions) || known.includes(name)) continue
     command.error(`error: ${scenario} has no option '--${name}'; it applies to ${scenariosWith(name)}`)
   }
   if (options.watch && options.json) command.error('error: --watch cannot be combined with --json')
@@ -133,7 +135,7 @@ function requestOf(command: Command, scenario: string, options: Options): Reques
 const play: Request['play'] = async (film) => {
   const player = await import('../watch/player.js')
   // The player quits on a signal, but a stalled terminal would keep the process running.
-  if (process.stdout.isTTY) interruption()
+  if (process.stdout.isTTY) createInterruptSignal()
   await player.play(film, process.stdin, process.stdout)
 }
 
@@ -142,33 +144,33 @@ function scenariosWith(option: string): string {
   return choices.flatMap(({ name, options }) => (options.includes(option) ? name : [])).join(', ')
 }
 
-function scenarioName(text: string): string {
+function parseScenarioName(text: string): string {
   if (choices.some(({ name }) => name === text)) return text
   throw new InvalidArgumentError(`It must be one of ${choices.map(({ name }) => name).join(', ')}.`)
 }
 
-function whole(least: number): (text: string) => number {
+function integerAtLeast(min: number): (text: string) => number {
   return (text) => {
     const value = Number(text)
-    if (text.trim() !== '' && Number.isSafeInteger(value) && value >= least) return value
-    throw new InvalidArgumentError(`It must be an integer of at least ${least}.`)
+    if (text.trim() !== '' && Number.isSafeInteger(value) && value >= min) return value
+    throw new InvalidArgumentError(`It must be an integer of at least ${min}.`)
   }
 }
 
-function packageFolder(text: string): string {
+function parsePackageDir(text: string): string {
   if (existsSync(join(text, 'dist/lib/index.js'))) return text
   throw new InvalidArgumentError('It must be the directory of a built package.')
 }
 
-function share(text: string): number {
+function parseFraction(text: string): number {
   const value = Number(text)
   if (text.trim() !== '' && value >= 0 && value <= 1) return value
   throw new InvalidArgumentError('It must be a number from 0 to 1.')
 }
 
-function range(text: string): readonly [number, number] {
-  const [least, most, ...rest] = text.split(',').map((part) => (part.trim() === '' ? NaN : Number(part)))
-  const isPair = least !== undefined && most !== undefined && rest.length === 0
-  if (isPair && least >= 0 && most >= least && most < Infinity) return [least, most]
+function parseRange(text: string): readonly [number, number] {
+  const [min, max, ...rest] = text.split(',').map((part) => (part.trim() === '' ? NaN : Number(part)))
+  const isPair = min !== undefined && max !== undefined && rest.length === 0
+  if (isPair && min >= 0 && max >= min && max < Infinity) return [min, max]
   throw new InvalidArgumentError('It must be a minimum and a maximum, such as 5,50.')
 }

@@ -10,10 +10,10 @@ export function sql(program: Command): void {
     .argument('[name]', 'queue name', 'telepathine')
     .addHelpText('after', examples('sql app > create-queue.sql'))
     .action(async (name: string) => {
-      const [{ settingsOf }, { schemaSql }] = await Promise.all([
+      const [{ parseQueueOptions }, { schemaSql }] = await Promise.all([
         import('../../queue/queue.js'),
         import('../../queue/postgres/schema.js'),
       ])
-      print(schemaSql(settingsOf({ name }).name).trimEnd())
+      print(schemaSql(parseQueueOptions({ name }).name).trimEnd())
     })
 }

@@ -1,9 +1,9 @@
 import type { Command } from 'commander'
 import type { PeerAddress } from '../common/arguments.js'
-import { type AskOptions, peerCommand, examples } from '../common/ask.js'
-import { interruption } from '../common/shutdown.js'
+import { type PeerCommandOptions, peerCommand, examples } from '../common/ask.js'
+import { createInterruptSignal } from '../common/shutdown.js'
 
-interface TopOptions extends AskOptions {
+interface TopOptions extends PeerCommandOptions {
   readonly once?: boolean
 }
 
@@ -23,6 +23,6 @@ export function top(program: Command): void {
       const { LiveView, showOnce } = await import('../top/view.js')
       const { stdin, stdout } = process
       if (options.once || options.json || !stdout.isTTY) return showOnce(address, options)
-      return new LiveView(address, options, !process.env['NO_COLOR'], stdin, stdout).run(interruption())
+      return new LiveView(address, options, !process.env['NO_COLOR'], stdin, stdout).run(createInterruptSignal())
     })
 }

@@ -13,7 +13,7 @@ export interface PeerAddress {
 }
 
 /** Reads `host:port`, `:port` (this machine) or `[v6]:port`. */
-export function peerAddress(text: string): PeerAddress {
+export function parsePeerAddress(text: string): PeerAddress {
   const [, v6, host, digits] = /^(?:\[([^[\]]+)\]|([^:[\]]*)):(\d{1,5})$/.exec(text) ?? []
   const port = Number(digits)
   if (digits === undefined || port > 65_535) {
@@ -26,9 +26,9 @@ export function peerAddress(text: string): PeerAddress {
 }
 
 /** Reads the address of a peer, with the path of its routes if it has one: `host:port/cluster`. */
-export function routesAddress(text: string): PeerAddress {
+export function parseAddressWithPath(text: string): PeerAddress {
   const [, address = '', path = ''] = /^([^/]*)(.*?)\/?$/.exec(text) ?? []
-  return { ...peerAddress(address), ...(path !== '' && { path }) }
+  return { ...parsePeerAddress(address), ...(path !== '' && { path }) }
 }
 
 /** Parses JSON. Any other text is returned unchanged. */
@@ -41,7 +41,7 @@ export function jsonOrText(text: string): unknown {
 }
 
 /** Returns a parser for integers within bounds. */
-export function integer(min: number, max: number): (text: string) => number {
+export function integerInRange(min: number, max: number): (text: string) => number {
   return (text) => {
     const number = /^\d+$/.test(text) ? Number(text) : NaN
     if (number >= min && number <= max) return number
@@ -50,8 +50,8 @@ export function integer(min: number, max: number): (text: string) => number {
 }
 
 /** Collects the values of an option that can be repeated. */
-export function repeatable(text: string, before: readonly string[] | undefined): readonly string[] {
-  return [...(before ?? []), text]
+export function repeatable(text: string, previous: readonly string[] | undefined): readonly string[] {
+  return [...(previous ?? []), text]
 }
 
 /**
@@ -61,7 +61,7 @@ export function repeatable(text: string, before: readonly string[] | undefined):
  * @param hint added to the error message
  * @throws InvalidArgumentError
  */
-export function appName(text: string, hint = ''): string {
+export function parseAppName(text: string, hint = ''): string {
   const path = text.replaceAll(sep, '/').replace(/\.[cm]?js$/, '')
   const parts = path.split('/').filter((part) => part !== '' && part !== '.')
   const name = parts.slice(-2).join('/')

@@ -1,9 +1,9 @@
 import { type Command, Option } from 'commander'
-import { integer, routesAddress, type PeerAddress } from './arguments.js'
+import { integerInRange, parseAddressWithPath, type PeerAddress } from './arguments.js'
 import { PeerClient } from './client.js'
 
 /** Options of every command that sends a request to a peer. */
-export interface AskOptions {
+export interface PeerCommandOptions {
   readonly token?: string
   readonly json?: boolean
   /** Seconds. */
@@ -12,19 +12,19 @@ export interface AskOptions {
   readonly timeout?: number
 }
 
-const answerSeconds = 15
+const defaultResponseTimeoutSeconds = 15
 
 /** Adds a command that sends HTTP requests to a peer. The first argument is the address. */
 export function peerCommand(program: Command, name: string): Command {
   return program
     .command(name)
-    .argument('<host:port>', 'address of any peer that serves the HTTP API', routesAddress)
+    .argument('<host:port>', 'address of any peer that serves the HTTP API', parseAddressWithPath)
     .addOption(new Option('--token <token>', 'access token').env('TELEPATHINE_TOKEN').argParser(trimmed))
     .option(
       '--answer-timeout <seconds>',
       'how long to wait for an unresponsive peer',
-      integer(1, 86_400),
-      answerSeconds,
+      integerInRange(1, 86_400),
+      defaultResponseTimeoutSeconds,
     )
 }
 
@@ -34,8 +34,8 @@ function trimmed(text: string): string {
 }
 
 /** Creates an HTTP client for a peer. */
-export function clientFor(address: PeerAddress, options: AskOptions): PeerClient {
-  const { token, answerTimeout = answerSeconds, timeout = 0 } = options
+export function createClient(address: PeerAddress, options: PeerCommandOptions): PeerClient {
+  const { token, answerTimeout = defaultResponseTimeoutSeconds, timeout = 0 } = options
   return new PeerClient(address, token, (answerTimeout + timeout) * 1_000)
 }
 

@@ -2,7 +2,7 @@ import type { ClientRequest, IncomingMessage } from 'node:http'
 import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import type { PeerAddress } from './arguments.js'
-import { reasonOf } from '../../common/thrown.js'
+import { errorReason } from '../../common/thrown.js'
 
 /** An HTTP request to a peer. */
 export interface PeerRequest {
@@ -16,7 +16,7 @@ export interface PeerRequest {
 }
 
 /** A request failed with an HTTP status. */
-export class PeerRefusal extends Error {
+export class PeerHTTPError extends Error {
   readonly status: number
   readonly code: string | undefined
 
@@ -28,26 +28,31 @@ export class PeerRefusal extends Error {
 }
 
 /** Largest complete answer. */
-const answerBytesMax = 256 << 20
+const maxResponseBytes = 256 << 20
 /** Larger bodies are sent only after the peer has accepted the head (`Expect: 100-continue`). */
-const askFirstBytes = 64 << 10
+const expectContinueBytes = 64 << 10
 /** Longest line of a streamed answer. */
-const lineLengthMax = 64 << 20
+const maxLineLength = 64 << 20
 
 /** HTTP client for a peer. Each error message is one line, with a remedy if possible. */
 export class PeerClient {
   readonly #address: PeerAddress
   readonly #token: string | undefined
-  readonly #silenceMs: number
-  readonly #uploadSilenceMs: number
+  readonly #idleTimeoutMs: number
+  readonly #uploadIdleTimeoutMs: number
 
   /**
    * @param silenceMs time without traffic after which a request fails; a stream that has begun may be silent
    * @param uploadSilenceMs the same limit for an upload
    */
-  constructor(address: PeerAddress, token: string | undefined, silenceMs: number, uploadSilenceMs = silenceMs) {
-    this.#silenceMs = silenceMs
-    this.#uploadSilenceMs = uploadSilenceMs
+  constructor(
+    address: PeerAddress,
+    token: string | undefined,
+    idleTimeoutMs: number,
+    uploadIdleTimeoutMs = idleTimeoutMs,
+  ) {
+    this.#idleTimeoutMs = idleTimeoutMs
+    this.#uploadIdleTimeoutMs = uploadIdleTimeoutMs
     this.#address = address
     this.#token = token
   }
@@ -58,54 +63,57 @@ export class PeerClient {
   }
 
   /** Sends a request and returns the parsed answer; undefined for an empty one. */
-  async ask(path: string, question: PeerRequest = {}): Promise<unknown> {
-    return (await this.askWithStatus(path, question)).value
+  async request(path: string, options: PeerRequest = {}): Promise<unknown> {
+    return (await this.requestWithStatus(path, options)).value
   }
 
   /** Sends a request and returns the answer with its status. */
-  async askWithStatus(path: string, sent: PeerRequest = {}): Promise<{ status: number | undefined; value: unknown }> {
-    const answer = await this.#open(path, sent)
-    const text = await this.#read(answer, sent.signal)
-    return { status: answer.statusCode, value: text === '' ? undefined : JSON.parse(text) }
+  async requestWithStatus(
+    path: string,
+    sent: PeerRequest = {},
+  ): Promise<{ status: number | undefined; value: unknown }> {
+    const response = await this.#open(path, sent)
+    const text = await this.#read(response, sent.signal)
+    return { status: response.statusCode, value: text === '' ? undefined : JSON.parse(text) }
   }
 
   /** Sends a request and yields the lines of a streamed answer. */
-  async *follow(path: string, question: PeerRequest = {}): AsyncGenerator<Line, void, undefined> {
-    const headers = { ...question.headers, accept: 'application/x-ndjson' }
+  async *stream(path: string, options: PeerRequest = {}): AsyncGenerator<StreamMessage, void, undefined> {
+    const headers = { ...options.headers, accept: 'application/x-ndjson' }
     let rest = ''
-    const answer = await this.#open(path, { ...question, headers })
-    answer.setTimeout(0)
+    const response = await this.#open(path, { ...options, headers })
+    response.setTimeout(0)
     try {
-      for await (const chunk of answer.setEncoding('utf8') as AsyncIterable<string>) {
+      for await (const chunk of response.setEncoding('utf8') as AsyncIterable<string>) {
         const lines = (rest + chunk).split('\n')
         rest = lines.pop() ?? ''
-        if (rest.length > lineLengthMax) throw new Error(`a line must have at most ${lineLengthMax} characters`)
-        for (const line of lines) if (line !== '') yield JSON.parse(line) as Line
+        if (rest.length > maxLineLength) throw new Error(`a line must have at most ${maxLineLength} characters`)
+        for (const line of lines) if (line !== '') yield JSON.parse(line) as StreamMessage
       }
     } catch (error) {
-      throw this.#explain(error, question.signal)
+      throw this.#toFriendlyError(error, options.signal)
     } finally {
-      answer.destroy()
+      response.destroy()
     }
   }
 
-  async #open(path: string, question: PeerRequest): Promise<IncomingMessage> {
-    const { json, upload, signal } = question
+  async #open(path: string, options: PeerRequest): Promise<IncomingMessage> {
+    const { json, upload, signal } = options
     const body = json === undefined ? undefined : Buffer.from(JSON.stringify(json))
     // a refusal then arrives before the whole body is sent
-    const isLarge = (upload?.bytes ?? body?.length ?? 0) > askFirstBytes
+    const isLarge = (upload?.bytes ?? body?.length ?? 0) > expectContinueBytes
     const { host, port, path: root = '' } = this.#address
-    const silenceMs = upload ? this.#uploadSilenceMs : this.#silenceMs
+    const idleTimeoutMs = upload ? this.#uploadIdleTimeoutMs : this.#idleTimeoutMs
     // loaded now, because the help needs none
     const sent = process.getBuiltinModule('node:http').request({
       host,
       port,
       path: `${root}${path}`,
-      method: question.method ?? 'GET',
+      method: options.method ?? 'GET',
       agent: false,
-      timeout: silenceMs,
+      timeout: idleTimeoutMs,
       headers: {
-        ...question.headers,
+        ...options.headers,
         ...(this.#token !== undefined && { authorization: `Bearer ${this.#token}` }),
         ...(body && { 'content-type': 'application/json', 'content-length': body.length }),
         ...(upload && { 'content-type': upload.type, 'content-length': upload.bytes }),
@@ -113,9 +121,9 @@ export class PeerClient {
       },
       ...(signal && { signal }),
     })
-    let answer: IncomingMessage | undefined
-    sent.on('timeout', () => (answer ?? sent).destroy(this.#silent(answer !== undefined, silenceMs)))
-    const answered = answerTo(sent)
+    let response: IncomingMessage | undefined
+    sent.on('timeout', () => (response ?? sent).destroy(this.#timeoutError(response !== undefined, idleTimeoutMs)))
+    const responded = waitForResponse(sent)
     const send = (): void => {
       if (upload) void pipeline(upload.from, sent).catch(() => undefined)
       else sent.end(body)
@@ -127,32 +135,32 @@ export class PeerClient {
       send()
     }
     try {
-      answer = await answered
+      response = await responded
     } catch (error) {
       upload?.from.destroy()
-      throw this.#explain(error, signal)
+      throw this.#toFriendlyError(error, signal)
     }
-    const { statusCode = 0 } = answer
-    if (statusCode < 300) return answer
-    throw this.#refused(statusCode, await this.#read(answer, signal))
+    const { statusCode = 0 } = response
+    if (statusCode < 300) return response
+    throw this.#statusError(statusCode, await this.#read(response, signal))
   }
 
-  async #read(answer: IncomingMessage, signal: AbortSignal | undefined): Promise<string> {
+  async #read(response: IncomingMessage, signal: AbortSignal | undefined): Promise<string> {
     try {
-      return await textOf(answer)
+      return await readBody(response)
     } catch (error) {
-      throw this.#explain(error, signal)
+      throw this.#toFriendlyError(error, signal)
     }
   }
 
-  #silent(hasBegun: boolean, silenceMs: number): Error {
-    const what = `${hasBegun ? 'the response stalled' : 'no response'} for ${silenceMs / 1_000} s`
+  #timeoutError(hasResponse: boolean, idleTimeoutMs: number): Error {
+    const what = `${hasResponse ? 'the response stalled' : 'no response'} for ${idleTimeoutMs / 1_000} s`
     return new Error(
       `${what}: the peer may be stalled or blocked by a firewall; increase --answer-timeout to wait longer`,
     )
   }
 
-  #refused(status: number, text: string): PeerRefusal {
+  #statusError(status: number, text: string): PeerHTTPError {
     let error: { code?: string; message?: string } | undefined
     try {
       error = (JSON.parse(text) as { error?: { code?: string; message?: string } }).error
@@ -160,10 +168,10 @@ export class PeerClient {
       // the answer is not from a peer: report the status
     }
     const hint = status === 401 ? '; pass the correct token with --token or TELEPATHINE_TOKEN' : ''
-    return new PeerRefusal(status, error?.code, `${error?.message ?? `${this.name}: HTTP status ${status}`}${hint}`)
+    return new PeerHTTPError(status, error?.code, `${error?.message ?? `${this.name}: HTTP status ${status}`}${hint}`)
   }
 
-  #explain(error: unknown, signal: AbortSignal | undefined): Error {
+  #toFriendlyError(error: unknown, signal: AbortSignal | undefined): Error {
     // An abort can look like a connection that the peer has closed.
     if (signal?.aborted) return new Error('interrupted', { cause: error })
     const { code } = error as NodeJS.ErrnoException
@@ -175,29 +183,29 @@ export class PeerClient {
     if (code === 'ECONNRESET') {
       return new Error(`${name} closed the connection: the peer has stopped or does not serve HTTP`, { cause: error })
     }
-    return new Error(`${name}: ${reasonOf(error)}`, { cause: error })
+    return new Error(`${name}: ${errorReason(error)}`, { cause: error })
   }
 }
 
 /** One line of a streamed answer. */
-export interface Line {
+export interface StreamMessage {
   readonly type: string
   readonly [field: string]: unknown
 }
 
-function answerTo(sent: ClientRequest): Promise<IncomingMessage> {
+function waitForResponse(sent: ClientRequest): Promise<IncomingMessage> {
   return new Promise((resolve, reject) => {
     sent.on('response', resolve)
     sent.on('error', reject)
   })
 }
 
-async function textOf(answer: IncomingMessage): Promise<string> {
+async function readBody(response: IncomingMessage): Promise<string> {
   const chunks: Buffer[] = []
   let bytes = 0
-  for await (const chunk of answer as AsyncIterable<Buffer>) {
+  for await (const chunk of response as AsyncIterable<Buffer>) {
     bytes += chunk.length
-    if (bytes > answerBytesMax) throw new Error(`the response must be at most ${answerBytesMax} bytes`)
+    if (bytes > maxResponseBytes) throw new Error(`the response must be at most ${maxResponseBytes} bytes`)
     chunks.push(chunk)
   }
   return Buffer.concat(chunks).toString('utf8')

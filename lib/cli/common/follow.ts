@@ -1,36 +1,36 @@
 import type { Command } from 'commander'
-import { type PeerAddress, integer } from './arguments.js'
-import { type AskOptions, peerCommand, clientFor } from './ask.js'
-import type { Line } from './client.js'
+import { type PeerAddress, integerInRange } from './arguments.js'
+import { type PeerCommandOptions, peerCommand, createClient } from './ask.js'
+import type { StreamMessage } from './client.js'
 import { print, printJSON, warn } from './output.js'
-import { interruption } from './shutdown.js'
+import { createInterruptSignal } from './shutdown.js'
 import { waitForReader, waitForTerminal } from './stdio.js'
 
 /** A command that prints events or keys until Ctrl-C. */
-export interface Following {
+export interface StreamCommandSpec {
   readonly name: 'hear' | 'know'
   readonly description: string
   /** What the pattern matches: `event` or `key`. */
-  readonly of: string
+  readonly subject: string
   /** Formats a line of text. */
-  readonly show: (line: Line) => string
+  readonly format: (line: StreamMessage) => string
 }
 
 /** Adds a command that prints events or keys as a peer receives them. */
-export function followCommand(program: Command, { name, description, of, show }: Following): Command {
+export function addStreamCommand(program: Command, { name, description, subject, format }: StreamCommandSpec): Command {
   return peerCommand(program, name)
     .description(description)
-    .argument('[pattern]', `${of} pattern; * matches one colon-separated segment, and ** matches any number`, '**')
-    .option('--count <number>', 'exit after this many matches (default: run until Ctrl-C)', integer(1, 2 ** 31))
+    .argument('[pattern]', `${subject} pattern; * matches one colon-separated segment, and ** matches any number`, '**')
+    .option('--count <number>', 'exit after this many matches (default: run until Ctrl-C)', integerInRange(1, 2 ** 31))
     .option('--json', 'output newline-delimited JSON')
-    .action(async (address: PeerAddress, pattern: string, options: AskOptions & { count?: number }) => {
-      const client = clientFor(address, options)
-      const interrupted = interruption()
+    .action(async (address: PeerAddress, pattern: string, options: PeerCommandOptions & { count?: number }) => {
+      const client = createClient(address, options)
+      const interrupted = createInterruptSignal()
       let left = options.count ?? Infinity
       let hasWaited = false
       try {
         const path = `/events?${name}=${encodeURIComponent(pattern)}`
-        for await (const line of client.follow(path, { signal: interrupted })) {
+        for await (const line of client.stream(path, { signal: interrupted })) {
           // While this loop waits, the peer buffers events up to its own limit, and then counts those that it drops.
           await waitForTerminal(interrupted)
           if (await waitForReader(interrupted)) hasWaited = true
@@ -41,7 +41,7 @@ export function followCommand(program: Command, { name, description, of, show }:
             continue
           }
           if (options.json) printJSON(withoutType(line))
-          else print(show(line))
+          else print(format(line))
           if (--left === 0) return
         }
         throw new Error(`${client.name} has stopped`)
@@ -51,6 +51,6 @@ export function followCommand(program: Command, { name, description, of, show }:
     })
 }
 
-function withoutType({ type: _, ...fields }: Line): object {
+function withoutType({ type: _, ...fields }: StreamMessage): object {
   return fields
 }

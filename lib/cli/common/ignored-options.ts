@@ -2,14 +2,14 @@ import type { Command, OptionValues } from 'commander'
 import { warn } from './output.js'
 
 /** Options that a command ignores in some combination. */
-type Rule = { readonly options: readonly string[] } &
+type IgnoreRule = { readonly options: readonly string[] } &
   /** They are ignored if any of these options is given. */
   (
     | { readonly with: readonly string[] }
     /** They are ignored unless this option is given. */
     | { readonly without: string }
     /** They are ignored if `holds` is true. `when` says so in the warning. */
-    | { readonly when: string; readonly holds: (values: OptionValues, args: readonly string[]) => boolean }
+    | { readonly when: string; readonly applies: (values: OptionValues, args: readonly string[]) => boolean }
   )
 
 const jobActions = ['--job', '--retry', '--discard', '--outcome']
@@ -19,7 +19,7 @@ const queueChanges = ['--pause', '--resume', '--per-second']
  * The rules of each command. If several apply to an option, the first one explains it. Combinations that are errors
  * aren't listed, nor are redundant options that get what they ask for, such as `send --stream --json`.
  */
-const rules: Readonly<Record<string, readonly Rule[]>> = {
+const rules: Readonly<Record<string, readonly IgnoreRule[]>> = {
   // The library warns of `--private` without `--token`, because that depends on the address that the peer binds to.
   peer: [
     { options: ['--deploy-key', '--app-env'], with: ['--no-apps'] },
@@ -27,7 +27,7 @@ const rules: Readonly<Record<string, readonly Rule[]>> = {
     {
       options: ['--queue-name'],
       when: 'with a file: or memory: queue',
-      holds: ({ queue }) => /^(file|memory):/.test(String(queue)),
+      applies: ({ queue }) => /^(file|memory):/.test(String(queue)),
     },
   ],
   start: [
@@ -45,10 +45,10 @@ const rules: Readonly<Record<string, readonly Rule[]>> = {
     { options: [...queueChanges, '--state', '--order', '--from'], with: jobActions },
     { options: ['--state', '--order', '--from'], with: queueChanges },
     { options: ['--overview'], with: jobActions },
-    { options: ['--overview'], when: 'with a job name', holds: (_, [, name]) => name !== undefined },
+    { options: ['--overview'], when: 'with a job name', applies: (_, [, name]) => name !== undefined },
     { options: ['--overview'], without: '--json' },
-    { options: ['--order'], when: 'without a job name', holds: (_, [, name]) => name === undefined },
-    { options: ['--order'], when: 'when listing finished jobs', holds: ({ state }) => state === 'finished' },
+    { options: ['--order'], when: 'without a job name', applies: (_, [, name]) => name === undefined },
+    { options: ['--order'], when: 'when listing finished jobs', applies: ({ state }) => state === 'finished' },
     { options: ['--json'], with: ['--retry', '--discard', ...queueChanges] },
   ],
   schedules: [
@@ -61,18 +61,18 @@ const rules: Readonly<Record<string, readonly Rule[]>> = {
     {
       options: ['--latency'],
       when: 'in this scenario, which generates its own latencies',
-      holds: (_, [scenario = '']) => ['chaos', 'signed', 'maps'].includes(scenario),
+      applies: (_, [scenario = '']) => ['chaos', 'signed', 'maps'].includes(scenario),
     },
   ],
 }
 
 /** What users probably want instead of an ignored option, by command and option. */
-const remedies: Readonly<Record<string, string>> = {
+const hints: Readonly<Record<string, string>> = {
   'send --timeout': '; to limit the wait for a result, use --wait with --wait-timeout',
 }
 
 /** The rules for actions of which a command performs only the first. */
-function firstWins(actions: readonly string[]): Rule[] {
+function firstWins(actions: readonly string[]): IgnoreRule[] {
   return actions.map((action, i) => ({ options: actions.slice(i + 1), with: [action] }))
 }
 
@@ -80,13 +80,13 @@ function firstWins(actions: readonly string[]): Rule[] {
  * Warns about each option that has no effect in its combination. Values are never shown, because they can be secret.
  * Call it after the environment and the config file have been applied.
  */
-export function warnOfIgnoredOptions(command: Command): void {
+export function warnAboutIgnoredOptions(command: Command): void {
   const { config } = command.opts<{ config?: string }>()
   const ignored = new Set<string>()
   for (const rule of rules[command.name()] ?? []) {
     // An option that is itself ignored doesn't override another.
     const cause = 'with' in rule ? rule.with.find((flag) => sourceOf(command, flag) && !ignored.has(flag)) : undefined
-    const when = cause === undefined ? conditionOf(command, rule) : `with ${cause}`
+    const when = cause === undefined ? describeCondition(command, rule) : `with ${cause}`
     if (when === undefined) continue
     for (const flag of rule.options) {
       const source = sourceOf(command, flag)
@@ -95,15 +95,15 @@ export function warnOfIgnoredOptions(command: Command): void {
       // A whole fleet may share its environment variables, or a config file that some peers override.
       const isInFile = source === config && (cause === undefined || sourceOf(command, cause) === config)
       if (source !== 'cli' && !isInFile) continue
-      const remedy = remedies[`${command.name()} ${flag}`] ?? ''
+      const remedy = hints[`${command.name()} ${flag}`] ?? ''
       warn(`${isInFile ? `${config}: ` : ''}option ${flag} has no effect ${when}${remedy}`)
     }
   }
 }
 
-function conditionOf(command: Command, rule: Rule): string | undefined {
+function describeCondition(command: Command, rule: IgnoreRule): string | undefined {
   if ('without' in rule) return sourceOf(command, rule.without) ? undefined : `without ${rule.without}`
-  return 'holds' in rule && rule.holds(command.opts(), command.args) ? rule.when : undefined
+  return 'applies' in rule && rule.applies(command.opts(), command.args) ? rule.when : undefined
 }
 
 /** Where an option was given: `cli`, `implied`, or the name of a variable or file. Undefined if it wasn't. */

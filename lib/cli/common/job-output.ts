@@ -1,16 +1,16 @@
 /** Prints queues and jobs for the command `queue`. */
-import { escapedLines } from '../../common/escapes.js'
+import { escapeControlsInLines } from '../../common/escapes.js'
 import type { FinishedRows, JobPage, JobRow, JobStatusRow } from '../../http/live/protocol.js'
 import type { QueueInfo, QueueOverview } from '../../work/index.js'
-import { plain, print, printTable, shortAge, warn } from './output.js'
+import { sanitize, print, printTable, shortAge, warn } from './output.js'
 
 /** A peer of a release up to 1.3.0 answers without the fields of the overview. */
-export type Queued = QueueInfo & Partial<QueueOverview>
+export type QueueSummary = QueueInfo & Partial<QueueOverview>
 
 /** Most workers that a row names. */
-const workersMax = 3
+const maxListedWorkers = 3
 
-export function printQueues(queues: readonly Queued[]): void {
+export function printQueues(queues: readonly QueueSummary[]): void {
   const now = Date.now()
   const isAnyUnreadable = queues.some(({ unreadable }) => unreadable !== undefined)
   const isAnyLimited = queues.some(({ isPaused, perSecond }) => isPaused ?? perSecond !== undefined)
@@ -24,7 +24,7 @@ export function printQueues(queues: readonly Queued[]): void {
       ),
       ...(isAnyUnreadable ? [String(unreadable)] : []),
       oldestDueAt === undefined ? (waiting > 0 ? '?' : '-') : shortAge(now - oldestDueAt),
-      workersOf(queue),
+      formatWorkers(queue),
       ...(isAnyLimited
         ? [[isPaused && 'paused', perSecond && `${perSecond}/s`].filter(Boolean).join(', ') || '-']
         : []),
@@ -34,30 +34,37 @@ export function printQueues(queues: readonly Queued[]): void {
   printTable(['JOB', 'WAITING', 'DELAYED', 'RUNNING', 'DEAD', ...more], rows)
 }
 
-function workersOf({ workers }: Queued): string {
+function formatWorkers({ workers }: QueueSummary): string {
   if (workers === undefined) return '?'
-  const more = workers.length > workersMax ? `,+${workers.length - workersMax}` : ''
-  return workers.slice(0, workersMax).join() + more || 'none'
+  const more = workers.length > maxListedWorkers ? `,+${workers.length - maxListedWorkers}` : ''
+  return workers.slice(0, maxListedWorkers).join() + more || 'none'
 }
 
 export function printPage({ jobs, next }: JobPage): void {
   const now = Date.now()
   const rows = jobs.map(({ token, enqueuedAt, from, key = '-', dueAt, progress }) => {
     const detail = dueAt === undefined ? (JSON.stringify(progress) ?? '-') : `due in ${shortAge(dueAt - now)}`
-    return [token, ageOf(enqueuedAt, now), from, key, detail]
+    return [token, formatAge(enqueuedAt, now), from, key, detail]
   })
   printTable(['TOKEN', 'AGE', 'FROM', 'KEY', 'PROGRESS'], rows)
-  if (next !== undefined) print(plain(`more: --from ${next}`))
+  if (next !== undefined) print(sanitize(`more: --from ${next}`))
 }
 
 export function printFinished({ jobs, next, among }: FinishedRows): void {
   const now = Date.now()
   const rows = jobs.map((job) => {
     const { token, finishedAt = 0, state, attempts = '-', worker = '-', result } = job
-    return [token, ageOf(finishedAt, now), state, String(attempts), worker, errorOf(job) ?? valueOf(job, result)]
+    return [
+      token,
+      formatAge(finishedAt, now),
+      state,
+      String(attempts),
+      worker,
+      formatError(job) ?? formatValue(job, result),
+    ]
   })
   printTable(['TOKEN', 'AGE', 'STATE', 'ATTEMPTS', 'WORKER', 'OUTCOME'], rows)
-  if (next !== undefined) print(plain(`more: --from ${next}`))
+  if (next !== undefined) print(sanitize(`more: --from ${next}`))
   warn(`this list covers only the newest ${among} outcomes across all job names`)
 }
 
@@ -67,28 +74,28 @@ export function printDead(letters: readonly JobRow[]): void {
   const rows = letters.map((job) => {
     return [
       job.token,
-      ageOf(job.enqueuedAt, now),
+      formatAge(job.enqueuedAt, now),
       String(job.attempts ?? '?'),
-      valueOf(job, job.input),
-      errorOf(job) ?? '?',
+      formatValue(job, job.input),
+      formatError(job) ?? '?',
     ]
   })
   printTable(['TOKEN', 'AGE', 'ATTEMPTS', 'INPUT', 'ERROR'], rows)
   const [first] = letters
-  const stack = first && stackOf(first)
+  const stack = first && formatStack(first)
   if (first === undefined || stack === undefined) return
   warn(`stack trace of ${first.token} (use --job <token> for any other job):`)
   process.stderr.write(`${stack}\n`)
 }
 
 export function printJob(job: JobStatusRow): void {
-  const { token, name, state, attempts, attemptsMax, key, from, worker, progress } = job
+  const { token, name, state, attempts, attemptsMax: maxAttempts, key, from, worker, progress } = job
   const time = (at: number | undefined): string | undefined => (at ? new Date(at).toJSON() : undefined)
   const fields = {
     token,
     name,
     state: state === 'unknown' ? 'unknown: RabbitMQ cannot look up waiting jobs' : state,
-    attempts: attempts === undefined || attemptsMax === undefined ? attempts : `${attempts} of ${attemptsMax}`,
+    attempts: attempts === undefined || maxAttempts === undefined ? attempts : `${attempts} of ${maxAttempts}`,
     key,
     from,
     enqueued: time(job.enqueuedAt),
@@ -97,31 +104,31 @@ export function printJob(job: JobStatusRow): void {
     worker,
     progress: JSON.stringify(progress),
     [state === 'done' ? 'result' : 'input']:
-      job.isLarge === undefined ? undefined : valueOf(job, job.result ?? job.input),
-    error: errorOf(job),
+      job.isLarge === undefined ? undefined : formatValue(job, job.result ?? job.input),
+    error: formatError(job),
   }
   for (const [field, value] of Object.entries(fields))
-    if (value !== undefined) print(plain(`${field.padEnd(10)}${value}`))
-  const stack = stackOf(job)
+    if (value !== undefined) print(sanitize(`${field.padEnd(10)}${value}`))
+  const stack = formatStack(job)
   if (stack !== undefined) print(`stack\n${stack}`)
 }
 
-function valueOf({ isLarge }: Partial<JobRow>, text: string | undefined): string {
+function formatValue({ isLarge }: Partial<JobRow>, text: string | undefined): string {
   return text ?? (isLarge ? '(large)' : '?')
 }
 
-function errorOf({ error }: Partial<JobRow>): string | undefined {
+function formatError({ error }: Partial<JobRow>): string | undefined {
   return error && `${error.code}: ${error.reason ?? error.message}`
 }
 
 /** Each line is indented, so that an error's message cannot pose as a field. */
-function stackOf({ error }: Partial<JobRow>): string | undefined {
+function formatStack({ error }: Partial<JobRow>): string | undefined {
   if (error?.code !== 'ERR_HANDLER') return undefined
   const stack = error.stack ?? "not stored: see the worker's logger, or set the stacks option on its Dispatcher"
-  return escapedLines(stack).replaceAll(/^/gm, '  ')
+  return escapeControlsInLines(stack).replaceAll(/^/gm, '  ')
 }
 
 /** A job of a later release has no readable time. */
-function ageOf(enqueuedAt: number, now: number): string {
+function formatAge(enqueuedAt: number, now: number): string {
   return enqueuedAt === 0 ? '?' : shortAge(now - enqueuedAt)
 }

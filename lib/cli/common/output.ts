@@ -1,10 +1,10 @@
 import { stripVTControlCharacters } from 'node:util'
-import { escaped, escapedLines } from '../../common/escapes.js'
+import { escapeControls, escapeControlsInLines } from '../../common/escapes.js'
 import { redactRegistered } from '../../common/secrets.js'
 
 /** Prints rows in columns. Removes control characters, because cells can contain text from other peers. */
 export function printTable(head: readonly string[], rows: readonly (readonly string[])[]): void {
-  const lines = [head, ...rows.map((row) => row.map((cell) => plain(cell)))]
+  const lines = [head, ...rows.map((row) => row.map((cell) => sanitize(cell)))]
   const widths = head.map((_, i) => Math.max(...lines.map((line) => line[i]?.length ?? 0)))
   for (const line of lines)
     print(
@@ -17,13 +17,13 @@ export function printTable(head: readonly string[], rows: readonly (readonly str
 
 /** Prints a string unchanged, and any other value as JSON. */
 export function printValue(value: unknown): void {
-  if (typeof value === 'string') print(plain(value, { keepLines: true }))
+  if (typeof value === 'string') print(sanitize(value, { keepLines: true }))
   else printJSON(value)
 }
 
 /** Prints a value as one line of JSON, with escapes for the characters that can steer a terminal. */
 export function printJSON(value: unknown): void {
-  print(escaped(JSON.stringify(value) ?? 'undefined'))
+  print(escapeControls(JSON.stringify(value) ?? 'undefined'))
 }
 
 /** Prints a line. */
@@ -38,11 +38,11 @@ export function warn(message: string): void {
 
 /** Prints a message that belongs to the application, so it isn't redacted. */
 export function warnVerbatim(message: string): void {
-  process.stderr.write(`telepathine: ${plain(message)}\n`)
+  process.stderr.write(`telepathine: ${sanitize(message)}\n`)
 }
 
 /** Keeps Node.js from printing the losses that {@link logger} prints too. */
-export function printLossesOnce(): void {
+export function suppressDuplicateLossWarnings(): void {
   const printers = process.listeners('warning')
   process.removeAllListeners('warning')
   process.on('warning', (warning: Error & { detail?: string }) => {
@@ -61,11 +61,11 @@ function logLine(line: string): void {
  * Removes control characters from a text, and escapes those that change its direction. `keepLines` keeps line breaks
  * and tabs, and everything if the output is not a terminal.
  */
-export function plain(text: string, { keepLines = false } = {}): string {
+export function sanitize(text: string, { keepLines = false } = {}): string {
   if (keepLines && !process.stdout.isTTY) return text
   // eslint-disable-next-line no-control-regex
   const control = keepLines ? /[\u0000-\u0008\u000b-\u001f\u007f-\u009f]/g : /[\u0000-\u001f\u007f-\u009f]/g
-  return escapedLines(stripVTControlCharacters(text).replaceAll(control, ' '))
+  return escapeControlsInLines(stripVTControlCharacters(text).replaceAll(control, ' '))
 }
 
 /** Formats a duration: `3s`, `12m`, `5h`, `2d`. */
@@ -78,14 +78,14 @@ export function shortAge(ms: number): string {
 
 /** Shows the progress of a long task as one changing line on stderr. Prints nothing if that is not a terminal. */
 export class Progress {
-  readonly #on = process.stderr.isTTY
+  readonly #isEnabled = process.stderr.isTTY
 
   show(text: string): void {
-    const shown = plain(text).slice(0, Math.max(20, process.stderr.columns - 1))
-    if (this.#on) process.stderr.write(`\r\u001b[K${shown}`)
+    const shown = sanitize(text).slice(0, Math.max(20, process.stderr.columns - 1))
+    if (this.#isEnabled) process.stderr.write(`\r\u001b[K${shown}`)
   }
 
   clear(): void {
-    if (this.#on) process.stderr.write('\r\u001b[K')
+    if (this.#isEnabled) process.stderr.write('\r\u001b[K')
   }
 }

@@ -2,19 +2,19 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'
 import type { AppInfo } from '../../apps/index.js'
 import type { PeerAddress } from './arguments.js'
-import type { AskOptions } from './ask.js'
+import type { PeerCommandOptions } from './ask.js'
 import { PeerClient } from './client.js'
-import { plain, print, type Progress } from './output.js'
+import { sanitize, print, type Progress } from './output.js'
 
-const pollMs = 150
+const pollIntervalMs = 150
 /** Time for an order to reach all peers. */
 const settleMs = 1_000
 /** Time for the last poll, which begins just after the timeout. */
-const lastPollMs = 1_000
+const lastPollTimeoutMs = 1_000
 const hint = 'the peers will continue without this command'
 
 /** Final status of an app on one peer. */
-export interface Outcome {
+export interface PeerOutcome {
   readonly state: string
   readonly version?: number
   readonly error?: string
@@ -26,7 +26,7 @@ export interface Rollout {
   readonly app: string
   readonly order: string
   /** Outcomes by peer. */
-  readonly peers: Readonly<Record<string, Outcome>>
+  readonly peers: Readonly<Record<string, PeerOutcome>>
   /** Whether every peer has reached the wanted state. */
   readonly complete: boolean
 }
@@ -35,9 +35,9 @@ export interface Rollout {
  * Creates the client for `start` or `stop`. It gives up after `--timeout`, unless `--answer-timeout` extends that. An
  * upload always gets both, because it seems stalled while a slow link drains the send buffer or the peer unpacks it.
  */
-export function rolloutClient(address: PeerAddress, command: Command): PeerClient {
+export function createRolloutClient(address: PeerAddress, command: Command): PeerClient {
   const isExtended = command.getOptionValueSource('answerTimeout') !== 'default'
-  const { token, timeout = 0, answerTimeout = 0 } = command.opts<AskOptions>()
+  const { token, timeout = 0, answerTimeout = 0 } = command.opts<PeerCommandOptions>()
   const extendedMs = (timeout + answerTimeout) * 1_000
   return new PeerClient(address, token, isExtended ? extendedMs : timeout * 1_000, extendedMs)
 }
@@ -47,7 +47,7 @@ export function rolloutClient(address: PeerAddress, command: Command): PeerClien
  *
  * @throws Error after `timeoutMs`, with the names of the unfinished peers
  */
-export async function follow(
+export async function waitForRollout(
   client: PeerClient,
   app: string,
   order: string,
@@ -56,65 +56,69 @@ export async function follow(
   progress: Progress,
   interrupted: AbortSignal,
 ): Promise<Rollout> {
-  const begunAt = Date.now()
+  const startedAt = Date.now()
   const timedOut = `not done after ${timeoutMs / 1_000} s`
-  const overdue = AbortSignal.timeout(timeoutMs + pollMs + lastPollMs)
-  const signal = AbortSignal.any([interrupted, overdue])
+  const timeoutSignal = AbortSignal.timeout(timeoutMs + pollIntervalMs + lastPollTimeoutMs)
+  const signal = AbortSignal.any([interrupted, timeoutSignal])
   for (;;) {
-    const info = (await client.ask(`/apps/${app}`, { signal }).catch((cause: unknown) => {
+    const info = (await client.request(`/apps/${app}`, { signal }).catch((cause: unknown) => {
       progress.clear()
       if (!signal.aborted) throw cause
-      const why = overdue.aborted ? `${timedOut}: ${client.name} is not responding` : 'interrupted'
+      const why = timeoutSignal.aborted ? `${timedOut}: ${client.name} is not responding` : 'interrupted'
       throw new Error(`${why}; ${hint}`, { cause })
     })) as AppInfo
     if (info.want.order !== order)
       throw new Error(`another start or stop request for ${app} has replaced this one: ${info.want.order}`)
-    const followers = wanted === 'running' ? info.chosen : Object.keys(info.peers)
-    const ends = followers.map((peer) => [peer, info.peers[peer]] as const)
-    const settled = ends.filter(([, standing]) => standing?.order === order && isSettled(standing.state, wanted))
-    const rest = restOf(
-      ends.map(([, at]) => at),
+    const targets = wanted === 'running' ? info.chosen : Object.keys(info.peers)
+    const statuses = targets.map((peer) => [peer, info.peers[peer]] as const)
+    const settled = statuses.filter(([, status]) => status?.order === order && isSettled(status.state, wanted))
+    const rest = formatPending(
+      statuses.map(([, status]) => status),
       order,
       wanted,
     )
-    progress.show(`${app}: ${settled.length} of ${followers.length} peers${rest}`)
-    const isOld = Date.now() - begunAt > settleMs
-    const isDone = settled.length === followers.length && (isOld || settled.every(([, at]) => at?.state === wanted))
-    if (isDone && (followers.length > 0 || isOld)) {
+    progress.show(`${app}: ${settled.length} of ${targets.length} peers${rest}`)
+    const isPastSettleTime = Date.now() - startedAt > settleMs
+    const isDone =
+      settled.length === targets.length && (isPastSettleTime || settled.every(([, status]) => status?.state === wanted))
+    if (isDone && (targets.length > 0 || isPastSettleTime)) {
       progress.clear()
-      const peers = Object.fromEntries(settled.map(([peer, at]) => [peer, report(at)]))
-      return { app, order, peers, complete: settled.every(([, at]) => at?.state === wanted) }
+      const peers = Object.fromEntries(settled.map(([peer, status]) => [peer, toOutcome(status)]))
+      return { app, order, peers, complete: settled.every(([, status]) => status?.state === wanted) }
     }
-    if (Date.now() - begunAt > timeoutMs) {
+    if (Date.now() - startedAt > timeoutMs) {
       progress.clear()
-      const late = ends.filter(([, at]) => at?.order !== order || !isSettled(at.state, wanted)).map(([peer]) => peer)
+      const late = statuses
+        .filter(([, status]) => status?.order !== order || !isSettled(status.state, wanted))
+        .map(([peer]) => peer)
       throw new Error(`${timedOut} on ${late.join(', ')}; ${hint}`)
     }
-    await sleep(pollMs)
+    await sleep(pollIntervalMs)
   }
 }
 
 /** Prints a line for each peer and a summary. Returns whether the rollout is complete. */
-export function summarize({ app, peers, complete }: Rollout, wanted: 'running' | 'stopped'): boolean {
+export function printRolloutSummary({ app, peers, complete }: Rollout, wanted: 'running' | 'stopped'): boolean {
   const rows = Object.entries(peers).toSorted(([a], [b]) => (a < b ? -1 : 1))
   for (const [peer, { state, version, error }] of rows) {
     const which = version === undefined || state !== 'running' ? '' : ` version ${version}`
     const stays = version === undefined || state !== 'failed' ? '' : `; keeping version ${version}`
-    print(plain(`${peer}  ${state}${which}${error === undefined ? '' : `: ${error}`}${stays}`))
+    print(sanitize(`${peer}  ${state}${which}${error === undefined ? '' : `: ${error}`}${stays}`))
   }
-  for (const notice of new Set(rows.map(([, each]) => each.notice))) if (notice) print(plain(`${app}: ${notice}`))
+  for (const notice of new Set(rows.map(([, each]) => each.notice))) if (notice) print(sanitize(`${app}: ${notice}`))
   const count = rows.filter(([, { state }]) => state === wanted).length
   print(`${app} ${wanted === 'running' ? 'runs' : 'is stopped'} on ${count} of ${rows.length} peers`)
   return complete
 }
 
-type At = AppInfo['peers'][string] | undefined
+type PeerStatus = AppInfo['peers'][string] | undefined
 
 /** Formats the states of the unfinished peers: `, 3 fetching, 1 ready`. */
-function restOf(ends: readonly At[], order: string, wanted: 'running' | 'stopped'): string {
+function formatPending(statuses: readonly PeerStatus[], order: string, wanted: 'running' | 'stopped'): string {
   const counts = new Map<string, number>()
-  for (const at of ends) {
-    if (at?.order === order && !isSettled(at.state, wanted)) counts.set(at.state, (counts.get(at.state) ?? 0) + 1)
+  for (const status of statuses) {
+    if (status?.order === order && !isSettled(status.state, wanted))
+      counts.set(status.state, (counts.get(status.state) ?? 0) + 1)
   }
   return [...counts].map(([state, count]) => `, ${count} ${state}`).join('')
 }
@@ -123,8 +127,8 @@ function isSettled(state: string, wanted: 'running' | 'stopped'): boolean {
   return state === wanted || state === 'failed'
 }
 
-function report(at: At): Outcome {
-  const { state = 'unknown', version, error, notice } = at ?? {}
+function toOutcome(status: PeerStatus): PeerOutcome {
+  const { state = 'unknown', version, error, notice } = status ?? {}
   return {
     state,
     ...(version !== undefined && { version }),

@@ -12,11 +12,11 @@ import { warn } from './output.js'
 type OutputRole = 'result' | 'report' | 'log'
 
 /** Limit for output that waits for a stalled reader. Node.js itself buffers writes to a pipe without a limit. */
-const backlogMax = 8 << 20
+const maxBacklogBytes = 8 << 20
 /** The same limit for streamed events. It is higher, so that a slow reader can still get all of a large burst. */
-const streamBacklogMax = 16 << 20
+const maxStreamBacklogBytes = 16 << 20
 /** How long a server that is exiting waits for its log to be read. */
-const logFlushMs = 3_000
+const logFlushTimeoutMs = 3_000
 
 let role: OutputRole = 'result'
 let hasWarned = false
@@ -25,10 +25,10 @@ let hasWarned = false
 export function handleOutputErrors(): void {
   process.stderr.on('error', () => undefined)
   process.stdout.on('error', ({ code, message }: NodeJS.ErrnoException) => {
-    if (role === 'log') return warnOfLoss(message)
+    if (role === 'log') return warnAboutLostOutput(message)
     // EPIPE is not a failure: the reader has seen enough, as with `| head`.
     if (code !== 'EPIPE') {
-      warnOfLoss(message)
+      warnAboutLostOutput(message)
       process.exitCode = 1
     }
     if (role === 'result') process.exit()
@@ -47,13 +47,13 @@ export function flushOutput(): Promise<unknown> {
   const writes = [process.stdout, process.stderr].map((stream) => new Promise((done) => stream.write('', done)))
   return new Promise((done) => {
     void Promise.all(writes).then(done)
-    if (role === 'log') setTimeout(done, logFlushMs).unref()
+    if (role === 'log') setTimeout(done, logFlushTimeoutMs).unref()
   })
 }
 
 /** Applies backpressure: waits for the reader if stdout or stderr has a full backlog. Resolves to whether it waited. */
 export async function waitForReader(signal: AbortSignal): Promise<boolean> {
-  const full = [process.stdout, process.stderr].filter((stream) => stream.writableLength >= streamBacklogMax)
+  const full = [process.stdout, process.stderr].filter((stream) => stream.writableLength >= maxStreamBacklogBytes)
   // Write errors are left to `handleOutputErrors`.
   await Promise.allSettled(full.map((stream) => once(stream, 'drain', { signal })))
   return full.length > 0
@@ -68,7 +68,8 @@ export async function waitForTerminal(signal: AbortSignal): Promise<void> {
 /** Reports an exit that can't wait for the command to finish or for its output to be read. */
 export function abandonOutput(): void {
   if (role === 'log') return
-  if (process.stdout.writableLength > 0) warnOfLoss('its reader is too slow, so the remaining output is dropped')
+  if (process.stdout.writableLength > 0)
+    warnAboutLostOutput('its reader is too slow, so the remaining output is dropped')
   process.exitCode = 1
 }
 
@@ -102,15 +103,15 @@ function writeFully(chunk: Uint8Array, _: string, done: (error?: Error) => void)
 function limitBacklog(stream: NodeJS.WriteStream): void {
   const write = stream.write.bind(stream) as (...args: unknown[]) => boolean
   stream.write = (...args: unknown[]): boolean => {
-    if (stream.writableLength < backlogMax || args[0] === '') return write(...args)
-    if (stream === process.stdout) warnOfLoss('its reader is too slow')
+    if (stream.writableLength < maxBacklogBytes || args[0] === '') return write(...args)
+    if (stream === process.stdout) warnAboutLostOutput('its reader is too slow')
     const done = args.at(-1)
     if (typeof done === 'function') process.nextTick(done)
     return false
   }
 }
 
-function warnOfLoss(reason: string): void {
+function warnAboutLostOutput(reason: string): void {
   if (hasWarned) return
   hasWarned = true
   warn(`cannot write to stdout: ${reason}${role === 'log' ? '; log lines are dropped' : ''}`)

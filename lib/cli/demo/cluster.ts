@@ -1,13 +1,13 @@
 import { fork, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { fileURLToPath } from 'node:url'
-import { aliveTimers } from '../../common/async/timers.js'
-import { within } from '../../common/async/wait.js'
-import { packagedProgram } from '../../common/packaged.js'
-import { now, type Order, type Report } from './report.js'
+import { refSystemTimers } from '../../common/async/timers.js'
+import { raceTimeout } from '../../common/async/wait.js'
+import { resolveProgramURL } from '../../common/packaged.js'
+import { now, type DemoCommand, type Report } from './report.js'
 
 /** Time for a peer to leave the cluster before its process is killed. */
-const stopMs = 2_000
+const stopTimeoutMs = 2_000
 
 /** A peer in a process of its own, with its reports. */
 export class PeerProcess {
@@ -16,20 +16,20 @@ export class PeerProcess {
   readonly #child: ChildProcess
   readonly #reports: Report[] = []
   /** Called at the next report. */
-  readonly #waiting = new Set<() => void>()
-  #follower: ((report: Report) => void) | undefined
+  readonly #waiters = new Set<() => void>()
+  #listener: ((report: Report) => void) | undefined
   #name = ''
   #port = 0
 
   constructor(number: number) {
     this.number = number
-    const script = fileURLToPath(packagedProgram('cli/demo/peer.js'))
+    const script = fileURLToPath(resolveProgramURL('cli/demo/peer.js'))
     // A child that inherits a pipe switches it to blocking mode, so a stalled reader would freeze this process.
     this.#child = fork(script, { stdio: ['ignore', 'ignore', 'pipe', 'ipc'] })
     this.#child.stderr?.on('data', (chunk: Buffer) => process.stderr.write(chunk))
     this.#child.on('message', (report: Report) => {
       if (report.what === 'started') ({ name: this.#name, port: this.#port } = report)
-      if (this.#follower) return this.#follower(report)
+      if (this.#listener) return this.#listener(report)
       this.#reports.push(report)
       this.#wake()
     })
@@ -56,8 +56,8 @@ export class PeerProcess {
   }
 
   /** Sends an order to the peer. */
-  order(order: Order): void {
-    if (this.#child.connected) this.#child.send(order)
+  send(send: DemoCommand): void {
+    if (this.#child.connected) this.#child.send(send)
   }
 
   /**
@@ -69,13 +69,13 @@ export class PeerProcess {
       const found = this.#reports.find((report) => report.at >= since && test(report))
       const leftMs = deadline - now()
       if (found || leftMs <= 0 || !this.isRunning) return found
-      await within(aliveTimers, leftMs, new Promise<void>((resolve) => this.#waiting.add(resolve)))
+      await raceTimeout(refSystemTimers, leftMs, new Promise<void>((resolve) => this.#waiters.add(resolve)))
     }
   }
 
   /** Passes all further reports to `follower` and no longer stores them. */
-  follow(follower: (report: Report) => void): void {
-    this.#follower = follower
+  forwardReports(listener: (report: Report) => void): void {
+    this.#listener = listener
   }
 
   /** Kills the process, so that the peer cannot leave the cluster properly. */
@@ -87,28 +87,28 @@ export class PeerProcess {
   /** Stops the peer, which leaves the cluster, and its process. */
   async stop(): Promise<void> {
     if (!this.isRunning) return
-    const timer = setTimeout(() => this.#child.kill('SIGKILL'), stopMs)
-    this.order({ do: 'stop' })
+    const timer = setTimeout(() => this.#child.kill('SIGKILL'), stopTimeoutMs)
+    this.send({ do: 'stop' })
     await once(this.#child, 'exit')
     clearTimeout(timer)
   }
 
   #wake(): void {
-    const waiting = [...this.#waiting]
-    this.#waiting.clear()
+    const waiting = [...this.#waiters]
+    this.#waiters.clear()
     for (const wake of waiting) wake()
   }
 }
 
 /** The processes of the demo. */
-export class Cluster {
+export class DemoCluster {
   readonly peers: PeerProcess[] = []
   #stopped = false
 
   /** Starts a process. It replaces `instead`, a process that has ended. */
-  launch(instead?: PeerProcess): PeerProcess {
+  launch(replaced?: PeerProcess): PeerProcess {
     if (this.#stopped) throw new Error('interrupted')
-    const peer = new PeerProcess(instead?.number ?? this.peers.length + 1)
+    const peer = new PeerProcess(replaced?.number ?? this.peers.length + 1)
     this.peers[peer.number - 1] = peer
     return peer
   }

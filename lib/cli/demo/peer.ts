@@ -1,12 +1,12 @@
 // A process of the demo: a peer that receives orders over IPC and reports its events.
 import { Telepathine } from '../../index.js'
 import { PrimeCounter } from './primes.js'
-import { now, type Order, type TimelessReport } from './report.js'
+import { now, type DemoCommand, type ReportPayload } from './report.js'
 
 let peer: Telepathine | undefined
 let counter: PrimeCounter | undefined
 
-function report(event: TimelessReport): void {
+function report(event: ReportPayload): void {
   // without the demo, the event `disconnect` ends this process
   if (process.connected) process.send?.({ at: now(), ...event }, undefined, {}, () => undefined)
 }
@@ -29,7 +29,7 @@ async function start(port: number, seeds: readonly string[]): Promise<void> {
   report({ what: 'started', name: self.name, port: self.port })
 }
 
-async function follow(order: Order): Promise<void> {
+async function handleCommand(order: DemoCommand): Promise<void> {
   if (order.do === 'start') return start(order.port, order.seeds)
   report({ what: 'did', order: order.do })
   if (order.do === 'set') peer?.set(order.key, order.value, order.expiresAt)
@@ -48,6 +48,6 @@ async function follow(order: Order): Promise<void> {
 // Ctrl-C reaches the whole process group; the demo then stops its peers in order.
 process.on('SIGINT', () => undefined)
 process.on('disconnect', () => process.exit())
-process.on('message', (order: Order) => {
-  follow(order).catch((error: unknown) => report({ what: 'failed', message: String(error) }))
+process.on('message', (order: DemoCommand) => {
+  handleCommand(order).catch((error: unknown) => report({ what: 'failed', message: String(error) }))
 })

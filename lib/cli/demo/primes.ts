@@ -1,10 +1,10 @@
 /** The work of the demo: peers count prime numbers, with one call for each block of numbers. */
 import type { Telepathine } from '../../index.js'
 import { Dispatcher } from '../../work/index.js'
-import type { Tally } from './report.js'
+import type { CountResult } from './report.js'
 
 /** Calls under way at a time. */
-const lanes = 8
+const concurrency = 8
 
 interface Primes {
   services: { primes(block: { from: number; to: number }): { primes: number; worker: string; attempt: number } }
@@ -40,22 +40,22 @@ export class PrimeCounter {
   }
 
   /** Counts the primes below a number, once `workers` peers serve the calls. Rejects if a call fails. */
-  async count(below: number, calls: number, workers: number): Promise<Tally> {
+  async count(below: number, calls: number, workers: number): Promise<CountResult> {
     await this.#work.waitFor('primes', { count: workers })
-    const tally: Tally = { primes: 0, retried: 0, answers: {} }
+    const tally: CountResult = { primes: 0, retried: 0, answers: {} }
     const size = Math.ceil(below / calls)
     let next = 0
-    const lane = async (): Promise<void> => {
+    const runCalls = async (): Promise<void> => {
       while (next < below) {
         const block = { from: next, to: Math.min(below, next + size) }
         next = block.to
-        const answer = await this.#work.request('primes', block, { select: 'round-robin', idempotent: true })
-        tally.primes += answer.primes
-        tally.answers[answer.worker] = (tally.answers[answer.worker] ?? 0) + 1
-        if (answer.attempt > 1) tally.retried++
+        const result = await this.#work.request('primes', block, { select: 'round-robin', idempotent: true })
+        tally.primes += result.primes
+        tally.answers[result.worker] = (tally.answers[result.worker] ?? 0) + 1
+        if (result.attempt > 1) tally.retried++
       }
     }
-    await Promise.all(Array.from({ length: lanes }, lane))
+    await Promise.all(Array.from({ length: concurrency }, runCalls))
     return tally
   }
 }

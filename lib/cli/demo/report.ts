@@ -1,5 +1,5 @@
 /** A message from the demo to one of its peer processes. */
-export type Order =
+export type DemoCommand =
   | { readonly do: 'start'; readonly port: number; readonly seeds: readonly string[] }
   | { readonly do: 'set'; readonly key: string; readonly value: unknown; readonly expiresAt?: number }
   | { readonly do: 'delete'; readonly key: string }
@@ -10,7 +10,7 @@ export type Order =
   | { readonly do: 'stop' }
 
 /** The result of the order `count`. */
-export interface Tally {
+export interface CountResult {
   primes: number
   /** Calls that needed more than one attempt. */
   retried: number
@@ -21,22 +21,18 @@ export interface Tally {
 /** A message from a peer process to the demo about an event. `at` is unix time in ms, with fractions. */
 export type Report = { readonly at: number } & (
   | { readonly what: 'started'; readonly name: string; readonly port: number }
-  | { readonly what: 'did'; readonly order: Order['do'] }
+  | { readonly what: 'did'; readonly order: DemoCommand['do'] }
   | { readonly what: 'failed'; readonly message: string }
   | { readonly what: 'live'; readonly peers: readonly string[] }
   | { readonly what: 'lost'; readonly peer: string; readonly reason: string }
   | { readonly what: 'set' | 'deleted' | 'expired'; readonly peer: string; readonly key: string }
   | { readonly what: 'heard'; readonly peer: string; readonly event: string }
   | { readonly what: 'holding' }
-  | { readonly what: 'counted'; readonly tally: Tally }
+  | { readonly what: 'counted'; readonly tally: CountResult }
 )
 
 /** A report without its time. */
-export type TimelessReport = Report extends infer Kind
-  ? Kind extends { at: number }
-    ? Omit<Kind, 'at'>
-    : never
-  : never
+export type ReportPayload = Report extends infer Kind ? (Kind extends { at: number } ? Omit<Kind, 'at'> : never) : never
 
 /** Returns unix time in ms, with fractions. All processes of a machine share this scale. */
 export function now(): number {

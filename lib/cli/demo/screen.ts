@@ -18,15 +18,15 @@ export class Screen {
   /** Prints a step with its duration, its title and the result. */
   step(ms: number, title: string, text: string): void {
     const time = `${ms.toLocaleString('en', { maximumFractionDigits: ms < 100 ? 1 : 0 })} ms`.padStart(10)
-    this.line(`${this.#paint(32, time)}  ${this.#paint(1, title.padEnd(8))}  ${text}`)
+    this.line(`${this.#colorize(32, time)}  ${this.#colorize(1, title.padEnd(8))}  ${text}`)
   }
 
   /** Prints a further line of the last step. */
-  more(text: string): void {
+  detail(text: string): void {
     this.line(`${' '.repeat(22)}${text}`)
   }
 
-  #paint(colour: number, text: string): string {
+  #colorize(colour: number, text: string): string {
     return this.#colours ? `\u001b[${colour}m${text}\u001b[0m` : text
   }
 }

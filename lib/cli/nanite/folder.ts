@@ -3,10 +3,10 @@ import { basename, extname, join, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { warnOnce } from '../../common/warnings.js'
 import { isActor, isActorClass, type Actor, type Agent } from '../../nanite/index.js'
-import { namespaceOf } from './namespace.js'
+import { createNaniteGlobal } from './namespace.js'
 
-const script = /\.[cm]?js$/
-const typeScript = /(?<!\.d)\.([cm]?ts|tsx)$/
+const scriptPattern = /\.[cm]?js$/
+const typeScriptPattern = /(?<!\.d)\.([cm]?ts|tsx)$/
 
 /**
  * Loads `actors/*.js` and then `init.js` of a folder, with `Nanite` as a global. Registers exported actors and classes
@@ -14,24 +14,24 @@ const typeScript = /(?<!\.d)\.([cm]?ts|tsx)$/
  *
  * @throws Error if the folder has no actors
  */
-export function loadActors(folder: string, agent: Agent): Promise<void> {
-  return agent.startUp(() => registerActors(folder, agent))
+export function loadActors(dir: string, agent: Agent): Promise<void> {
+  return agent.startUp(() => registerActors(dir, agent))
 }
 
-async function registerActors(folder: string, agent: Agent): Promise<void> {
+async function registerActors(dir: string, agent: Agent): Promise<void> {
   const registered = new Set<unknown>()
-  const namespace = namespaceOf(agent)
+  const namespace = createNaniteGlobal(agent)
   const register = (actor: Actor, prefix?: string): Agent => {
     agent.register(actor, prefix)
     registered.add(actor).add(actor.constructor)
     return agent
   }
   Object.assign(globalThis, { Nanite: Object.assign(namespace, { register, Dispatcher: { register } }) })
-  const top = resolve(folder)
-  const files = await scripts(top, 'init')
+  const top = resolve(dir)
+  const files = await listScripts(top, 'init')
   const exported = new Map<unknown, string>()
-  for (const path of await scripts(join(top, 'actors'))) {
-    for (const value of exportsOf(await load(path))) if (!exported.has(value)) exported.set(value, path)
+  for (const path of await listScripts(join(top, 'actors'))) {
+    for (const value of listExports(await load(path))) if (!exported.has(value)) exported.set(value, path)
   }
   for (const path of files) await load(path)
   for (const [value, path] of exported) {
@@ -41,31 +41,31 @@ async function registerActors(folder: string, agent: Agent): Promise<void> {
     else if (isActor(value) && !registered.has(value)) register(value)
   }
   if (agent.services.length > 0) return
-  throw new Error(`${folder} has no actors: actors/*.js must export classes that extend Actor, with static expose`)
+  throw new Error(`${dir} has no actors: actors/*.js must export classes that extend Actor, with static expose`)
 }
 
 /** The exports of a module. Those of CommonJS, including `exports.default`, are in its default export. */
-function exportsOf(module: Record<string, unknown>): unknown[] {
+function listExports(module: Record<string, unknown>): unknown[] {
   const { default: inner } = module
   const isExports = typeof inner === 'object' && inner !== null && !isActor(inner)
   return [...Object.values(module), ...(isExports ? Object.values<unknown>({ ...inner }) : [])]
 }
 
 /** Returns the paths of the scripts in a folder, sorted by name. Warns of TypeScript that is not compiled. */
-async function scripts(folder: string, what = 'actors'): Promise<string[]> {
-  const found = await readdir(folder).catch((error: NodeJS.ErrnoException) => {
+async function listScripts(dir: string, what = 'actors'): Promise<string[]> {
+  const found = await readdir(dir).catch((error: NodeJS.ErrnoException) => {
     if (error.code === 'ENOENT' && what === 'actors') return []
     throw error
   })
   const wanted = found.filter((name) => what === 'actors' || stemOf(name) === what)
-  const names = wanted.filter((name) => script.test(name))
+  const names = wanted.filter((name) => scriptPattern.test(name))
   const compiled = new Set(names.map(stemOf))
-  const skipped = wanted.filter((name) => typeScript.test(name) && !compiled.has(stemOf(name)))
+  const skipped = wanted.filter((name) => typeScriptPattern.test(name) && !compiled.has(stemOf(name)))
   if (skipped.length > 0) {
     const remedy = 'compile each to JavaScript, or export its actors from a .js file'
-    warnOnce(`TypeScript in ${folder}`, `the agent does not load ${skipped.join(', ')} in ${folder}: ${remedy}`)
+    warnOnce(`TypeScript in ${dir}`, `the agent does not load ${skipped.join(', ')} in ${dir}: ${remedy}`)
   }
-  return names.sort().map((name) => join(folder, name))
+  return names.sort().map((name) => join(dir, name))
 }
 
 function stemOf(path: string): string {

@@ -1,9 +1,9 @@
 import type { Command } from 'commander'
 import type { Telepathine, TelepathineOptions } from '../../index.js'
-import { integer, repeatable } from '../common/arguments.js'
-import { configurable } from '../common/config.js'
-import { logger, printLossesOnce, warn } from '../common/output.js'
-import { aborted, shortlyAfter } from '../common/shutdown.js'
+import { integerInRange, repeatable } from '../common/arguments.js'
+import { addConfigSources } from '../common/config.js'
+import { logger, suppressDuplicateLossWarnings, warn } from '../common/output.js'
+import { waitForAbort, delayAbort } from '../common/shutdown.js'
 
 /** Options for the peer of a command. */
 export interface JoinOptions {
@@ -16,16 +16,16 @@ export interface JoinOptions {
 
 /** Adds the options with which a command joins a cluster. */
 export function addJoinOptions(command: Command): Command {
-  return configurable(command)
+  return addConfigSources(command)
     .option('--seed <host:port>', 'peer to join, retried until it responds (repeatable)', repeatable)
     .option('--address <host>', 'address to advertise to other peers, or "auto" to detect it (default: 127.0.0.1)')
-    .option('--port <number>', 'TCP and UDP port; 0 picks a free port', integer(0, 65_535), 0)
+    .option('--port <number>', 'TCP and UDP port; 0 picks a free port', integerInRange(0, 65_535), 0)
     .option('--cluster <name>', 'cluster name; peers only connect if their cluster names match')
     .option('--network <key>', 'network key (repeatable: the first key encrypts, and any key can decrypt)', repeatable)
 }
 
 /** Starts a peer. Its information is logged after `started`, so a command that fails to start prints only why. */
-export async function join(
+export async function joinCluster(
   { seed, address, port, cluster, network }: JoinOptions,
   interrupted: AbortSignal,
   started: Promise<void> = Promise.resolve(),
@@ -39,9 +39,9 @@ export async function join(
   const { Telepathine: Peer } = await import('../../index.js')
   const peer = new Peer(port, seed?.join(), options).start()
   // Detecting the address can take 30 s.
-  const isReady = await Promise.race([peer.ready().then(() => true), aborted(shortlyAfter(interrupted))])
+  const isReady = await Promise.race([peer.ready().then(() => true), waitForAbort(delayAbort(interrupted))])
   if (!isReady) throw new Error('interrupted')
-  printLossesOnce()
+  suppressDuplicateLossWarnings()
   peer.on('error', ({ message }) => warn(message))
   return peer
 }

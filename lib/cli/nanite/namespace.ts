@@ -1,7 +1,7 @@
 import { Actor, keyed, type Agent } from '../../nanite/index.js'
 
 /** The global `Nanite` in the files of an agent, as in the original. */
-export interface Namespace {
+export interface NaniteGlobal {
   readonly Actor: typeof Actor
   readonly Dispatcher: { readonly register: Agent['register'] }
   readonly agent: Agent
@@ -18,7 +18,7 @@ export interface Namespace {
 }
 
 /** Creates the global `Nanite` for an agent. */
-export function namespaceOf(agent: Agent): Namespace {
+export function createNaniteGlobal(agent: Agent): NaniteGlobal {
   const { mapper } = agent
   const register = agent.register.bind(agent)
   return {

@@ -6,14 +6,14 @@
 export function fromRuby(line: string): string {
   const typed = line.replace(/^>>\s*/, '')
   if (/^\s*#(?!\w)/.test(typed)) return '\n'
-  return withoutSymbols(typed).replace(/\)\s*\{\s*\|([^|]*)\|\s*(.*?)\s*\}\s*$/s, (_, names: string, body: string) => {
+  return replaceSymbols(typed).replace(/\)\s*\{\s*\|([^|]*)\|\s*(.*?)\s*\}\s*$/s, (_, names: string, body: string) => {
     const statements = body.split(/[;\n]/).map((each) => each.trim().replace(/^(?:p|puts)\s+(.*)$/s, 'p($1)'))
     return `, (${names.trim()}) => { ${statements.join('; ')} })\n`
   })
 }
 
 /** Replaces `, :all` by `, 'all'` outside of strings. */
-function withoutSymbols(line: string): string {
+function replaceSymbols(line: string): string {
   return line.replaceAll(
     /'(?:\\.|[^'\\])*'|"(?:\\.|[^"\\])*"|`(?:\\.|[^`\\])*`|(,\s*):([a-z]\w*)/gs,
     (found: string, comma?: string, name?: string) => (name === undefined ? found : `${comma}'${name}'`),

@@ -1,8 +1,8 @@
 import { start, type REPLServer, writer } from 'node:repl'
 import { inspect, type InspectOptions } from 'node:util'
 import type { Mapper } from '../../nanite/index.js'
-import { escapedLines } from '../../common/escapes.js'
-import { plain } from '../common/output.js'
+import { escapeControlsInLines } from '../../common/escapes.js'
+import { sanitize } from '../common/output.js'
 import { fromRuby } from './ruby.js'
 
 /** Input and output of a shell. */
@@ -19,7 +19,7 @@ export interface ShellStreams {
 type Completer = (line: string, done: (error: Error | null, found?: [string[], string]) => void) => void
 
 /** Members that are read-only in Node's types. */
-interface Changeable {
+interface MutableREPL {
   eval: REPLServer['eval']
   completer: Completer
 }
@@ -44,10 +44,10 @@ export async function runShell(mapper: Mapper, streams: ShellStreams): Promise<v
     prompt: isTerminal ? '>> ' : '',
     ignoreUndefined: true,
     useGlobal: false,
-    writer: (value) => shown(value, { ...writer.options, colors: isTerminal }),
+    writer: (value) => inspectSafely(value, { ...writer.options, colors: isTerminal }),
   })
   const p = (...values: unknown[]): void => {
-    for (const value of values) output.write(`${shown(value, { depth: 10, colors: isTerminal })}\n`)
+    for (const value of values) output.write(`${inspectSafely(value, { depth: 10, colors: isTerminal })}\n`)
     if (isTerminal) repl.displayPrompt(true)
   }
   const nanite = {
@@ -60,19 +60,19 @@ export async function runShell(mapper: Mapper, streams: ShellStreams): Promise<v
   define(repl.context)
   // The command `.clear` makes a new context, which would lack these globals.
   repl.on('reset', define)
-  const changeable = repl as unknown as Changeable
-  const evaluate = changeable.eval
-  changeable.eval = (code, ...rest) => evaluate.call(repl, fromRuby(code), ...rest)
-  const complete = changeable.completer
-  changeable.completer = (line, done) => {
+  const mutable = repl as unknown as MutableREPL
+  const evaluate = mutable.eval
+  mutable.eval = (code, ...rest) => evaluate.call(repl, fromRuby(code), ...rest)
+  const complete = mutable.completer
+  mutable.completer = (line, done) => {
     const typed = /\b(?:request|push)\(\s*['"]([^'"]*)$/.exec(line)?.[1]
     if (typed === undefined) return complete.call(repl, line, done)
-    return done(null, [servicesOf(mapper).filter((service) => service.startsWith(typed)), typed])
+    return done(null, [listServices(mapper).filter((service) => service.startsWith(typed)), typed])
   }
   repl.defineCommand('agents', {
     help: 'List the reachable agents',
     action() {
-      output.write(tableOf(mapper))
+      output.write(formatAgents(mapper))
       this.displayPrompt()
     },
   })
@@ -81,24 +81,24 @@ export async function runShell(mapper: Mapper, streams: ShellStreams): Promise<v
 }
 
 /** `inspect` escapes the controls in strings, but not in messages of errors, nor what changes the direction of text. */
-function shown(value: unknown, options: InspectOptions): string {
+function inspectSafely(value: unknown, options: InspectOptions): string {
   // eslint-disable-next-line no-control-regex
   const parts = inspect(value, options).split(/(\u001b\[(?:1|22|4|24|3\d|90)m)/)
-  return parts.map((part, at) => (at % 2 === 0 ? escapedLines(part) : part)).join('')
+  return parts.map((part, at) => (at % 2 === 0 ? escapeControlsInLines(part) : part)).join('')
 }
 
 /** Returns the routes that agents serve. */
-function servicesOf(mapper: Mapper): string[] {
+function listServices(mapper: Mapper): string[] {
   return [...new Set(mapper.agents().flatMap(({ services }) => services))].sort()
 }
 
 /** Formats the agents, one line each. */
-export function tableOf(mapper: Mapper): string {
+export function formatAgents(mapper: Mapper): string {
   const agents = mapper.agents().sort((a, b) => (a.identity < b.identity ? -1 : 1))
   const lines = agents.map(({ identity, status, tags, services }) => {
     const marks = tags.length === 0 ? '' : `  [${tags.join(' ')}]`
     // texts of agents can contain control characters
-    return `${plain(`${identity}  ${inspect(status, { breakLength: Infinity })}  ${services.join(' ')}${marks}`)}\n`
+    return `${sanitize(`${identity}  ${inspect(status, { breakLength: Infinity })}  ${services.join(' ')}${marks}`)}\n`
   })
   return lines.length === 0 ? 'no reachable agents\n' : lines.join('')
 }

@@ -1,7 +1,7 @@
 import JSON5 from 'json5'
 
 /** A line of the shell: a name, or a function call with literals. The prefix `nc.` is optional. */
-export interface Call {
+export interface ParsedCall {
   readonly name: string
   /** Arguments; undefined for a name without parentheses. */
   readonly values: readonly unknown[] | undefined
@@ -12,7 +12,7 @@ export interface Call {
  *
  * @throws Error with the expected form
  */
-export function parseCall(line: string): Call {
+export function parseCall(line: string): ParsedCall {
   const [, name, list] = /^(?:nc\s*\.\s*)?([A-Za-z]\w*)\s*(?:\((.*)\))?\s*;?$/s.exec(line.trim()) ?? []
   if (name === undefined) {
     throw new Error(

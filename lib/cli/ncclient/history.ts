@@ -1,6 +1,6 @@
 import { readFile, writeFile } from 'node:fs/promises'
 
-const linesMax = 1_000
+const maxLines = 1_000
 
 /** History of typed lines, the newest first, in a file that only its owner can read. */
 export class History {
@@ -20,14 +20,14 @@ export class History {
       text
         .split('\n')
         .filter((line) => line !== '')
-        .slice(0, linesMax),
+        .slice(0, maxLines),
     )
   }
 
   /** Writes the history. Ignores errors. */
   async save(): Promise<void> {
     const text = this.lines
-      .slice(0, linesMax)
+      .slice(0, maxLines)
       .map((line) => `${line}\n`)
       .join('')
     await writeFile(this.#file, text, { mode: 0o600 }).catch(() => undefined)

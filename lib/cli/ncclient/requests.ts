@@ -1,23 +1,25 @@
 import type { NCAgent, NCConfig, NCPacket } from '../../netcluster/index.js'
-import { explain } from '../settings/diagnostics.js'
+import { explainError } from '../settings/diagnostics.js'
 import { readServerConfig } from '../settings/server-config.js'
 
-const answerMs = 10_000
+const responseTimeoutMs = 10_000
 
 /** The functions of the shell by name, with an example of their use. */
-type Functions = Readonly<Record<string, { readonly usage: string; readonly run: (...values: unknown[]) => unknown }>>
+type ShellFunctions = Readonly<
+  Record<string, { readonly usage: string; readonly run: (...values: unknown[]) => unknown }>
+>
 
 /** Implements the functions of the shell with requests over the channel `control`. */
 export class Requests {
   readonly #agent: NCAgent
-  readonly functions: Functions = {
-    showconfig: { usage: 'showconfig()', run: () => this.#ask('showconfig', '') },
+  readonly functions: ShellFunctions = {
+    showconfig: { usage: 'showconfig()', run: () => this.#request('showconfig', '') },
     reloadconfig: { usage: `reloadconfig('/path/to/config.json')`, run: (path) => this.#reload(path) },
     reloaconfig: { usage: `reloaconfig('/path/to/config.json')`, run: (path) => this.#reload(path) },
-    showchannel: { usage: `showchannel('A')`, run: (channel) => this.#ask('showchannel', channel) },
+    showchannel: { usage: `showchannel('A')`, run: (channel) => this.#request('showchannel', channel) },
     showclient: {
       usage: `showclient('A', 'uuid')`,
-      run: (channel, client) => this.#ask('showclient', { channel, client }),
+      run: (channel, client) => this.#request('showclient', { channel, client }),
     },
     emit: { usage: `nc.emit('event', data)`, run: (event, data) => this.#agent.emit(event as string, data) },
   }
@@ -33,35 +35,35 @@ export class Requests {
 
   /** Returns the names of the server's channels. */
   async channels(): Promise<string[]> {
-    const config = (await this.#ask('showconfig', '')) as NCConfig
+    const config = (await this.#request('showconfig', '')) as NCConfig
     return Object.keys(config.channels)
   }
 
   async #reload(path: unknown): Promise<unknown> {
     if (typeof path !== 'string') throw new Error(`path must be a string, as in reloadconfig('/path/to/config.json')`)
-    return this.#ask('reloadconfig', await readServerConfig(path)).catch((cause: unknown) => {
-      throw new Error(explain(cause), { cause })
+    return this.#request('reloadconfig', await readServerConfig(path)).catch((cause: unknown) => {
+      throw new Error(explainError(cause), { cause })
     })
   }
 
   /** Sends a request and waits for the answer. Answers arrive in the order of the requests. */
-  async #ask(request: string, data: unknown): Promise<unknown> {
+  async #request(request: string, data: unknown): Promise<unknown> {
     if (this.#agent.uuid === undefined) throw new Error(`${request}: not connected to the server; try again later`)
     const event = `nc-control-${request}`
-    const answer = await new Promise<unknown>((resolve, reject) => {
-      const heard = (packet: NCPacket): void => {
+    const response = await new Promise<unknown>((resolve, reject) => {
+      const onResponse = (packet: NCPacket): void => {
         clearTimeout(timer)
         resolve(packet.data)
       }
       const timer = setTimeout(() => {
-        this.#agent.removeListener(`${event}-response`, heard)
-        reject(new Error(`${request}: no response within ${answerMs / 1_000} s; is startcontrol set?`))
-      }, answerMs)
-      this.#agent.once(`${event}-response`, heard)
+        this.#agent.removeListener(`${event}-response`, onResponse)
+        reject(new Error(`${request}: no response within ${responseTimeoutMs / 1_000} s; is startcontrol set?`))
+      }, responseTimeoutMs)
+      this.#agent.once(`${event}-response`, onResponse)
       this.#agent.emit(event, data)
     })
-    const { error } = Object(answer) as { error?: unknown }
+    const { error } = Object(response) as { error?: unknown }
     if (typeof error === 'string') throw new Error(error)
-    return answer
+    return response
   }
 }

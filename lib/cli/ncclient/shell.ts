@@ -1,5 +1,5 @@
 import { createInterface } from 'node:readline'
-import { escapedLines } from '../../common/escapes.js'
+import { escapeControlsInLines } from '../../common/escapes.js'
 import { parseCall } from './call.js'
 import type { History } from './history.js'
 import type { Requests } from './requests.js'
@@ -48,7 +48,7 @@ export class Shell {
     if (history) lines.prompt()
     for await (const line of lines) {
       if (line.trim() === '.exit') break
-      failed = !(await this.#answer(line.trim())) || failed
+      failed = !(await this.#runLine(line.trim())) || failed
       if (history) lines.prompt()
     }
     lines.close()
@@ -71,20 +71,20 @@ export class Shell {
     return Object.keys(this.#requests.functions)
   }
 
-  async #answer(line: string): Promise<boolean> {
+  async #runLine(line: string): Promise<boolean> {
     try {
       if (line === '') return true
-      const answer = line.startsWith('.') ? this.#command(line) : await this.#call(line)
-      const text = typeof answer === 'string' ? answer : (JSON.stringify(answer, null, 2) ?? 'undefined')
-      this.#output.write(`${escapedLines(text)}\n`)
+      const result = line.startsWith('.') ? this.#runDotCommand(line) : await this.#call(line)
+      const text = typeof result === 'string' ? result : (JSON.stringify(result, null, 2) ?? 'undefined')
+      this.#output.write(`${escapeControlsInLines(text)}\n`)
       return true
     } catch (error) {
-      this.#errors.write(`${escapedLines(error instanceof Error ? error.message : String(error))}\n`)
+      this.#errors.write(`${escapeControlsInLines(error instanceof Error ? error.message : String(error))}\n`)
       return false
     }
   }
 
-  #command(line: string): string {
+  #runDotCommand(line: string): string {
     if (line === '.lc') return ['nc', ...this.#names].map((name) => ` - ${name}`).join('\n')
     if (line === '.help') {
       const usages = Object.values(this.#requests.functions).map(({ usage }) => usage)

@@ -1,4 +1,4 @@
-import { unwrapped } from '../../common/disk/text-files.js'
+import { trimAndUnquote } from '../../common/disk/text-files.js'
 import { type Setting, stringsOf } from './setting.js'
 
 /** `${KEY}`, `${KEY:-default}`, `$(KEY)`, `$(cat file)`, `{{ .Values.key }}` and `$MY_KEY`, anywhere in a string. */
@@ -11,18 +11,18 @@ const joinedKeys = /^[\w+/="[-]{16,}(?:\s*,\s*[\w+/="\]-]{16,})+$/
 const homePath = /^(?:file:)?~(?:$|[\w.-]*[\\/])/
 
 /** Returns a warning for each way in which a setting is probably misread. Values may be secret, so none is quoted. */
-export function mistakesIn(setting: Setting): string[] {
+export function findSettingWarnings(setting: Setting): string[] {
   const { label, value, shape } = setting
   if (shape === 'json' && typeof value === 'object' && value !== null) {
     return Object.entries(value).flatMap(([key, inner]: [string, unknown]) =>
-      mistakesIn({ ...setting, label: `${label}.${key}`, value: inner }),
+      findSettingWarnings({ ...setting, label: `${label}.${key}`, value: inner }),
     )
   }
-  const found = [listMistake(setting), ...stringsOf(value).flatMap((text) => [...stringMistakes(setting, text)])]
-  return [...new Set(found)].filter((each) => each !== undefined).map((mistake) => `${label} ${mistake}`)
+  const found = [listWarning(setting), ...stringsOf(value).flatMap((text) => [...stringWarnings(setting, text)])]
+  return [...new Set(found)].filter((each) => each !== undefined).map((warning) => `${label} ${warning}`)
 }
 
-function listMistake({ name, value, shape }: Setting): string | undefined {
+function listWarning({ name, value, shape }: Setting): string | undefined {
   if (!Array.isArray(value)) return undefined
   if (value.length === 0 && name === 'network') {
     return 'is an empty list, so it sets no key; add one from telepathine keygen, or remove the setting'
@@ -32,8 +32,8 @@ function listMistake({ name, value, shape }: Setting): string | undefined {
   return `takes a single value, got a list of ${value.length}; write one value without brackets`
 }
 
-function* stringMistakes({ name, shape, isPath }: Setting, given: string): Generator<string> {
-  const text = unwrapped(given)
+function* stringWarnings({ name, shape, isPath }: Setting, given: string): Generator<string> {
+  const text = trimAndUnquote(given)
   const segments = name === 'network' || name === 'token' ? [text] : text.split(/[\\/:@=,.-]/)
   if (placeholder.test(text) || segments.some((segment) => bareVariable.test(segment))) {
     const wanted = name === 'appEnv' ? 'the plain name of the variable' : 'the actual value'

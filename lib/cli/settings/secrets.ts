@@ -1,5 +1,5 @@
-import { unwrapped } from '../../common/disk/text-files.js'
-import { redactValue, registerKeysIn, registerSecret, secretLengthMin } from '../../common/secrets.js'
+import { trimAndUnquote } from '../../common/disk/text-files.js'
+import { redactValue, registerKeysIn, registerSecret, minSecretLength } from '../../common/secrets.js'
 import { type Setting, stringsOf } from './setting.js'
 
 /** Hides the arguments that may be secret from errors and warnings, even if a typo has moved them out of place. */
@@ -23,12 +23,12 @@ export function registerSetting({ name, value }: Pick<Setting, 'name' | 'value'>
 }
 
 function registerCredential(text: string): void {
-  const secret = unwrapped(text)
-  if (secret.length >= secretLengthMin.token) registerSecret(secret)
+  const secret = trimAndUnquote(text)
+  if (secret.length >= minSecretLength.token) registerSecret(secret)
 }
 
 function registerValue(text: string): void {
-  const shown = shownAs(text)
+  const shown = redactedForm(text)
   if (shown === text) return
   registerSecret(text, shown)
   registerKeysIn(text)
@@ -37,16 +37,16 @@ function registerValue(text: string): void {
   if (escaped !== text) registerSecret(escaped, shown)
   // Commander passes on only the value of `--name=value`.
   const [, value] = /^--[\w-]+=(.+)$/s.exec(text) ?? []
-  if (value !== undefined && shownAs(value) !== value) registerSecret(value, shownAs(value))
+  if (value !== undefined && redactedForm(value) !== value) registerSecret(value, redactedForm(value))
 }
 
-function shownAs(text: string): string {
-  if (text.length < secretLengthMin.token) return text
+function redactedForm(text: string): string {
+  if (text.length < minSecretLength.token) return text
   // A shell may have removed the quotes from JSON. A key such as `{user:1}:cart` isn't JSON.
   if (/^\s*(\{(?![\w:.-]*\}[\w:.-]).*:|\[\s*["'{])/s.test(text)) return `${text.trimStart().charAt(0)}…`
   const [, scheme] = /^(\w+:\/\/).*[@=]/s.exec(text) ?? []
   if (scheme !== undefined) return `${scheme}…`
   const redacted = redactValue(text)
   const [, name, value = ''] = /^([\w.-]+=)(.*)$/s.exec(redacted) ?? []
-  return value.length >= secretLengthMin.token ? `${name}…` : redacted
+  return value.length >= minSecretLength.token ? `${name}…` : redacted
 }

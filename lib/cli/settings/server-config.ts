@@ -1,5 +1,5 @@
 import type { NCConfig } from '../../netcluster/index.js'
-import { review } from './diagnostics.js'
+import { checkSetting } from './diagnostics.js'
 import type { Setting } from './setting.js'
 
 const shapes: Readonly<Record<string, Setting['shape']>> = { channels: 'json', network: 'list', seeds: 'list' }
@@ -12,7 +12,13 @@ export async function readServerConfig(file: string): Promise<NCConfig> {
   if (typeof config !== 'object' || config === null) throw new Error(`${file} must contain an object with channels`)
   for (const [name, value] of Object.entries(config) as [string, unknown][]) {
     if (!/^\w+$/.test(name)) continue
-    review({ name, label: `${file}: ${name}`, value, shape: shapes[name] ?? 'single', isPath: name === 'socketdir' })
+    checkSetting({
+      name,
+      label: `${file}: ${name}`,
+      value,
+      shape: shapes[name] ?? 'single',
+      isPath: name === 'socketdir',
+    })
   }
   return config
 }

@@ -1,42 +1,42 @@
 import { WebSocket } from 'ws'
 import { LiveClose, liveProtocol, liveVersion, type LiveMessage } from '../../http/live/protocol.js'
 import type { PeerAddress } from '../common/arguments.js'
-import type { AskOptions } from '../common/ask.js'
+import type { PeerCommandOptions } from '../common/ask.js'
 
 /** Largest accepted message. A snapshot of some thousand peers has a few MiB. */
-const messageBytesMax = 256 << 20
+const maxMessageBytes = 256 << 20
 
 /** Receives the events of a feed. */
-export interface FeedOwner {
+export interface FeedListener {
   message(message: LiveMessage): void
   /** The connection has failed or ended, with the reason in one line. This is the last event. */
-  ended(error: Error): void
+  onEnd(error: Error): void
 }
 
 /** One connection to the live feed of a peer. */
-export class Feed {
+export class FeedConnection {
   readonly #socket: WebSocket
-  readonly #owner: FeedOwner
+  readonly #listener: FeedListener
   readonly #name: string
   readonly #timer: NodeJS.Timeout
-  #isOver = false
+  #isClosed = false
 
   /** `answerTimeout` limits the connection and the first snapshot. */
-  constructor(address: PeerAddress, { token, answerTimeout = 10 }: AskOptions, owner: FeedOwner) {
+  constructor(address: PeerAddress, { token, answerTimeout = 10 }: PeerCommandOptions, listener: FeedListener) {
     const connectMs = answerTimeout * 1_000
-    this.#owner = owner
+    this.#listener = listener
     this.#name = address.name
     const host = address.host.includes(':') ? `[${address.host}]` : address.host
     this.#socket = new WebSocket(`ws://${host}:${address.port}${address.path ?? ''}/live`, liveProtocol, {
       ...(token !== undefined && { headers: { authorization: `Bearer ${token}` } }),
-      maxPayload: messageBytesMax,
+      maxPayload: maxMessageBytes,
       perMessageDeflate: false,
     })
     this.#timer = setTimeout(() => this.#end(`${this.#name} did not respond within ${answerTimeout} s`), connectMs)
     this.#socket.on('open', () => {
       this.#socket.send(JSON.stringify({ type: 'hello', version: liveVersion, want: { stream: {} } }))
     })
-    this.#socket.on('message', (data: Buffer) => this.#take(data.toString()))
+    this.#socket.on('message', (data: Buffer) => this.#handleMessage(data.toString()))
     this.#socket.on('unexpected-response', (_, { statusCode }) => this.#end(this.#explainStatus(statusCode)))
     this.#socket.on('error', (error: NodeJS.ErrnoException) => this.#end(this.#explain(error)))
     this.#socket.on('close', (code) => this.#end(this.#explainClose(code)))
@@ -44,13 +44,13 @@ export class Feed {
 
   /** Closes the connection. No further event follows. */
   close(): void {
-    this.#isOver = true
+    this.#isClosed = true
     clearTimeout(this.#timer)
     this.#socket.terminate()
   }
 
-  #take(text: string): void {
-    if (this.#isOver) return
+  #handleMessage(text: string): void {
+    if (this.#isClosed) return
     let message: LiveMessage
     try {
       message = JSON.parse(text) as LiveMessage
@@ -58,13 +58,13 @@ export class Feed {
       return this.#end(`messages from ${this.#name} must be JSON`)
     }
     clearTimeout(this.#timer)
-    this.#owner.message(message)
+    this.#listener.message(message)
   }
 
   #end(why: string): void {
-    if (this.#isOver) return
+    if (this.#isClosed) return
     this.close()
-    this.#owner.ended(new Error(why))
+    this.#listener.onEnd(new Error(why))
   }
 
   #explain({ code, message }: NodeJS.ErrnoException): string {

@@ -1,17 +1,17 @@
 import type { Mirror } from '../../http/live/mirror.js'
 import { sampleFields, type ActivityEntry, type Tables } from '../../http/live/protocol.js'
 import { shortAge } from '../common/output.js'
-import { clean, table, type Line, type Look, type Span } from './style.js'
+import { sanitizeText, table, type Line, type TextStyle, type Span } from './style.js'
 
 /** Content of the screen. */
-export interface Scene {
+export interface ScreenState {
   readonly mirror: Mirror
   /** Events, the oldest first; undefined: not shown. */
   readonly activity: readonly ActivityEntry[] | undefined
   /** Text at the end of the first line. */
   readonly note: Span
   /** Number of peers above the visible part. */
-  readonly scrolled: number
+  readonly scrollOffset: number
 }
 
 /** Shares of the rows below the head: at least for peers, at most for problems, services and apps. */
@@ -19,20 +19,20 @@ const problemsShare = 0.3
 const peersShare = 0.4
 const servicesShare = 0.25
 const appsShare = 0.15
-const suspicionsMax = 3
+const maxSuspicionRows = 3
 /** Rows of the smallest section: a blank line, the titles, one row, and the number of hidden rows. */
-const sectionMin = 4
-const entriesMin = 4
+const minSectionRows = 4
+const minActivityRows = 4
 
 /** Returns the lines of a screen. With Infinity rows, nothing is hidden. */
-export function compose(scene: Scene, rows: number): Line[] {
-  const { mirror, activity, scrolled } = scene
-  const head = headOf(scene)
-  const peers = peersOf(mirror)
-  const services = servicesOf(mirror)
-  const apps = appsOf(mirror)
-  const rumours = suspicionsOf(mirror)
-  const problems = problemsOf(mirror)
+export function renderScreen(scene: ScreenState, rows: number): Line[] {
+  const { mirror, activity, scrollOffset } = scene
+  const head = renderHeader(scene)
+  const peers = renderPeers(mirror)
+  const services = renderServices(mirror)
+  const apps = renderApps(mirror)
+  const rumours = renderSuspicions(mirror)
+  const problems = renderProblems(mirror)
   if (rows === Infinity) return [...head, ...[problems, peers, services, apps, rumours].flatMap(section)]
   let left = rows - head.length
   const take = (lines: readonly Line[], max: number, from = 0): Line[] => {
@@ -40,16 +40,16 @@ export function compose(scene: Scene, rows: number): Line[] {
     left -= taken.length
     return taken
   }
-  const reserved = activity === undefined ? 0 : entriesMin + 1
-  const urgent = take(section(problems), Math.max(sectionMin, Math.floor((left - reserved) * problemsShare)))
+  const reserved = activity === undefined ? 0 : minActivityRows + 1
+  const urgent = take(section(problems), Math.max(minSectionRows, Math.floor((left - reserved) * problemsShare)))
   const room = left - reserved
   const after = [
-    take(section(services), Math.max(sectionMin, Math.floor(room * servicesShare))),
-    take(section(apps), Math.max(sectionMin, Math.floor(room * appsShare))),
-    take(section(rumours), suspicionsMax + 2),
+    take(section(services), Math.max(minSectionRows, Math.floor(room * servicesShare))),
+    take(section(apps), Math.max(minSectionRows, Math.floor(room * appsShare))),
+    take(section(rumours), maxSuspicionRows + 2),
   ]
-  const first = take(section(peers), Math.max(left - reserved, Math.floor(room * peersShare)), scrolled)
-  const last = activity === undefined ? [] : eventsOf(activity, left)
+  const first = take(section(peers), Math.max(left - reserved, Math.floor(room * peersShare)), scrollOffset)
+  const last = activity === undefined ? [] : renderActivity(activity, left)
   return [...head, ...urgent, ...first, ...after.flat(), ...last].slice(0, rows)
 }
 
@@ -59,7 +59,7 @@ function section(lines: readonly Line[]): Line[] {
 
 /** Shortens a section to `max` lines. It shows the rows from `from` on, and the number of hidden ones. */
 function clip(lines: readonly Line[], max: number, from: number): Line[] {
-  if (max < sectionMin) return []
+  if (max < minSectionRows) return []
   const [blank = [], titles = [], ...rows] = lines
   if (lines.length === 0 || lines.length <= max) return [...lines]
   const shown = max - 3
@@ -70,37 +70,41 @@ function clip(lines: readonly Line[], max: number, from: number): Line[] {
 
 // ---- the head
 
-function headOf({ mirror, note }: Scene): Line[] {
+function renderHeader({ mirror, note }: ScreenState): Line[] {
   const { self, peers, history } = mirror
   const states = [...peers.values()].map(({ state }) => state)
   const count = (state: string): number => states.filter((each) => each === state).length
   const keys = [...peers.values()].reduce((sum, row) => sum + (row.keys ?? 0), 0)
   const bytes = [...peers.values()].reduce((sum, row) => sum + row.bytes, 0)
-  const phiMax = Math.max(0, ...[...peers.values()].map(({ phi }) => phi ?? 0))
+  const maxPhi = Math.max(0, ...[...peers.values()].map(({ phi }) => phi ?? 0))
   const sample = (field: (typeof sampleFields)[number]): number | null | undefined =>
     history.at(-1)?.[sampleFields.indexOf(field)]
-  const rate = (field: (typeof sampleFields)[number]): string => `${bytesOf(sample(field) ?? 0)}/s`
-  const lag = (field: (typeof sampleFields)[number]): string => msOf(sample(field) ?? null)
-  const counted = (state: string, look: Look): Span => ({
+  const rate = (field: (typeof sampleFields)[number]): string => `${formatBytes(sample(field) ?? 0)}/s`
+  const lag = (field: (typeof sampleFields)[number]): string => formatMs(sample(field) ?? null)
+  const counted = (state: string, look: TextStyle): Span => ({
     text: `  ${count(state)} ${state}`,
     look: count(state) > 0 ? look : 'dim',
   })
   return [
-    [{ text: clean(self?.name ?? ''), look: 'title' }, { text: `  of cluster ${clean(self?.cluster ?? '')}  ` }, note],
+    [
+      { text: sanitizeText(self?.name ?? ''), look: 'title' },
+      { text: `  of cluster ${sanitizeText(self?.cluster ?? '')}  ` },
+      note,
+    ],
     [
       { text: 'peers', look: 'dim' },
       counted('alive', 'good'),
       counted('suspect', 'warn'),
       counted('dead', 'bad'),
       counted('left', 'usual'),
-      { text: `   phi at most ${phiMax.toFixed(1)}`, look: phiMax >= 4 ? 'warn' : 'usual' },
-      { text: `   ${keys} keys, ${bytesOf(bytes)}` },
+      { text: `   phi at most ${maxPhi.toFixed(1)}`, look: maxPhi >= 4 ? 'warn' : 'usual' },
+      { text: `   ${keys} keys, ${formatBytes(bytes)}` },
     ],
     [
       { text: 'sends', look: 'dim' },
       { text: `  news ${rate('news')}  repair ${rate('repair')}  liveness ${rate('liveness')}  calls ${rate('work')}` },
       { text: `  ${sample('messages') ?? 0} messages/s  ` },
-      { text: sparkline(history.map((each) => totalOf(each))), look: 'good' },
+      { text: sparkline(history.map((each) => totalBytesSent(each))), look: 'good' },
     ],
     [
       { text: 'hears', look: 'dim' },
@@ -109,56 +113,56 @@ function headOf({ mirror, note }: Scene): Line[] {
   ]
 }
 
-function totalOf(sample: readonly (number | null)[]): number {
+function totalBytesSent(sample: readonly (number | null)[]): number {
   const fields = ['news', 'repair', 'liveness', 'work'] as const
   return fields.reduce((sum, field) => sum + (sample[sampleFields.indexOf(field)] ?? 0), 0)
 }
 
 const bars = '▁▂▃▄▅▆▇█'
-const barsMax = 30
+const maxBars = 30
 
 /** Draws the last values as bars, scaled to the highest one. */
 function sparkline(values: readonly number[]): string {
-  const last = values.slice(-barsMax)
+  const last = values.slice(-maxBars)
   const max = Math.max(1, ...last)
   return last.map((value) => bars[Math.round((value / max) * (bars.length - 1))] ?? '').join('')
 }
 
 // ---- the tables
 
-const looks: Readonly<Record<Tables['peers']['state'], Look>> = {
+const stateStyles: Readonly<Record<Tables['peers']['state'], TextStyle>> = {
   alive: 'good',
   suspect: 'warn',
   dead: 'bad',
   left: 'dim',
 }
 /** Peers with problems come first. */
-const ranks: Readonly<Record<Tables['peers']['state'], number>> = { suspect: 0, dead: 1, alive: 2, left: 3 }
+const stateOrder: Readonly<Record<Tables['peers']['state'], number>> = { suspect: 0, dead: 1, alive: 2, left: 3 }
 
-function peersOf({ peers, workers, at, self }: Mirror): Line[] {
+function renderPeers({ peers, workers, at, self }: Mirror): Line[] {
   const calls = new Map<string, number>()
   const loads = new Map<string, { load: string; inflight: number }>()
   for (const { peer, calls: rate, load, inflight } of workers.values()) {
     calls.set(peer, (calls.get(peer) ?? 0) + (rate ?? 0))
     loads.set(peer, { load, inflight })
   }
-  const sorted = [...peers.values()].sort((a, b) => ranks[a.state] - ranks[b.state] || compare(a.key, b.key))
+  const sorted = [...peers.values()].sort((a, b) => stateOrder[a.state] - stateOrder[b.state] || compare(a.key, b.key))
   const rows = sorted.map(({ key, state, since, phi, keys, bytes, metadata }) => {
     const served = loads.get(key)
     return [
-      { text: `${clean(key)}${key === self?.name ? ' *' : ''}` },
-      { text: state, look: looks[state] },
+      { text: `${sanitizeText(key)}${key === self?.name ? ' *' : ''}` },
+      { text: state, look: stateStyles[state] },
       { text: shortAge(at - since) },
       {
         text: phi === null ? '' : phi.toFixed(1),
         look: phi !== null && phi >= 4 ? ('warn' as const) : ('usual' as const),
       },
       { text: keys === null ? '' : String(keys) },
-      { text: bytesOf(bytes) },
-      { text: served === undefined ? '' : clean(served.load) },
+      { text: formatBytes(bytes) },
+      { text: served === undefined ? '' : sanitizeText(served.load) },
       { text: served === undefined ? '' : String(served.inflight) },
-      { text: served === undefined ? '' : rateOf(calls.get(key) ?? 0) },
-      { text: clean(metadata), look: 'dim' as const },
+      { text: served === undefined ? '' : formatRate(calls.get(key) ?? 0) },
+      { text: sanitizeText(metadata), look: 'dim' as const },
     ]
   })
   return table(
@@ -179,42 +183,42 @@ function peersOf({ peers, workers, at, self }: Mirror): Line[] {
 }
 
 /** The remedy has a line of its own, because the screen cuts long ones. */
-function problemsOf({ problems }: Mirror): Line[] {
+function renderProblems({ problems }: Mirror): Line[] {
   if (problems.size === 0) return []
   return [
     [{ text: 'PROBLEMS', look: 'dim' }],
     ...[...problems.values()].flatMap(({ peer, cause, remedy }): Line[] => [
-      [{ text: `${clean(peer)}  ` }, { text: clean(cause), look: 'warn' }],
-      [{ text: `  ${clean(remedy)}`, look: 'dim' }],
+      [{ text: `${sanitizeText(peer)}  ` }, { text: sanitizeText(cause), look: 'warn' }],
+      [{ text: `  ${sanitizeText(remedy)}`, look: 'dim' }],
     ]),
   ]
 }
 
 /** Services with the sums of their workers' figures. */
-function servicesOf({ workers }: Mirror): Line[] {
-  const services = byService(workers.values())
+function renderServices({ workers }: Mirror): Line[] {
+  const services = groupByService(workers.values())
   if (services.size === 0) return []
   const rows = [...services]
     .sort(([a], [b]) => compare(a, b))
     .map(([service, of]) => {
       const sum = (field: 'running' | 'waiting' | 'concurrency' | 'calls' | 'errors' | 'refused'): number =>
         of.reduce((total, row) => total + (row[field] ?? 0), 0)
-      const most = (field: 'p50' | 'p99'): string => {
+      const worst = (field: 'p50' | 'p99'): string => {
         const known = of.flatMap((row) => row[field] ?? [])
-        return known.length === 0 ? '' : msOf(Math.max(...known))
+        return known.length === 0 ? '' : formatMs(Math.max(...known))
       }
       const [errors, refused] = [sum('errors'), sum('refused')]
       return [
-        { text: clean(service) },
+        { text: sanitizeText(service) },
         { text: String(of.length) },
         { text: String(sum('running')) },
         { text: String(sum('waiting')), look: sum('waiting') > 0 ? ('warn' as const) : ('usual' as const) },
         { text: String(sum('concurrency')) },
-        { text: rateOf(sum('calls')) },
-        { text: rateOf(errors), look: errors > 0 ? ('bad' as const) : ('usual' as const) },
-        { text: rateOf(refused), look: refused > 0 ? ('warn' as const) : ('usual' as const) },
-        { text: most('p50') },
-        { text: most('p99') },
+        { text: formatRate(sum('calls')) },
+        { text: formatRate(errors), look: errors > 0 ? ('bad' as const) : ('usual' as const) },
+        { text: formatRate(refused), look: refused > 0 ? ('warn' as const) : ('usual' as const) },
+        { text: worst('p50') },
+        { text: worst('p99') },
       ]
     })
   const right = (title: string) => ({ title, align: 'right' as const })
@@ -227,7 +231,7 @@ function servicesOf({ workers }: Mirror): Line[] {
   )
 }
 
-function byService(rows: Iterable<Tables['workers']>): Map<string, Tables['workers'][]> {
+function groupByService(rows: Iterable<Tables['workers']>): Map<string, Tables['workers'][]> {
   const found = new Map<string, Tables['workers'][]>()
   for (const row of rows) {
     const known = found.get(row.service)
@@ -237,52 +241,57 @@ function byService(rows: Iterable<Tables['workers']>): Map<string, Tables['worke
   return found
 }
 
-const appLooks: Readonly<Record<string, Look>> = { running: 'good', waiting: 'warn', failed: 'bad' }
+const appStyles: Readonly<Record<string, TextStyle>> = { running: 'good', waiting: 'warn', failed: 'bad' }
 
-function appsOf({ apps }: Mirror): Line[] {
+function renderApps({ apps }: Mirror): Line[] {
   if (apps.size === 0) return []
   const rank = (state: string): number => (state === 'failed' ? 0 : state === 'waiting' ? 1 : 2)
   const sorted = [...apps.values()].sort((a, b) => rank(a.state) - rank(b.state) || compare(a.key, b.key))
   return table(
     [{ title: 'APP' }, { title: 'PEER' }, { title: 'STATE' }, { title: '' }],
     sorted.map((row) => [
-      { text: clean(row.app) },
-      { text: clean(row.peer) },
-      { text: clean(row.state), look: appLooks[row.state] ?? 'usual' },
-      { text: clean(row.error), look: 'bad' },
+      { text: sanitizeText(row.app) },
+      { text: sanitizeText(row.peer) },
+      { text: sanitizeText(row.state), look: appStyles[row.state] ?? 'usual' },
+      { text: sanitizeText(row.error), look: 'bad' },
     ]),
   )
 }
 
-function suspicionsOf({ rumours, at }: Mirror): Line[] {
+function renderSuspicions({ rumours, at }: Mirror): Line[] {
   const standing = [...rumours.values()].filter(({ stands, verdict }) => stands && verdict !== 'alive')
   if (standing.length === 0) return []
   return table(
     [{ title: 'WHO' }, { title: 'SAYS' }, { title: 'OF' }, { title: 'AGO', align: 'right' }],
     standing.map((row) => [
-      { text: clean(row.by) },
+      { text: sanitizeText(row.by) },
       { text: row.verdict, look: row.verdict === 'dead' ? 'bad' : 'warn' },
-      { text: clean(row.about) },
+      { text: sanitizeText(row.about) },
       { text: shortAge(at - row.at) },
     ]),
   )
 }
 
-const activityLooks: Readonly<Record<string, Look>> = { peer: 'title', rumour: 'warn', rejected: 'bad', missed: 'bad' }
+const activityStyles: Readonly<Record<string, TextStyle>> = {
+  peer: 'title',
+  rumour: 'warn',
+  rejected: 'bad',
+  missed: 'bad',
+}
 
 /** The latest events, the last one at the bottom. */
-function eventsOf(activity: readonly ActivityEntry[], rows: number): Line[] {
+function renderActivity(activity: readonly ActivityEntry[], rows: number): Line[] {
   if (rows < 2) return []
   const last = activity.slice(-Math.max(0, rows - 2))
   return [
     [],
     [{ text: 'HAPPENS', look: 'dim' }],
     ...last.map(({ at, kind, peer, name, text }) => [
-      { text: `${timeOf(at)}  `, look: 'dim' as const },
-      { text: `${kind.padEnd(8)}  `, look: activityLooks[kind] ?? 'usual' },
-      { text: `${clean(peer)}  ` },
-      { text: clean(name), look: 'title' as const },
-      { text: `  ${clean(text)}` },
+      { text: `${formatTime(at)}  `, look: 'dim' as const },
+      { text: `${kind.padEnd(8)}  `, look: activityStyles[kind] ?? 'usual' },
+      { text: `${sanitizeText(peer)}  ` },
+      { text: sanitizeText(name), look: 'title' as const },
+      { text: `  ${sanitizeText(text)}` },
     ]),
   ]
 }
@@ -290,7 +299,7 @@ function eventsOf(activity: readonly ActivityEntry[], rows: number): Line[] {
 // ---- numbers
 
 /** Formats a number of bytes: `812 B`, `1.2 kB`. */
-export function bytesOf(bytes: number): string {
+export function formatBytes(bytes: number): string {
   const units = ['B', 'kB', 'MB', 'GB', 'TB']
   let value = bytes
   let unit = 0
@@ -298,17 +307,17 @@ export function bytesOf(bytes: number): string {
   return `${unit === 0 ? Math.round(value) : value.toFixed(value < 99.95 ? 1 : 0)} ${units[unit]}`
 }
 
-function msOf(ms: number | null): string {
+function formatMs(ms: number | null): string {
   if (ms === null) return '-'
   if (ms >= 999.5) return `${(ms / 1_000).toFixed(1)} s`
   return `${ms >= 10 ? Math.round(ms) : ms.toFixed(1)} ms`
 }
 
-function rateOf(rate: number): string {
+function formatRate(rate: number): string {
   return rate >= 100 || rate === 0 ? String(Math.round(rate)) : rate.toFixed(1)
 }
 
-function timeOf(at: number): string {
+function formatTime(at: number): string {
   return new Date(at).toTimeString().slice(0, 8)
 }
 

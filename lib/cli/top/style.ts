@@ -1,12 +1,12 @@
 // `string-width` builds on this table, but also on `Intl.Segmenter`, which crashes Node.js builds with small ICU.
 import { eastAsianWidth } from 'get-east-asian-width'
-import { plain } from '../common/output.js'
+import { sanitize } from '../common/output.js'
 
 /** Style of a text on a terminal with colours. */
-export type Look = 'title' | 'info' | 'good' | 'warn' | 'bad' | 'dim' | 'usual'
+export type TextStyle = 'title' | 'info' | 'good' | 'warn' | 'bad' | 'dim' | 'usual'
 
 /** Terminal codes; see ECMA-48, SGR. */
-const codes: Readonly<Record<Look, string>> = {
+const sgrCodes: Readonly<Record<TextStyle, string>> = {
   title: '1',
   info: '36',
   good: '32',
@@ -19,43 +19,43 @@ const codes: Readonly<Record<Look, string>> = {
 /** A text with its style. */
 export interface Span {
   readonly text: string
-  readonly look?: Look
+  readonly look?: TextStyle
 }
 
 /** A line of a screen. */
 export type Line = readonly Span[]
 
 /** Characters that are invisible or change the direction of text. They could make two names look equal. */
-const misleading = /[\p{Cf}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}]/gu
+const misleadingCharacters = /[\p{Cf}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}]/gu
 /** Characters with a width of zero in most terminals. */
-const narrow = /\p{Mn}|\p{Me}/u
+const zeroWidth = /\p{Mn}|\p{Me}/u
 
 /** Removes control and misleading characters from a text of another peer. */
-export function clean(text: string): string {
-  return plain(text.replaceAll(misleading, ''))
+export function sanitizeText(text: string): string {
+  return sanitize(text.replaceAll(misleadingCharacters, ''))
 }
 
 /** Returns the width of a text in columns. */
 export function widthOf(text: string): number {
   let width = 0
-  for (const character of text) width += columnsOf(character)
+  for (const character of text) width += characterWidth(character)
   return width
 }
 
-function columnsOf(character: string): number {
+function characterWidth(character: string): number {
   if (character.charCodeAt(0) < 0x300) return 1
-  if (narrow.test(character)) return 0
+  if (zeroWidth.test(character)) return 0
   return eastAsianWidth(character.codePointAt(0) ?? 0)
 }
 
 /** Cuts or pads a text to a width. */
-export function fit(text: string, width: number, align: 'left' | 'right' = 'left'): string {
+export function fitToWidth(text: string, width: number, align: 'left' | 'right' = 'left'): string {
   const missing = width - widthOf(text)
   if (missing >= 0) return align === 'left' ? text + ' '.repeat(missing) : ' '.repeat(missing) + text
   let cut = ''
   let used = 1
   for (const character of text) {
-    used += columnsOf(character)
+    used += characterWidth(character)
     if (used > width) break
     cut += character
   }
@@ -63,13 +63,13 @@ export function fit(text: string, width: number, align: 'left' | 'right' = 'left
 }
 
 /** Formats a line for a terminal with this number of columns. */
-export function draw(line: Line, columns: number, hasColours: boolean): string {
+export function renderLine(line: Line, columns: number, hasColours: boolean): string {
   let drawn = ''
   let left = columns
   for (const { text, look = 'usual' } of line) {
     const width = widthOf(text)
-    const shown = width <= left ? text : fit(text, left)
-    const code = codes[look]
+    const shown = width <= left ? text : fitToWidth(text, left)
+    const code = sgrCodes[look]
     drawn += hasColours && code !== '' && shown !== '' ? `\u001b[${code}m${shown}\u001b[0m` : shown
     left -= Math.min(width, left)
   }
@@ -90,7 +90,7 @@ export function table(columns: readonly Column[], rows: readonly (readonly Span[
   return lines.map((line) =>
     columns.map(({ align }, i) => {
       const { text = '', look = 'usual' } = line[i] ?? {}
-      return { text: `${fit(text, widths[i] ?? 0, align)}  `, look }
+      return { text: `${fitToWidth(text, widths[i] ?? 0, align)}  `, look }
     }),
   )
 }

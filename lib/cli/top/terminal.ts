@@ -1,13 +1,13 @@
 import type { ReadStream, WriteStream } from 'node:tty'
-import { draw, type Line } from './style.js'
+import { renderLine, type Line } from './style.js'
 
 const escape = '\u001b['
 /** Selects the alternate screen, hides the cursor, and disables line wrapping. */
-const enter = `${escape}?1049h${escape}?25l${escape}?7l`
-const leave = `${escape}?7h${escape}?25h${escape}?1049l`
+const enterFullScreen = `${escape}?1049h${escape}?25l${escape}?7l`
+const leaveFullScreen = `${escape}?7h${escape}?25h${escape}?1049l`
 
 /** Meaning of the characters and sequences that a terminal sends for keys. */
-const keys: Readonly<Record<string, Key>> = {
+const keyBindings: Readonly<Record<string, KeyAction>> = {
   q: 'quit',
   Q: 'quit',
   '\u0003': 'quit',
@@ -28,10 +28,10 @@ const keys: Readonly<Record<string, Key>> = {
 }
 
 /** A character, or the escape sequence of a key. */
-const onePressed = /\u001b(?:\[[\d;]*|O)[A-Za-z~]|[^]/gu
+const keyPressPattern = /\u001b(?:\[[\d;]*|O)[A-Za-z~]|[^]/gu
 
 /** A command that a key stands for. */
-export type Key = 'quit' | 'pause' | 'down' | 'up' | 'pageDown' | 'pageUp' | 'top'
+export type KeyAction = 'quit' | 'pause' | 'down' | 'up' | 'pageDown' | 'pageUp' | 'top'
 
 /** Full-screen output on a terminal from `open` to `close`. Also restores the terminal when the process exits. */
 export class Terminal {
@@ -40,15 +40,15 @@ export class Terminal {
   readonly #hasColours: boolean
   #isOpen = false
   /** Lines to draw when the terminal has accepted the previous ones. */
-  #next: readonly Line[] | undefined
+  #pendingLines: readonly Line[] | undefined
   #isBusy = false
-  readonly #key: (key: Key) => void
-  readonly #resized: () => void
+  readonly #onKey: (key: KeyAction) => void
+  readonly #onResize: () => void
   readonly #onData = (data: Buffer): void => {
     // one chunk can contain several keys
-    for (const [pressed] of data.toString().matchAll(onePressed)) {
-      const meant = keys[pressed]
-      if (meant !== undefined && this.#isOpen) this.#key(meant)
+    for (const [pressed] of data.toString().matchAll(keyPressPattern)) {
+      const action = keyBindings[pressed]
+      if (action !== undefined && this.#isOpen) this.#onKey(action)
     }
   }
   readonly #restore = (): void => this.close()
@@ -57,13 +57,13 @@ export class Terminal {
     input: ReadStream,
     output: WriteStream,
     hasColours: boolean,
-    { key, resized }: { key: (key: Key) => void; resized: () => void },
+    { key, resized }: { key: (key: KeyAction) => void; resized: () => void },
   ) {
     this.#input = input
     this.#output = output
     this.#hasColours = hasColours
-    this.#key = key
-    this.#resized = resized
+    this.#onKey = key
+    this.#onResize = resized
   }
 
   get rows(): number {
@@ -74,8 +74,8 @@ export class Terminal {
     this.#isOpen = true
     // restores the terminal even after an uncaught error
     process.once('exit', this.#restore)
-    this.#output.on('resize', this.#resized)
-    this.#output.write(enter)
+    this.#output.on('resize', this.#onResize)
+    this.#output.write(enterFullScreen)
     if (this.#input.isTTY) this.#input.setRawMode(true)
     this.#input.on('data', this.#onData).resume()
   }
@@ -84,29 +84,29 @@ export class Terminal {
     if (!this.#isOpen) return
     this.#isOpen = false
     process.off('exit', this.#restore)
-    this.#output.off('resize', this.#resized)
+    this.#output.off('resize', this.#onResize)
     this.#input.off('data', this.#onData).pause()
     if (this.#input.isTTY) this.#input.setRawMode(false)
-    this.#output.write(leave)
+    this.#output.write(leaveFullScreen)
   }
 
   /** Replaces the content of the screen. A slow terminal skips all but the latest content. */
   show(lines: readonly Line[]): void {
     if (!this.#isOpen) return
     if (this.#isBusy) {
-      this.#next = lines
+      this.#pendingLines = lines
       return
     }
     const { columns, rows } = this.#output
-    const drawn = lines.slice(0, rows).map((line) => `${draw(line, columns, this.#hasColours)}${escape}K`)
+    const drawn = lines.slice(0, rows).map((line) => `${renderLine(line, columns, this.#hasColours)}${escape}K`)
     this.#isBusy = !this.#output.write(`${escape}H${drawn.join('\r\n')}${escape}J`)
-    if (this.#isBusy) this.#output.once('drain', () => this.#drained())
+    if (this.#isBusy) this.#output.once('drain', () => this.#onDrain())
   }
 
-  #drained(): void {
+  #onDrain(): void {
     this.#isBusy = false
-    const lines = this.#next
-    this.#next = undefined
+    const lines = this.#pendingLines
+    this.#pendingLines = undefined
     if (lines !== undefined) this.show(lines)
   }
 }

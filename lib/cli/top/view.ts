@@ -1,43 +1,43 @@
 import { Mirror } from '../../http/live/mirror.js'
 import type { ActivityEntry, LiveMessage } from '../../http/live/protocol.js'
 import type { PeerAddress } from '../common/arguments.js'
-import type { AskOptions } from '../common/ask.js'
+import type { PeerCommandOptions } from '../common/ask.js'
 import { print, printJSON } from '../common/output.js'
-import { Feed } from './feed.js'
-import { compose } from './screen.js'
-import { draw, type Span } from './style.js'
-import { type Key, Terminal } from './terminal.js'
+import { FeedConnection } from './feed.js'
+import { renderScreen } from './screen.js'
+import { renderLine, type Span } from './style.js'
+import { type KeyAction, Terminal } from './terminal.js'
 
 /** Number of events that are kept for display. */
-const entriesMax = 500
+const maxEntries = 500
 /** Pause before a reconnection. */
-const retryMs = 1_000
+const reconnectDelayMs = 1_000
 /** The screen is redrawn this often, because displayed ages change without a message. */
-const redrawMs = 1_000
+const redrawIntervalMs = 1_000
 /** Line length without a terminal. */
-const columnsMax = 10_000
+const maxColumns = 10_000
 
 /** Prints the state of a cluster once. */
-export async function showOnce(address: PeerAddress, options: AskOptions): Promise<void> {
+export async function showOnce(address: PeerAddress, options: PeerCommandOptions): Promise<void> {
   const mirror = await new Promise<Mirror>((resolve, reject) => {
-    const feed = new Feed(address, options, {
+    const feed = new FeedConnection(address, options, {
       message: (message) => {
         const seen = new Mirror()
         seen.apply(message)
         feed.close()
         resolve(seen)
       },
-      ended: reject,
+      onEnd: reject,
     })
   })
-  if (options.json) return printJSON(asJSON(mirror))
+  if (options.json) return printJSON(toSnapshotJSON(mirror))
   const hasColours = process.stdout.isTTY && !process.env['NO_COLOR']
-  const scene = { mirror, activity: undefined, note: { text: '' }, scrolled: 0 }
-  const columns = process.stdout.isTTY ? process.stdout.columns : columnsMax
-  for (const line of compose(scene, Infinity)) print(draw(line, columns, hasColours))
+  const scene = { mirror, activity: undefined, note: { text: '' }, scrollOffset: 0 }
+  const columns = process.stdout.isTTY ? process.stdout.columns : maxColumns
+  for (const line of renderScreen(scene, Infinity)) print(renderLine(line, columns, hasColours))
 }
 
-function asJSON({ at, self, peers, rumours, workers, apps, history, problems }: Mirror): object {
+function toSnapshotJSON({ at, self, peers, rumours, workers, apps, history, problems }: Mirror): object {
   const rows = (of: ReadonlyMap<string, object>): object[] => [...of.values()]
   const tables = { peers: rows(peers), rumours: rows(rumours), workers: rows(workers), apps: rows(apps) }
   return { at, self, ...tables, problems: rows(problems), history }
@@ -46,20 +46,20 @@ function asJSON({ at, self, peers, rumours, workers, apps, history, problems }: 
 /** Shows the state of a cluster on a terminal, as it changes. */
 export class LiveView {
   readonly #address: PeerAddress
-  readonly #options: AskOptions
+  readonly #options: PeerCommandOptions
   readonly #terminal: Terminal
   readonly #mirror = new Mirror()
   #activity: ActivityEntry[] = []
-  #feed: Feed | undefined
+  #feed: FeedConnection | undefined
   #note: Span = { text: 'connecting', look: 'warn' }
   #isPaused = false
-  #scrolled = 0
-  #retry: NodeJS.Timeout | undefined
+  #scrollOffset = 0
+  #reconnectTimer: NodeJS.Timeout | undefined
   #end: (error?: Error) => void = () => undefined
 
   constructor(
     address: PeerAddress,
-    options: AskOptions,
+    options: PeerCommandOptions,
     hasColours: boolean,
     input: NodeJS.ReadStream,
     output: NodeJS.WriteStream,
@@ -67,7 +67,7 @@ export class LiveView {
     this.#address = address
     this.#options = options
     this.#terminal = new Terminal(input, output, hasColours, {
-      key: (key) => this.#pressed(key),
+      key: (key) => this.#handleKey(key),
       resized: () => this.#draw(),
     })
   }
@@ -81,53 +81,53 @@ export class LiveView {
     interrupted.addEventListener('abort', quit)
     process.once('SIGHUP', quit)
     this.#connect()
-    const timer = setInterval(() => this.#isPaused || this.#draw(), redrawMs)
+    const timer = setInterval(() => this.#isPaused || this.#draw(), redrawIntervalMs)
     try {
       await ended
     } finally {
       clearInterval(timer)
-      clearTimeout(this.#retry)
+      clearTimeout(this.#reconnectTimer)
       this.#feed?.close()
       this.#terminal.close()
     }
   }
 
   #connect(): void {
-    this.#feed = new Feed(this.#address, this.#options, {
-      message: (message) => this.#take(message),
-      ended: (error) => this.#lost(error),
+    this.#feed = new FeedConnection(this.#address, this.#options, {
+      message: (message) => this.#handleMessage(message),
+      onEnd: (error) => this.#handleDisconnect(error),
     })
   }
 
-  #take(message: LiveMessage): void {
+  #handleMessage(message: LiveMessage): void {
     const isFirst = this.#mirror.self === undefined
     this.#mirror.apply(message)
     if (message.type === 'snapshot') this.#note = { text: 'live', look: 'good' }
-    else this.#activity = [...this.#activity, ...(message.stream ?? [])].slice(-entriesMax)
+    else this.#activity = [...this.#activity, ...(message.stream ?? [])].slice(-maxEntries)
     // an error of the first connection is printed on the normal screen
     if (isFirst) this.#terminal.open()
     if (!this.#isPaused) this.#draw()
   }
 
-  #lost(error: Error): void {
+  #handleDisconnect(error: Error): void {
     if (this.#mirror.self === undefined) return this.#end(error)
     this.#note = { text: `connection lost: ${error.message}; retrying`, look: 'bad' }
     this.#draw()
-    this.#retry = setTimeout(() => this.#connect(), retryMs)
+    this.#reconnectTimer = setTimeout(() => this.#connect(), reconnectDelayMs)
   }
 
-  #pressed(key: Key): void {
+  #handleKey(key: KeyAction): void {
     const page = Math.max(1, Math.floor(this.#terminal.rows / 3))
     const steps = { up: -1, down: 1, pageUp: -page, pageDown: page, top: -Infinity }
     if (key === 'quit') return this.#end()
     if (key === 'pause') this.#isPaused = !this.#isPaused
-    else this.#scrolled = Math.max(0, Math.min(this.#mirror.peers.size - 1, this.#scrolled + steps[key]))
+    else this.#scrollOffset = Math.max(0, Math.min(this.#mirror.peers.size - 1, this.#scrollOffset + steps[key]))
     this.#draw()
   }
 
   #draw(): void {
     const note: Span = this.#isPaused ? { text: 'paused; press space to continue', look: 'warn' } : this.#note
-    const scene = { mirror: this.#mirror, activity: this.#activity, note, scrolled: this.#scrolled }
-    this.#terminal.show(compose(scene, this.#terminal.rows))
+    const scene = { mirror: this.#mirror, activity: this.#activity, note, scrollOffset: this.#scrollOffset }
+    this.#terminal.show(renderScreen(scene, this.#terminal.rows))
   }
 }

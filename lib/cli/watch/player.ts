@@ -1,11 +1,11 @@
 import type { Film } from '../../../simulation/watch/film.js'
-import { Pace, playMs } from '../../../simulation/watch/pace.js'
-import { draw, type Line } from '../top/style.js'
+import { PlaybackTiming, playbackMs } from '../../../simulation/watch/pace.js'
+import { renderLine, type Line } from '../top/style.js'
 import { Terminal } from '../top/terminal.js'
-import { compose, headingOf } from './screen.js'
+import { renderFrame, renderHeading } from './screen.js'
 
 /** Interval between two frames on a terminal. */
-const frameMs = 50
+const frameIntervalMs = 50
 /** Number and size of the frames without a terminal. */
 const printedFrames = 4
 const printedSize = { columns: 80, rows: 40 }
@@ -19,20 +19,20 @@ export async function play(film: Film, input: NodeJS.ReadStream, output: NodeJS.
   const hasColours = isTerminal && !process.env['NO_COLOR']
   if (isTerminal) await animate(film, input, output, hasColours)
   const columns = isTerminal ? output.columns : printedSize.columns
-  for (const line of stills(film, isTerminal ? 1 : printedFrames, columns)) {
-    output.write(`${draw(line, columns, hasColours)}\n`)
+  for (const line of renderStillFrames(film, isTerminal ? 1 : printedFrames, columns)) {
+    output.write(`${renderLine(line, columns, hasColours)}\n`)
   }
 }
 
 /** Frames up to the end of the film. Each has the captions since the one before it. */
-function stills(film: Film, count: number, columns: number): Line[] {
-  const lines = headingOf(film)
+function renderStillFrames(film: Film, count: number, columns: number): Line[] {
+  const lines = renderHeading(film)
   let firstCaption = 0
   for (let frame = 1; frame <= count; frame++) {
     const caption = Math.ceil((frame * film.captions.length) / count) - 1
     if (caption < firstCaption) continue
     const atMs = film.captions[caption]?.atMs ?? 0
-    lines.push(...compose({ film, atMs, caption, firstCaption, columns, rows: printedSize.rows }))
+    lines.push(...renderFrame({ film, atMs, caption, firstCaption, columns, rows: printedSize.rows }))
     firstCaption = caption + 1
   }
   return [...lines, []]
@@ -45,19 +45,19 @@ async function animate(
   output: NodeJS.WriteStream,
   hasColours: boolean,
 ): Promise<void> {
-  const pace = new Pace(film)
+  const pace = new PlaybackTiming(film)
   let realMs = 0
   let tickedAt = performance.now()
   let isPaused = false
   let quit = (): void => {}
   const ended = new Promise<void>((resolve) => (quit = resolve))
   const show = (): void => {
-    const heading = headingOf(film)
+    const heading = renderHeading(film)
     const rows = Math.max(1, output.rows - heading.length - 1)
     const [atMs, caption] = [pace.virtualAt(realMs), pace.captionAt(realMs)]
-    const lines = compose({ film, atMs, caption, firstCaption: 0, columns: output.columns, rows })
+    const lines = renderFrame({ film, atMs, caption, firstCaption: 0, columns: output.columns, rows })
     const gap = Array.from({ length: rows - lines.length }, (): Line => [])
-    terminal.show([...heading, ...lines, ...gap, footerOf(realMs, isPaused)])
+    terminal.show([...heading, ...lines, ...gap, renderFooter(realMs, isPaused)])
   }
   const terminal = new Terminal(input, output, hasColours, {
     key: (key) => {
@@ -72,9 +72,9 @@ async function animate(
     tickedAt += elapsedMs
     if (isPaused) return
     realMs += elapsedMs
-    if (realMs > playMs) quit()
+    if (realMs > playbackMs) quit()
     else show()
-  }, frameMs)
+  }, frameIntervalMs)
   for (const signal of signals) process.once(signal, quit)
   try {
     terminal.open()
@@ -87,8 +87,8 @@ async function animate(
   }
 }
 
-function footerOf(realMs: number, isPaused: boolean): Line {
-  const done = Math.round((realMs / playMs) * progressColumns)
+function renderFooter(realMs: number, isPaused: boolean): Line {
+  const done = Math.round((realMs / playbackMs) * progressColumns)
   return [
     { text: ` ${'━'.repeat(done)}`, look: 'info' },
     { text: `${'─'.repeat(progressColumns - done)}  `, look: 'dim' },

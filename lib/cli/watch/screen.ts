@@ -1,8 +1,15 @@
-import { readingOf, statesAt, timeOf, valueAt, type CellState, type Film } from '../../../simulation/watch/film.js'
+import {
+  formatReading,
+  statesAt,
+  formatTime,
+  valueAt,
+  type CellState,
+  type Film,
+} from '../../../simulation/watch/film.js'
 import type { Line, Span } from '../top/style.js'
 
 /** One moment of a film, on a screen of some size. */
-export interface Shot {
+export interface FrameSpec {
   readonly film: Film
   readonly atMs: number
   /** Index of the current caption, and of the first that may be shown above it. */
@@ -13,35 +20,35 @@ export interface Shot {
 }
 
 /** Rows that the grid leaves to the captions. */
-const captionRowsMin = 2
+const minCaptionRows = 2
 /** Cells with the numbers of their peers, in a row. */
-const numberedInRow = 10
+const maxNumberedCellsPerRow = 10
 const timeColumns = 10
 const legendColumns = 26
 const gaugeColumns = 39
 const barColumns = 14
 
 /** The two lines above every frame. */
-export function headingOf({ title, subtitle }: Film): Line[] {
+export function renderHeading({ title, subtitle }: Film): Line[] {
   return [[{ text: ` ${title}`, look: 'title' }], [{ text: ` ${subtitle}`, look: 'dim' }]]
 }
 
 /** Returns the lines of a frame: peers, legend, gauges, and as many captions as fit. */
-export function compose(shot: Shot): Line[] {
-  const { film, atMs, columns, rows } = shot
+export function renderFrame(frame: FrameSpec): Line[] {
+  const { film, atMs, columns, rows } = frame
   const states = statesAt(film, atMs)
-  const key = [...flow(legendOf(film, states), columns), ...flow(gaugesOf(shot), columns), []]
-  const room = rows - key.length - captionRowsMin
-  const grid = gridOf(shot, states, room)
+  const key = [...wrapPieces(renderLegend(film, states), columns), ...wrapPieces(renderGauges(frame), columns), []]
+  const room = rows - key.length - minCaptionRows
+  const grid = renderGrid(frame, states, room)
   const above = grid.length + 2 <= room ? [[], ...grid, [], ...key] : [...grid, ...key]
   // on a tiny screen, the caption matters most
-  return [...above, ...latest(captionsOf(shot), rows - above.length)].slice(-rows)
+  return [...above, ...fitCaptions(renderCaptions(frame), rows - above.length)].slice(-rows)
 }
 
 // ---- the peers
 
 /** The roomiest grid that fits: with numbers, with gaps, dense, or with several peers in each cell. */
-function gridOf({ film, atMs, caption, columns }: Shot, states: readonly CellState[], rows: number): Line[] {
+function renderGrid({ film, atMs, caption, columns }: FrameSpec, states: readonly CellState[], rows: number): Line[] {
   const about = film.captions[caption]?.about ?? []
   const digits = String(states.length - 1).length
   const cellOf = (peer: number): Span => {
@@ -56,26 +63,27 @@ function gridOf({ film, atMs, caption, columns }: Shot, states: readonly CellSta
   }
   const room = Math.max(1, columns - 2)
   const layouts = [
-    { inRow: Math.min(numberedInRow, Math.floor(room / (digits + 5))), draw: numbered },
-    { inRow: Math.min(room >> 1, 40), draw: (peer: number) => [{ text: ' ' }, cellOf(peer)] },
-    { inRow: room, draw: (peer: number, i: number) => [{ text: i === 0 ? ' ' : '' }, cellOf(peer)] },
+    { cellsPerRow: Math.min(maxNumberedCellsPerRow, Math.floor(room / (digits + 5))), draw: numbered },
+    { cellsPerRow: Math.min(room >> 1, 40), draw: (peer: number) => [{ text: ' ' }, cellOf(peer)] },
+    { cellsPerRow: room, draw: (peer: number, i: number) => [{ text: i === 0 ? ' ' : '' }, cellOf(peer)] },
   ]
-  const rowsFor = (inRow: number, every = 1): number =>
-    film.groups.reduce((sum, { length }) => sum + Math.ceil(length / every / inRow) + 1, -1)
-  const { inRow, draw } = layouts.find((layout) => rowsFor(layout.inRow) <= rows) ?? layouts[2]!
-  let every = 1
-  while (rowsFor(inRow, every) > Math.max(rows - Number(every > 1), 2 * film.groups.length - 1)) every++
+  const rowsFor = (cellsPerRow: number, peersPerCell = 1): number =>
+    film.groups.reduce((sum, { length }) => sum + Math.ceil(length / peersPerCell / cellsPerRow) + 1, -1)
+  const { cellsPerRow, draw } = layouts.find((layout) => rowsFor(layout.cellsPerRow) <= rows) ?? layouts[2]!
+  let peersPerCell = 1
+  while (rowsFor(cellsPerRow, peersPerCell) > Math.max(rows - Number(peersPerCell > 1), 2 * film.groups.length - 1))
+    peersPerCell++
   // a cell for several peers shows the rarest of their states
   const counts = new Map(film.states.map((state) => [state, states.filter((each) => each === state).length]))
   const countOf = (peer: number): number => counts.get(states[peer] as CellState) ?? 0
   const blocks = film.groups.map((group) => {
-    const shown = chunks(group, every).map((peers) => peers.reduce((a, b) => (countOf(b) < countOf(a) ? b : a)))
-    return chunks(shown, inRow).map((peers): Line => peers.flatMap(draw))
+    const shown = chunks(group, peersPerCell).map((peers) => peers.reduce((a, b) => (countOf(b) < countOf(a) ? b : a)))
+    return chunks(shown, cellsPerRow).map((peers): Line => peers.flatMap(draw))
   })
   const isCut = atMs < (film.healedMs ?? 0)
   const rule = (isCut ? ' ══ network cut ' : ' ·· healed ').padEnd(Math.min(room, 70), isCut ? '═' : '·')
   const lines = blocks.reduce((above, block) => [...above, [{ text: rule, look: isCut ? 'bad' : 'dim' }], ...block])
-  return every === 1 ? lines : [...lines, [{ text: ` each cell represents ${every} peers`, look: 'dim' }]]
+  return peersPerCell === 1 ? lines : [...lines, [{ text: ` each cell represents ${peersPerCell} peers`, look: 'dim' }]]
 }
 
 function chunks<T>(items: readonly T[], size: number): T[][] {
@@ -83,7 +91,7 @@ function chunks<T>(items: readonly T[], size: number): T[][] {
 }
 
 /** Each state with its number of peers. */
-function legendOf(film: Film, states: readonly CellState[]): Line[] {
+function renderLegend(film: Film, states: readonly CellState[]): Line[] {
   return film.states.map((state) => {
     const count = states.filter((each) => each === state).length
     return [
@@ -93,7 +101,7 @@ function legendOf(film: Film, states: readonly CellState[]): Line[] {
   })
 }
 
-function gaugesOf({ film, atMs }: Shot): Line[] {
+function renderGauges({ film, atMs }: FrameSpec): Line[] {
   return film.gauges.map((gauge) => {
     const value = valueAt(gauge, atMs)
     const filled = Math.floor(Math.min(1, value / gauge.max) * barColumns)
@@ -102,13 +110,13 @@ function gaugesOf({ film, atMs }: Shot): Line[] {
       { text: label },
       { text: '█'.repeat(filled), look: 'info' },
       { text: '░'.repeat(barColumns - filled), look: 'dim' },
-      { text: ` ${readingOf(gauge, value)}`.padEnd(gaugeColumns - label.length - barColumns) },
+      { text: ` ${formatReading(gauge, value)}`.padEnd(gaugeColumns - label.length - barColumns) },
     ]
   })
 }
 
 /** Puts as many pieces on each line as fit. */
-function flow(pieces: readonly Line[], columns: number): Line[] {
+function wrapPieces(pieces: readonly Line[], columns: number): Line[] {
   const lines: Span[][] = []
   let left = 0
   for (const piece of pieces) {
@@ -126,13 +134,13 @@ function flow(pieces: readonly Line[], columns: number): Line[] {
 // ---- the captions
 
 /** Earlier captions keep the time at which they began. The current one has the running time. */
-function captionsOf({ film, atMs, caption, firstCaption, columns }: Shot): Line[][] {
-  return film.captions.slice(firstCaption, caption + 1).map(({ text, atMs: beganMs }, i, { length }) => {
+function renderCaptions({ film, atMs, caption, firstCaption, columns }: FrameSpec): Line[][] {
+  return film.captions.slice(firstCaption, caption + 1).map(({ text, atMs: startMs }, i, { length }) => {
     const isCurrent = i === length - 1
     const look = isCurrent ? 'title' : 'dim'
-    const time = `${timeOf(isCurrent ? atMs : beganMs).padStart(timeColumns - 1)} ${isCurrent ? '>' : ' '}`
+    const time = `${formatTime(isCurrent ? atMs : startMs).padStart(timeColumns - 1)} ${isCurrent ? '>' : ' '}`
     const words = text.split(' ').map((word): Line => [{ text: ` ${word}` }])
-    return flow(words, columns - 1 - time.length).map((line, row): Line => {
+    return wrapPieces(words, columns - 1 - time.length).map((line, row): Line => {
       const head = row === 0 ? time : ' '.repeat(time.length)
       return [{ text: head + line.map((word) => word.text).join(''), look }]
     })
@@ -140,7 +148,7 @@ function captionsOf({ film, atMs, caption, firstCaption, columns }: Shot): Line[
 }
 
 /** The lines of the current caption, and of as many earlier ones as fit whole. */
-function latest(captions: readonly Line[][], rows: number): Line[] {
+function fitCaptions(captions: readonly Line[][], rows: number): Line[] {
   const first = captions.findIndex((_, i) => captions.slice(i).flat().length <= rows)
   return captions.slice(first < 0 ? -1 : first).flat()
 }

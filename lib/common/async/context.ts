@@ -9,8 +9,8 @@ for (const key of Object.getOwnPropertySymbols(root)) {
 }
 
 /** Resources are made in batches, as entering the root costs as much as making a resource. */
-const unused: AsyncResource[] = []
-const unusedMax = 32
+const resourcePool: AsyncResource[] = []
+const resourcePoolSize = 32
 
 /**
  * Runs code in an empty async context: each `AsyncLocalStorage` has no store there, and neither has the code that it
@@ -19,10 +19,10 @@ const unusedMax = 32
  */
 export function outsideRequest<R>(run: () => R): R {
   // Each run gets its own resource, or a store set by `enterWith` would leak into later runs.
-  if (unused.length === 0) root.runInAsyncScope(refill)
-  return (unused.pop() as AsyncResource).runInAsyncScope(run)
+  if (resourcePool.length === 0) root.runInAsyncScope(refill)
+  return (resourcePool.pop() as AsyncResource).runInAsyncScope(run)
 }
 
 function refill(): void {
-  while (unused.length < unusedMax) unused.push(new AsyncResource(type))
+  while (resourcePool.length < resourcePoolSize) resourcePool.push(new AsyncResource(type))
 }

@@ -5,21 +5,21 @@ import { sleep } from './wait.js'
 export interface RetryPolicy {
   readonly timers: Timers
   /** The first pause. Each further one is twice as long, up to `pauseMsMax`. */
-  readonly pauseMs: number
+  readonly delayMs: number
   /** By default all pauses are equal. */
-  readonly pauseMsMax?: number
+  readonly maxDelayMs?: number
   /** Receives each error before the pause. To give up, it throws the error for the caller. */
-  readonly failed: (error: unknown) => void
+  readonly onError: (error: unknown) => void
 }
 
 /** Repeats a step until it succeeds, or the policy gives up. */
 export async function retry<T>(step: () => Promise<T>, policy: RetryPolicy): Promise<T> {
-  const { timers, pauseMs, pauseMsMax = pauseMs, failed } = policy
-  for (let ms = pauseMs; ; ms = Math.min(2 * ms, pauseMsMax)) {
+  const { timers, delayMs, maxDelayMs = delayMs, onError } = policy
+  for (let ms = delayMs; ; ms = Math.min(2 * ms, maxDelayMs)) {
     try {
       return await step()
     } catch (error) {
-      failed(error)
+      onError(error)
     }
     await sleep(timers, ms)
   }

@@ -2,7 +2,7 @@ import { type Deferred, deferred } from './wait.js'
 
 interface Waiter {
   readonly weight: number
-  readonly turn: Deferred<void>
+  readonly admission: Deferred<void>
 }
 
 /**
@@ -12,17 +12,17 @@ interface Waiter {
  * is too large to be admitted.
  */
 export class Semaphore {
-  readonly #holdersMax: number
-  readonly #weightMax: number
+  readonly #maxHolders: number
+  readonly #maxWeight: number
   #holders = 0
   #weight = 0
   /** A queue of two stacks: the oldest waiter is last in `#next`. Bounded by what the callers request at a time. */
-  #next: Waiter[] = []
-  readonly #later: Waiter[] = []
+  #outbox: Waiter[] = []
+  readonly #inbox: Waiter[] = []
 
-  constructor({ holdersMax = Infinity, weightMax = Infinity }: { holdersMax?: number; weightMax?: number }) {
-    this.#holdersMax = holdersMax
-    this.#weightMax = weightMax
+  constructor({ maxHolders = Infinity, maxWeight = Infinity }: { maxHolders?: number; maxWeight?: number }) {
+    this.#maxHolders = maxHolders
+    this.#maxWeight = maxWeight
   }
 
   get isIdle(): boolean {
@@ -30,11 +30,11 @@ export class Semaphore {
   }
 
   /** Runs `act` once there is room, and holds the semaphore until it has ended. */
-  async run<T>(act: () => Promise<T>, weight = 0): Promise<T> {
-    const turn = this.acquire(weight)
-    if (turn !== undefined) await turn
+  async run<T>(task: () => Promise<T>, weight = 0): Promise<T> {
+    const admission = this.acquire(weight)
+    if (admission !== undefined) await admission
     try {
-      return await act()
+      return await task()
     } finally {
       this.release(weight)
     }
@@ -43,9 +43,9 @@ export class Semaphore {
   /** Returns a promise only if the caller must wait. */
   acquire(weight: number): Promise<void> | undefined {
     if (this.#isFull) {
-      const turn = deferred()
-      this.#later.push({ weight, turn })
-      return turn.promise
+      const admission = deferred()
+      this.#inbox.push({ weight, admission })
+      return admission.promise
     }
     this.#holders++
     this.#weight += weight
@@ -56,20 +56,20 @@ export class Semaphore {
     this.#holders--
     this.#weight -= weight
     while (!this.#isFull) {
-      if (this.#next.length === 0) this.#next = this.#later.splice(0).reverse()
-      const next = this.#next.pop()
+      if (this.#outbox.length === 0) this.#outbox = this.#inbox.splice(0).reverse()
+      const next = this.#outbox.pop()
       if (next === undefined) return
       void this.acquire(next.weight)
-      next.turn.resolve()
+      next.admission.resolve()
     }
   }
 
   /** Rejects the callers that wait. The holders are not affected. */
   rejectWaiting(error: unknown): void {
-    for (const { turn } of [...this.#next.splice(0), ...this.#later.splice(0)]) turn.reject(error)
+    for (const { admission } of [...this.#outbox.splice(0), ...this.#inbox.splice(0)]) admission.reject(error)
   }
 
   get #isFull(): boolean {
-    return this.#holders >= this.#holdersMax || this.#weight >= this.#weightMax
+    return this.#holders >= this.#maxHolders || this.#weight >= this.#maxWeight
   }
 }

@@ -6,45 +6,45 @@ import { deferred } from './wait.js'
 export type SequenceStep = () => readonly Promise<unknown>[] | void
 
 /** Runs steps one after another. Unlike an async function, it can be made to run all the rest at once. */
-export class Sequence {
+export class StepSequence {
   /** Settles like `last`. */
   readonly ended: Promise<void>
   readonly #steps: SequenceStep[]
-  readonly #last: () => Promise<unknown>
-  readonly #cut = deferred()
+  readonly #finalStep: () => Promise<unknown>
+  readonly #waitsEnded = deferred()
   readonly #cleanups: (() => void)[] = []
-  #isCut = false
+  #isDoneWaiting = false
   #result: Promise<unknown> | undefined
 
-  constructor(clock: Clock, steps: readonly SequenceStep[], last: () => Promise<unknown>) {
+  constructor(clock: Clock, steps: readonly SequenceStep[], finalStep: () => Promise<unknown>) {
     this.#steps = [...steps]
-    this.#last = last
+    this.#finalStep = finalStep
     // In the caller's context, the steps would be aborted together with a handler that has begun them.
-    void outsideRequest(() => this.#run()).finally(() => this.cut())
-    this.ended = awaited(clock, this.#cut.promise).then(async () => {
-      this.cut()
+    void outsideRequest(() => this.#run()).finally(() => this.fastForward())
+    this.ended = awaited(clock, this.#waitsEnded.promise).then(async () => {
+      this.fastForward()
       await this.#result
     })
   }
 
   /** Whether the waits are over, by themselves or through {@link cut}. */
-  get isCut(): boolean {
-    return this.#isCut
+  get isDoneWaiting(): boolean {
+    return this.#isDoneWaiting
   }
 
   /** Runs the remaining steps now, without their waits, and then `last`. */
-  cut(): void {
-    if (this.#isCut) return
-    this.#isCut = true
+  fastForward(): void {
+    if (this.#isDoneWaiting) return
+    this.#isDoneWaiting = true
     for (const step of this.#steps.splice(0)) void Promise.allSettled(step() ?? [])
     for (const cleanup of this.#cleanups) cleanup()
-    this.#result = this.#last()
-    this.#cut.resolve()
+    this.#result = this.#finalStep()
+    this.#waitsEnded.resolve()
   }
 
   /** Calls `cleanup` when the waits are over. */
-  onCut(cleanup: () => void): void {
-    if (this.#isCut) cleanup()
+  onDoneWaiting(cleanup: () => void): void {
+    if (this.#isDoneWaiting) cleanup()
     else this.#cleanups.push(cleanup)
   }
 

@@ -1,11 +1,11 @@
-import { afterLong, type Clock } from '../time/clock.js'
+import { setLongTimeout, type Clock } from '../time/clock.js'
 import { deferred } from './wait.js'
 
 /** A time limit that several callers may set. The earliest end wins, also for the waits that have begun. */
 export class TimeLimit {
   readonly #clock: Clock
   /** Functions that set the timers of {@link onEnd} anew. */
-  readonly #timers = new Set<() => void>()
+  readonly #reschedulers = new Set<() => void>()
   #endsAt = Infinity
 
   constructor(clock: Clock) {
@@ -25,25 +25,25 @@ export class TimeLimit {
     const endsAt = this.#clock.now() + ms
     if (endsAt >= this.#endsAt) return
     this.#endsAt = endsAt
-    for (const set of this.#timers) set()
+    for (const reschedule of this.#reschedulers) reschedule()
   }
 
   /** Calls `run` once, from a timer, `extraMs` after the end (before it if negative). The result cancels. */
   onEnd(run: () => void, extraMs = 0): () => void {
     let cancelTimer: (() => void) | undefined
-    const set = (): void => {
+    const reschedule = (): void => {
       cancelTimer?.()
-      cancelTimer = afterLong(this.#clock, this.#endsAt + extraMs - this.#clock.now(), () => {
-        this.#timers.delete(set)
+      cancelTimer = setLongTimeout(this.#clock, this.#endsAt + extraMs - this.#clock.now(), () => {
+        this.#reschedulers.delete(reschedule)
         // A timer can fire a moment before the clock shows its time.
         this.#endsAt = Math.min(this.#endsAt, this.#clock.now() - extraMs)
         run()
       })
     }
-    this.#timers.add(set)
-    set()
+    this.#reschedulers.add(reschedule)
+    reschedule()
     return () => {
-      if (this.#timers.delete(set)) cancelTimer?.()
+      if (this.#reschedulers.delete(reschedule)) cancelTimer?.()
     }
   }
 

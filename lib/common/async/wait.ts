@@ -1,15 +1,15 @@
 /** Waiting for a time or a promise. Any duration is valid, and no timer or listener stays behind. */
 import { offAbort, onAbort } from './abort.js'
-import { afterLong } from '../time/clock.js'
+import { setLongTimeout } from '../time/clock.js'
 import type { Timers } from './timers.js'
 
 /** Resolves after `ms`, or as soon as the signal aborts. Never rejects. */
 export function sleep(timers: Timers, ms: number, signal?: AbortSignal): Promise<void> {
-  return within(timers, ms, new Promise<never>(() => undefined), signal)
+  return raceTimeout(timers, ms, new Promise<never>(() => undefined), signal)
 }
 
 /** Settles like the promise. Resolves to undefined if `ms` pass first, or if the signal aborts. */
-export function within<T>(
+export function raceTimeout<T>(
   timers: Timers,
   ms: number,
   promise: Promise<T>,
@@ -24,7 +24,7 @@ export function within<T>(
       end()
       resolve(undefined)
     }
-    const cancelTimer = afterLong(timers, ms, giveUp)
+    const cancelTimer = setLongTimeout(timers, ms, giveUp)
     void promise.then(resolve, reject)
     void promise.then(end, end)
     if (signal?.aborted === true) giveUp()
@@ -34,7 +34,7 @@ export function within<T>(
 
 /** Resolves when all steps have settled either way, at the latest after `ms`. */
 export async function settledWithin(timers: Timers, ms: number, steps: readonly Promise<unknown>[]): Promise<void> {
-  await within(timers, ms, Promise.allSettled(steps))
+  await raceTimeout(timers, ms, Promise.allSettled(steps))
 }
 
 /** A promise with the functions that settle it. */

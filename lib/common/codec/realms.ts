@@ -2,12 +2,13 @@
 import { types } from 'node:util'
 
 /** Returns an equal value of this realm for a built-in type of another; undefined for all other values. */
-export function localOf(value: object): object | undefined {
+export function toLocalRealm(value: object): object | undefined {
   if (types.isMap(value)) return new Map(value)
   // A subclass with its own `toJSON` is not converted, because the conversion would drop that method.
   const { toJSON, constructor } = value as { toJSON?: unknown; constructor?: unknown }
-  const hasOwnForm = typeof toJSON === 'function' && !/\[native code\]/.test(Function.prototype.toString.call(toJSON))
-  if (hasOwnForm || constructor === undefined) return undefined
+  const hasCustomToJSON =
+    typeof toJSON === 'function' && !/\[native code\]/.test(Function.prototype.toString.call(toJSON))
+  if (hasCustomToJSON || constructor === undefined) return undefined
   if (types.isDate(value)) return new Date(value.getTime())
   if (types.isSet(value)) return new Set(value)
   if (types.isRegExp(value)) return new RegExp(value.source, value.flags)

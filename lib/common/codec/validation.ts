@@ -2,7 +2,7 @@
  * Checks MessagePack from the network before the decoder sees it: lengths must fit, nesting is limited, and only the
  * extensions that the encoder writes are accepted.
  */
-import { depthMax } from './preparation.js'
+import { maxDepth } from './preparation.js'
 
 /** Types of MessagePack extensions. */
 export const ext = {
@@ -17,28 +17,28 @@ export const ext = {
 }
 
 /** A text that begins with U+FEFF: where its head and its characters begin, and where it ends. */
-export interface MarkedText {
+export interface BomString {
   readonly head: number
   readonly start: number
   readonly end: number
 }
 
 /** Longer texts lose a leading U+FEFF in the decoder, which takes it for a byte order mark. */
-const unmarkedBytesMax = 64
-let marked: MarkedText[] | undefined
-const none: readonly MarkedText[] = []
+const maxBomSafeBytes = 64
+let bomStrings: BomString[] | undefined
+const none: readonly BomString[] = []
 
 /** Returns the texts that would lose their mark; undefined unless the bytes are exactly one value within the limits. */
-export function validate(bytes: Uint8Array): readonly MarkedText[] | undefined {
-  marked = undefined
-  return skip(bytes, 0, 0) === bytes.length ? (marked ?? none) : undefined
+export function validate(bytes: Uint8Array): readonly BomString[] | undefined {
+  bomStrings = undefined
+  return skip(bytes, 0, 0) === bytes.length ? (bomStrings ?? none) : undefined
 }
 
 /** Where the characters begin, if the bytes between `start` and `end` are exactly one text; otherwise 0. */
-export function textStart(bytes: Uint8Array, start: number, end: number): number {
+export function stringContentOffset(bytes: Uint8Array, start: number, end: number): number {
   const token = bytes[start] ?? 0
   const head = token === 0xd9 ? 2 : token === 0xda ? 3 : token === 0xdb ? 5 : (token & 0xe0) === 0xa0 ? 1 : 0
-  const size = head === 1 ? token & 0x1f : length(bytes, start + 1, head - 1)
+  const size = head === 1 ? token & 0x1f : readLength(bytes, start + 1, head - 1)
   return head > 0 && start + head + size === end && end <= bytes.length ? start + head : 0
 }
 
@@ -47,48 +47,48 @@ const malformed = -1
 /** The end of the value at `at`, or {@link malformed}. */
 function skip(bytes: Uint8Array, at: number, depth: number): number {
   const token = bytes[at]
-  if (token === undefined || depth > depthMax) return malformed
+  if (token === undefined || depth > maxDepth) return malformed
   if (token < 0x80 || token >= 0xe0) return at + 1
   if (token < 0x90) return skipItems(bytes, at + 1, (token & 0x0f) * 2, depth)
   if (token < 0xa0) return skipItems(bytes, at + 1, token & 0x0f, depth)
-  if (token < 0xc0) return within(bytes, at + 1 + (token & 0x1f))
+  if (token < 0xc0) return checkBounds(bytes, at + 1 + (token & 0x1f))
   switch (token) {
     case 0xc0:
     case 0xc2:
     case 0xc3:
       return at + 1
     case 0xd9:
-      return skipText(bytes, at, 1)
+      return skipString(bytes, at, 1)
     case 0xda:
-      return skipText(bytes, at, 2)
+      return skipString(bytes, at, 2)
     case 0xdb:
-      return skipText(bytes, at, 4)
+      return skipString(bytes, at, 4)
     case 0xc4:
-      return within(bytes, at + 2 + length(bytes, at + 1, 1))
+      return checkBounds(bytes, at + 2 + readLength(bytes, at + 1, 1))
     case 0xc5:
-      return within(bytes, at + 3 + length(bytes, at + 1, 2))
+      return checkBounds(bytes, at + 3 + readLength(bytes, at + 1, 2))
     case 0xc6:
-      return within(bytes, at + 5 + length(bytes, at + 1, 4))
+      return checkBounds(bytes, at + 5 + readLength(bytes, at + 1, 4))
     case 0xc7:
-      return skipExtension(bytes, at + 2, length(bytes, at + 1, 1))
+      return skipExtension(bytes, at + 2, readLength(bytes, at + 1, 1))
     case 0xc8:
-      return skipExtension(bytes, at + 3, length(bytes, at + 1, 2))
+      return skipExtension(bytes, at + 3, readLength(bytes, at + 1, 2))
     case 0xc9:
-      return skipExtension(bytes, at + 5, length(bytes, at + 1, 4))
+      return skipExtension(bytes, at + 5, readLength(bytes, at + 1, 4))
     case 0xcc:
     case 0xd0:
-      return within(bytes, at + 2)
+      return checkBounds(bytes, at + 2)
     case 0xcd:
     case 0xd1:
-      return within(bytes, at + 3)
+      return checkBounds(bytes, at + 3)
     case 0xca:
     case 0xce:
     case 0xd2:
-      return within(bytes, at + 5)
+      return checkBounds(bytes, at + 5)
     case 0xcb:
     case 0xcf:
     case 0xd3:
-      return within(bytes, at + 9)
+      return checkBounds(bytes, at + 9)
     case 0xd4:
       return skipTag(bytes, at + 1, depth)
     case 0xd5:
@@ -100,28 +100,28 @@ function skip(bytes: Uint8Array, at: number, depth: number): number {
     case 0xd8:
       return skipExtension(bytes, at + 1, 16)
     case 0xdc:
-      return skipItems(bytes, at + 3, length(bytes, at + 1, 2), depth)
+      return skipItems(bytes, at + 3, readLength(bytes, at + 1, 2), depth)
     case 0xdd:
-      return skipItems(bytes, at + 5, length(bytes, at + 1, 4), depth)
+      return skipItems(bytes, at + 5, readLength(bytes, at + 1, 4), depth)
     case 0xde:
-      return skipItems(bytes, at + 3, length(bytes, at + 1, 2) * 2, depth)
+      return skipItems(bytes, at + 3, readLength(bytes, at + 1, 2) * 2, depth)
     case 0xdf:
-      return skipItems(bytes, at + 5, length(bytes, at + 1, 4) * 2, depth)
+      return skipItems(bytes, at + 5, readLength(bytes, at + 1, 4) * 2, depth)
     default:
       return malformed
   }
 }
 
-function skipText(bytes: Uint8Array, head: number, lengthBytes: number): number {
+function skipString(bytes: Uint8Array, head: number, lengthBytes: number): number {
   const start = head + 1 + lengthBytes
-  const end = within(bytes, start + length(bytes, head + 1, lengthBytes))
+  const end = checkBounds(bytes, start + readLength(bytes, head + 1, lengthBytes))
   if (
-    end - start > unmarkedBytesMax &&
+    end - start > maxBomSafeBytes &&
     bytes[start] === 0xef &&
     bytes[start + 1] === 0xbb &&
     bytes[start + 2] === 0xbf
   ) {
-    ;(marked ??= []).push({ head, start, end })
+    ;(bomStrings ??= []).push({ head, start, end })
   }
   return end
 }
@@ -136,7 +136,7 @@ function skipItems(bytes: Uint8Array, at: number, count: number, depth: number):
 function skipExtension(bytes: Uint8Array, at: number, size: number): number {
   const type = bytes[at]
   if (type !== ext.date && type !== ext.bigint && type !== ext.typedArray) return malformed
-  return within(bytes, at + 1 + size)
+  return checkBounds(bytes, at + 1 + size)
 }
 
 /** An extension of one byte. Some stand alone; others turn the following value into a Set, Map, Error or RegExp. */
@@ -145,7 +145,7 @@ function skipTag(bytes: Uint8Array, at: number, depth: number): number {
     case ext.undefined:
     case ext.date:
     case ext.bigint:
-      return within(bytes, at + 2)
+      return checkBounds(bytes, at + 2)
     case ext.set:
     case ext.map:
     case ext.error:
@@ -156,12 +156,12 @@ function skipTag(bytes: Uint8Array, at: number, depth: number): number {
   }
 }
 
-function within(bytes: Uint8Array, end: number): number {
+function checkBounds(bytes: Uint8Array, end: number): number {
   return end <= bytes.length ? end : malformed
 }
 
 /** Reads a big-endian number of `size` bytes; Infinity beyond the end. */
-function length(bytes: Uint8Array, at: number, size: number): number {
+function readLength(bytes: Uint8Array, at: number, size: number): number {
   let n = 0
   for (let i = 0; i < size; i++) n = n * 256 + (bytes[at + i] ?? Infinity)
   return n

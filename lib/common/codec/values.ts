@@ -1,10 +1,10 @@
 import { addExtension, Packr, RESERVE_START_SPACE, RESET_BUFFER_MODE } from 'msgpackr/pack'
-import { type BorrowedBytes, forOneCall, Lender } from '../pure/borrowed.js'
+import { type BorrowedBytes, asTransientBytes, Lender } from '../pure/borrowed.js'
 import { checks } from '../pure/checks.js'
 import { TelepathineError } from '../errors.js'
 import { crossings, thresholds } from '../pure/thresholds.js'
-import { Pairs, prepare, tooLarge } from './preparation.js'
-import { ext, type MarkedText, textStart, validate } from './validation.js'
+import { MapEntries, prepare, tooLargeError } from './preparation.js'
+import { ext, type BomString, stringContentOffset, validate } from './validation.js'
 
 /**
  * Encodes values as MessagePack. These types keep their type: strings, numbers, booleans, null, undefined, bigint,
@@ -14,9 +14,9 @@ import { ext, type MarkedText, textStart, validate } from './validation.js'
  */
 
 addExtension({
-  Class: Pairs,
+  Class: MapEntries,
   type: ext.map,
-  write: (pairs: Pairs) => pairs.list,
+  write: (pairs: MapEntries) => pairs.list,
   read: (list: [unknown, unknown][]) => new Map(list),
 })
 
@@ -47,7 +47,7 @@ const packr = new Packr({ ...settings, copyBuffers: true })
 const viewPackr = new Packr({ ...settings, copyBuffers: false })
 
 /** Most free bytes that the encoder can leave before a value. */
-const reservedBytesMax = 0xff
+const maxReservedBytes = 0xff
 
 /**
  * Encodes a value after `headBytes` free bytes. The result is valid until the next call, because it lies in the
@@ -55,48 +55,49 @@ const reservedBytesMax = 0xff
  *
  * @throws TelepathineError `ERR_VALUE` names the part that cannot be encoded; `ERR_TOO_LARGE` above `bytesMax`
  */
-export function encodeValue(value: unknown, bytesMax: number, headBytes = 0): BorrowedBytes {
-  const isText = typeof value === 'string' && value.length <= textLengthMax && headBytes <= reservedBytesMax
-  return isText ? packText(value, bytesMax, headBytes) : pack(prepare(value, bytesMax), bytesMax, headBytes)
+export function encodeValue(value: unknown, maxBytes: number, headBytes = 0): BorrowedBytes {
+  const isShortString =
+    typeof value === 'string' && value.length <= maxFastStringLength && headBytes <= maxReservedBytes
+  return isShortString ? packString(value, maxBytes, headBytes) : pack(prepare(value, maxBytes), maxBytes, headBytes)
 }
 
 /** Longest text that {@link packText} takes, and where its characters begin: behind the free bytes and its head. */
-const textLengthMax = 4_096
-const textAt = reservedBytesMax + 3
-const textMemory = new ArrayBuffer(textAt + 3 * textLengthMax)
-const textScratch = Buffer.from(textMemory)
+const maxFastStringLength = 4_096
+const stringOffset = maxReservedBytes + 3
+const stringMemory = new ArrayBuffer(stringOffset + 3 * maxFastStringLength)
+const stringScratch = Buffer.from(stringMemory)
 
 /** Encodes a string to the same bytes as the encoder does, in a third of the time. */
-function packText(text: string, bytesMax: number, headBytes: number): BorrowedBytes {
+function packString(text: string, maxBytes: number, headBytes: number): BorrowedBytes {
   // `write` replaces lone surrogates with U+FFFD, so the text needs no preparation.
-  const size = textScratch.write(text, textAt)
-  const start = textAt - (size < 0x20 ? 1 : size < 0x100 ? 2 : 3)
-  const bytes = textAt - start + size
-  if (bytes > bytesMax) throw tooLarge(bytes, bytesMax)
-  textScratch[textAt - 2] = size >> 8
-  textScratch[textAt - 1] = size
-  textScratch[start] = size < 0x20 ? 0xa0 | size : size < 0x100 ? 0xd9 : 0xda
-  return lend(new Uint8Array(textMemory, start - headBytes, headBytes + bytes))
+  const size = stringScratch.write(text, stringOffset)
+  const start = stringOffset - (size < 0x20 ? 1 : size < 0x100 ? 2 : 3)
+  const bytes = stringOffset - start + size
+  if (bytes > maxBytes) throw tooLargeError(bytes, maxBytes)
+  stringScratch[stringOffset - 2] = size >> 8
+  stringScratch[stringOffset - 1] = size
+  stringScratch[start] = size < 0x20 ? 0xa0 | size : size < 0x100 ? 0xd9 : 0xda
+  return lend(new Uint8Array(stringMemory, start - headBytes, headBytes + bytes))
 }
 
 /** A value that {@link encodeFields} encodes as it is. */
 type Field = string | number | boolean | Uint8Array | undefined
 
 /** Like {@link encodeValue}, and faster, for a list of the library's own. */
-export function encodeFields(fields: readonly Field[], bytesMax: number): BorrowedBytes {
-  return pack(fields, bytesMax, 0)
+export function encodeFields(fields: readonly Field[], maxBytes: number): BorrowedBytes {
+  return pack(fields, maxBytes, 0)
 }
 
-function pack(value: unknown, bytesMax: number, headBytes: number): BorrowedBytes {
-  const isLongHead = headBytes > reservedBytesMax
+function pack(value: unknown, maxBytes: number, headBytes: number): BorrowedBytes {
+  const isLongHead = headBytes > maxReservedBytes
   const packed = packr.pack(value, RESET_BUFFER_MODE | RESERVE_START_SPACE | (isLongHead ? 0 : headBytes))
   const bytes = isLongHead ? Buffer.concat([Buffer.alloc(headBytes), packed]) : packed
-  const isReleased = packed.buffer.byteLength > thresholds.scratchBytesMax
+  const isReleased = packed.buffer.byteLength > thresholds.maxScratchBytes
   if (isReleased) {
-    crossings.scratchBytesMax++
+    crossings.maxScratchBytes++
     packr.useBuffer(Buffer.allocUnsafeSlow(8_192))
   }
-  if (bytes.length - headBytes > bytesMax) throw tooLarge(bytes.length - headBytes, bytesMax)
+  if (bytes.length - headBytes > maxBytes) throw tooLargeError(bytes.length - headBytes, maxBytes)
   return isReleased ? bytes : lend(bytes)
 }
 
@@ -116,10 +117,10 @@ function lend(bytes: Uint8Array): BorrowedBytes {
 }
 
 /** A result of {@link encodeValue} that stays valid: a copy, unless the encoder has released its buffer. */
-export function ownBytes(borrowed: BorrowedBytes): Uint8Array {
-  const bytes = forOneCall(borrowed)
+export function toOwnedBytes(borrowed: BorrowedBytes): Uint8Array {
+  const bytes = asTransientBytes(borrowed)
   const { buffer } = bytes
-  const isReleased = buffer !== textMemory && buffer.byteLength > thresholds.scratchBytesMax && !lender.hasLent(bytes)
+  const isReleased = buffer !== stringMemory && buffer.byteLength > thresholds.maxScratchBytes && !lender.hasLent(bytes)
   return isReleased ? bytes : Buffer.from(bytes)
 }
 
@@ -129,7 +130,7 @@ export function ownBytes(borrowed: BorrowedBytes): Uint8Array {
  * @throws TelepathineError `ERR_VALUE` for invalid bytes, and nothing else
  */
 export function decodeValue(bytes: BorrowedBytes, start = 0, end: number = bytes.length): unknown {
-  return unpack(packr, forOneCall(bytes), start, end)
+  return unpack(packr, asTransientBytes(bytes), start, end)
 }
 
 /** Like {@link decodeValue}, and faster: buffers in the value are views of `bytes`, which must not change. */
@@ -146,9 +147,9 @@ function viewOf(bytes: Uint8Array, start: number, end: number): Buffer {
  * a runtime may lack it.
  */
 const { utf8Slice } = Buffer.prototype as { utf8Slice?: (this: Uint8Array, start: number, end: number) => string }
-const slicesArrays = worksOnArrays()
+const canUseUtf8Slice = testUtf8Slice()
 
-function worksOnArrays(): boolean {
+function testUtf8Slice(): boolean {
   try {
     return utf8Slice?.call(Uint8Array.of(0, 0, 0xc3, 0xa4, 0).subarray(1), 1, 3) === 'ä'
   } catch {
@@ -156,18 +157,18 @@ function worksOnArrays(): boolean {
   }
 }
 
-function textOf(bytes: Uint8Array, start: number, end: number): string {
-  return slicesArrays && utf8Slice ? utf8Slice.call(bytes, start, end) : viewOf(bytes, start, end).toString()
+function decodeUtf8(bytes: Uint8Array, start: number, end: number): string {
+  return canUseUtf8Slice && utf8Slice ? utf8Slice.call(bytes, start, end) : viewOf(bytes, start, end).toString()
 }
 
 /** Whether the decoder drops a leading U+FEFF. It stops doing so once any code has loaded its native addon. */
-function dropsMarks(): boolean {
+function decoderStripsBom(): boolean {
   const text = '\ufeff'.repeat(30)
   return packr.unpack(Buffer.concat([Buffer.of(0xd9, 90), Buffer.from(text)])) !== text
 }
 
 /** Gives each of these texts a further U+FEFF, for the decoder to drop. */
-function withSecondMarks(source: Buffer, texts: readonly MarkedText[]): Buffer {
+function duplicateBoms(source: Buffer, texts: readonly BomString[]): Buffer {
   const parts: Uint8Array[] = []
   let from = 0
   for (const { head, start, end } of texts) {
@@ -183,12 +184,12 @@ function unpack(decoder: Packr, bytes: Uint8Array, start: number, end: number): 
   let cause: unknown
   try {
     // `unpack` takes several times as long for a value that is only a text.
-    const at = textStart(bytes, start, end)
-    if (at > 0) return textOf(bytes, at, end)
+    const at = stringContentOffset(bytes, start, end)
+    if (at > 0) return decodeUtf8(bytes, at, end)
     const source = viewOf(bytes, start, end)
-    const marked = validate(source)
-    if (marked !== undefined)
-      return decoder.unpack(marked.length > 0 && dropsMarks() ? withSecondMarks(source, marked) : source)
+    const bomStrings = validate(source)
+    if (bomStrings !== undefined)
+      return decoder.unpack(bomStrings.length > 0 && decoderStripsBom() ? duplicateBoms(source, bomStrings) : source)
   } catch (error) {
     cause = error
   }

@@ -17,7 +17,7 @@ export interface DurableFile {
 }
 
 /** Whether the permission model of Node.js is enabled. */
-export function isRestricted(): boolean {
+export function isPermissionModelEnabled(): boolean {
   return 'permission' in process
 }
 
@@ -25,10 +25,10 @@ export function isRestricted(): boolean {
  * Creates a file. Use it instead of `open` wherever `sync` or attributes are needed: the permission model of Node.js
  * denies those on an open file, and the handles of Yarn's Plug'n'Play lack some.
  */
-export async function createDurable(path: string, flags: 'w' | 'wx' | 'ax', mode: number): Promise<DurableFile> {
+export async function createDurableFile(path: string, flags: 'w' | 'wx' | 'ax', mode: number): Promise<DurableFile> {
   const { O_WRONLY, O_CREAT, O_TRUNC, O_EXCL, O_APPEND, O_SYNC } = constants
   const synchronous = O_WRONLY | O_CREAT | O_SYNC | { w: O_TRUNC, wx: O_EXCL, ax: O_EXCL | O_APPEND }[flags]
-  const file = await open(path, isRestricted() ? synchronous : flags, mode)
+  const file = await open(path, isPermissionModelEnabled() ? synchronous : flags, mode)
   const common = {
     writeFile: (data: string | Uint8Array) => file.writeFile(data),
     append: async (data: Uint8Array) => {
@@ -37,7 +37,7 @@ export async function createDurable(path: string, flags: 'w' | 'wx' | 'ax', mode
     stat: () => file.stat(),
     close: () => file.close(),
   }
-  if (isRestricted()) {
+  if (isPermissionModelEnabled()) {
     return {
       ...common,
       chown: (uid, gid) => lchown(path, uid, gid),

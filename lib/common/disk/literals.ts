@@ -10,13 +10,13 @@ const token = new RegExp(
 
 const escape = /\\(?:u[\da-fA-F]{4}|x[\da-fA-F]{2}|\r\n|[^])/g
 /** Escapes that mean the same to a person who writes a path or a pattern. */
-const plainEscape = /^\\(?:[\\"'/\r\n\u2028\u2029]|u\w{4})/
+const unambiguousEscape = /^\\(?:[\\"'/\r\n\u2028\u2029]|u\w{4})/
 /** Escapes that a text may mean. In a path they are the beginning of a name. */
-const textEscape = /^\\(?:[nrt]|x\w\w)/
+const ambiguousEscape = /^\\(?:[nrt]|x\w\w)/
 const pathStart = /^(?:[A-Za-z]:|\.\.?)\\/
-const pathName = /^(?:data|apps|deployKey|persistShared|socketdir)$/
+const pathSettingName = /^(?:data|apps|deployKey|persistShared|socketdir)$/
 /** All peers must read these alike, whatever their release. */
-const sharedName = /^(?:network|cluster)$/
+const clusterWideSettingName = /^(?:network|cluster)$/
 
 /**
  * Rewrites the values in JSON or JSON5 that a parser would change without a word. Lines keep their numbers.
@@ -27,10 +27,10 @@ const sharedName = /^(?:network|cluster)$/
  *
  * @param noted is called for the first value of each kind, with its line and a sentence that does not quote it
  */
-export function asMeant(text: string, noted: (line: number, note: string) => void): string {
+export function escapeAmbiguousLiterals(text: string, onWarning: (line: number, note: string) => void): string {
   const notes = new Set<string>()
   const note = (at: number, sentence: string): void => {
-    if (!notes.has(sentence)) noted(text.slice(0, at).split(/\r\n?|\n/).length, sentence)
+    if (!notes.has(sentence)) onWarning(text.slice(0, at).split(/\r\n?|\n/).length, sentence)
     notes.add(sentence)
   }
   let previous = ''
@@ -41,7 +41,7 @@ export function asMeant(text: string, noted: (line: number, note: string) => voi
     previous = found
     const isRounded = /^-?[1-9]\d{15,}$/.test(found) && String(Number(found)) !== found
     if (!isRounded && !hasBareBackslash(found, name)) return found
-    if (sharedName.test(name)) {
+    if (clusterWideSettingName.test(name)) {
       const why = isRounded ? 'an unquoted integer is rounded' : 'a single backslash starts an escape sequence'
       note(at, `${name} is not read as written, because ${why}; if you correct it, do so on all peers`)
       return found
@@ -53,12 +53,12 @@ export function asMeant(text: string, noted: (line: number, note: string) => voi
     note(at, String.raw`a single backslash is read literally; write it as \\, as JSON requires`)
     // a path on a server begins with two
     const doubled = found.replace(/^(["'])\\\\(?=[\w.-]+\\[^\\])/, String.raw`$1\\\\`)
-    return doubled.replace(escape, (each) => (plainEscape.test(each) ? each : `\\${each}`))
+    return doubled.replace(escape, (each) => (unambiguousEscape.test(each) ? each : `\\${each}`))
   })
 }
 
 function hasBareBackslash(literal: string, name: string): boolean {
-  const doubtful = (literal.match(escape) ?? []).filter((each) => !plainEscape.test(each))
-  if (doubtful.some((each) => !textEscape.test(each))) return true
-  return doubtful.length > 0 && (pathStart.test(literal.slice(1)) || pathName.test(name))
+  const suspicious = (literal.match(escape) ?? []).filter((each) => !unambiguousEscape.test(each))
+  if (suspicious.some((each) => !ambiguousEscape.test(each))) return true
+  return suspicious.length > 0 && (pathStart.test(literal.slice(1)) || pathSettingName.test(name))
 }

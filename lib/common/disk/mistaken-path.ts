@@ -4,16 +4,16 @@
  */
 import { createHash } from 'node:crypto'
 import { resolve } from 'node:path'
-import { escaped } from '../escapes.js'
+import { escapeControls } from '../escapes.js'
 import { redactRegistered, redactValue } from '../secrets.js'
 import { type Report, reportToAll } from '../warnings.js'
-import { unwrapped } from './text-files.js'
+import { trimAndUnquote } from './text-files.js'
 
 /** Also matches a quoted path after the application has appended to it, or resolved it. A lone `'` is an apostrophe. */
 const quoted = /^"|^'.*'(?:$|[\\/])|[\\/](["']).*\1$/s
 
 /** Paths that the CLI has already warned about, under the name that the user knows. */
-const explained = new Set<string>()
+const warnedPaths = new Set<string>()
 
 /**
  * Returns the warning for a path that is probably a mistake.
@@ -22,45 +22,45 @@ const explained = new Set<string>()
  * @param written the path before it is resolved or decoded
  * @param path the path that is used, if it differs from `written`
  */
-export function mistakeInPath(setting: string, written: string, path = written): Report | undefined {
-  const strays = [
+export function getPathWarning(setting: string, written: string, path = written): Report | undefined {
+  const issues = [
     quoted.test(written.trim()) && 'quotes',
     written !== written.trim() && 'surrounding whitespace',
     /[\r\n]/.test(written.trim()) && 'line break',
-    /^file:/i.test(unwrapped(written).trim()) && 'file: prefix',
+    /^file:/i.test(trimAndUnquote(written).trim()) && 'file: prefix',
   ].filter((each) => each !== false)
-  if (strays.length === 0) return undefined
-  const what = `the ${strays.join(' and the ')}`
+  if (issues.length === 0) return undefined
+  const what = `the ${issues.join(' and the ')}`
   // Other peers see the subject and the cause, so only the detail contains the path.
   const id = createHash('sha256').update(resolve(path)).digest('hex').slice(0, 8)
   return {
     code: 'ERR_OPTION',
     subject: `${setting} ${id}`,
     cause: `${setting} treats ${what} as part of the path`,
-    detail: `the directory in use is ${escaped(JSON.stringify(shownDirectory(path)))}`,
+    detail: `the directory in use is ${escapeControls(JSON.stringify(displayPath(path)))}`,
     remedy: `stop the process, move any existing data from there to the intended directory, and remove ${what}`,
   }
 }
 
 /** Reports the result of {@link mistakeInPath} to all peers, once for each setting and directory. */
-export function warnOfMistakenPath(setting: string, written: string, path = written): void {
-  const mistake = unexplainedMistakeInPath(setting, written, path)
-  if (mistake !== undefined) reportToAll(mistake)
+export function warnIfSuspiciousPath(setting: string, written: string, path = written): void {
+  const warning = getUnreportedPathWarning(setting, written, path)
+  if (warning !== undefined) reportToAll(warning)
 }
 
 /** Like {@link mistakeInPath}, but skips a path that was passed to {@link markPathExplained}. */
-export function unexplainedMistakeInPath(setting: string, written: string, path = written): Report | undefined {
-  return explained.has(written) ? undefined : mistakeInPath(setting, written, path)
+export function getUnreportedPathWarning(setting: string, written: string, path = written): Report | undefined {
+  return warnedPaths.has(written) ? undefined : getPathWarning(setting, written, path)
 }
 
 /** Keeps the library from repeating a warning that the CLI has printed. */
-export function markPathExplained(written: string): void {
-  explained.add(written)
+export function markPathReported(written: string): void {
+  warnedPaths.add(written)
 }
 
 /** The absolute path for a log. It is redacted first, because resolving can make a misplaced secret unrecognizable. */
-export function shownDirectory(path: string): string {
+export function displayPath(path: string): string {
   const known = redactRegistered(path)
-  const value = unwrapped(known)
+  const value = trimAndUnquote(known)
   return resolve(known.replace(value, () => redactValue(value)))
 }

@@ -2,13 +2,13 @@ import { type Stats, statSync } from 'node:fs'
 import { dirname } from 'node:path'
 
 /** Who has denied this process access to a data directory, and how to get it. */
-export interface Denial {
+export interface PermissionHint {
   readonly owner: string
   readonly remedy: string
 }
 
 /** Explains a permission error in `directory`. Undefined for other errors, and on systems without user IDs. */
-export function explainDenial(error: unknown, directory: string): Denial | undefined {
+export function explainPermissionError(error: unknown, directory: string): PermissionHint | undefined {
   const { code, syscall, path } = Object(error) as NodeJS.ErrnoException
   const uid = process.geteuid?.()
   if ((code !== 'EACCES' && code !== 'EPERM') || path === undefined || uid === undefined) return undefined

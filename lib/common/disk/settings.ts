@@ -3,7 +3,7 @@ import * as json5 from 'json5'
 import { redactedError } from '../arguments.js'
 import { TelepathineError } from '../errors.js'
 import { decodeUTF16, readBytes } from './text-files.js'
-import { asMeant } from './literals.js'
+import { escapeAmbiguousLiterals } from './literals.js'
 import { throwRedacted } from '../secrets.js'
 import { warnOnce } from '../warnings.js'
 
@@ -15,24 +15,26 @@ import { warnOnce } from '../warnings.js'
  * @param part selects the needed part; the rest may be damaged
  * @throws TelepathineError `ERR_OPTION` names file and line. Errors of the system are passed on.
  */
-export async function readSettings(path: string, part = (content: unknown): unknown => content): Promise<unknown> {
+export async function readSettings(path: string, select = (content: unknown): unknown => content): Promise<unknown> {
   const bytes = await readBytes(path).catch(throwRedacted)
   const utf16 = decodeUTF16(bytes)
   const isDamaged = utf16 === undefined && !isUtf8(bytes)
   const text = utf16 ?? new TextDecoder().decode(bytes)
   let settings: unknown
   try {
-    settings = part(parse(text, path))
+    settings = select(parse(text, path))
   } catch (error) {
-    throw isDamaged ? new TelepathineError('ERR_OPTION', notUTF8(bytes, path)) : error
+    throw isDamaged ? new TelepathineError('ERR_OPTION', notUTF8Message(bytes, path)) : error
   }
   // a damaged comment does no harm
-  if (isDamaged && JSON.stringify(settings)?.includes('\uFFFD')) warnOnce(path, notUTF8(bytes, path))
+  if (isDamaged && JSON.stringify(settings)?.includes('\uFFFD')) warnOnce(path, notUTF8Message(bytes, path))
   return settings
 }
 
 function parse(given: string, path: string): unknown {
-  const text = asMeant(given, (line, note) => warnOnce(`${path} ${note}`, `${path}, line ${line}: ${note}`))
+  const text = escapeAmbiguousLiterals(given, (line, note) =>
+    warnOnce(`${path} ${note}`, `${path}, line ${line}: ${note}`),
+  )
   if (text.trim() === '') throw redactedError('ERR_OPTION', `${path} must contain an object, got nothing`)
   try {
     return JSON.parse(text)
@@ -49,7 +51,7 @@ function parse(given: string, path: string): unknown {
   }
 }
 
-function notUTF8(bytes: Buffer, path: string): string {
+function notUTF8Message(bytes: Buffer, path: string): string {
   const before = bytes.toString().split('\uFFFD', 1)[0] ?? ''
   const line = before.split(/\r\n?|\n/).length
   const byte = bytes[Buffer.byteLength(before)]?.toString(16).toUpperCase()

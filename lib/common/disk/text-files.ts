@@ -1,9 +1,9 @@
 import { createReadStream } from 'node:fs'
 import { redactedError } from '../arguments.js'
-import { secretLengthMin } from '../secrets.js'
+import { minSecretLength } from '../secrets.js'
 
 /** Largest file that is read. */
-const bytesMax = 16 << 20
+const maxFileBytes = 16 << 20
 
 /** Reads a key or certificates in PEM from a file; {@link plainPEM} normalises the text. */
 export async function readPEM(path: string): Promise<string> {
@@ -19,7 +19,7 @@ export async function readPEM(path: string): Promise<string> {
  *
  * A text in which OpenSSL finds a block is returned unchanged. Lines that are commented out never count.
  */
-export function plainPEM<T extends string | Uint8Array>(given: T): T | string {
+export function normalizePEM<T extends string | Uint8Array>(given: T): T | string {
   const decoded = typeof given === 'string' ? undefined : decodeUTF16(given)
   const text = decoded ?? (typeof given === 'string' ? given : Buffer.from(given).toString('latin1'))
   if (/^-----BEGIN [^-\r\n]+-----[ \t]*\r?\n[^-]*\n-----END /m.test(text)) return decoded ?? given
@@ -36,25 +36,25 @@ export function plainPEM<T extends string | Uint8Array>(given: T): T | string {
 }
 
 /** A secret without surrounding quotes and blanks. If the rest would be too short, they are part of the secret. */
-export function bareSecret(secret: string, kind: keyof typeof secretLengthMin): string {
-  const bare = unwrapped(secret)
-  return bare.length < secretLengthMin[kind] ? secret : bare
+export function trimSecret(secret: string, kind: keyof typeof minSecretLength): string {
+  const bare = trimAndUnquote(secret)
+  return bare.length < minSecretLength[kind] ? secret : bare
 }
 
 /**
  * A value without the characters that files, shells and editors add: a byte-order mark, blanks, line breaks, quotes.
  */
-export function unwrapped(text: string): string {
+export function trimAndUnquote(text: string): string {
   return text.trim().replace(/^(["'])(.*)\1$/s, '$2')
 }
 
 /** Reads a small file, such as one that a person wrote. */
 export async function readBytes(path: string): Promise<Buffer> {
   const chunks: Buffer[] = []
-  for await (const chunk of createReadStream(path, { end: bytesMax }) as AsyncIterable<Buffer>) chunks.push(chunk)
+  for await (const chunk of createReadStream(path, { end: maxFileBytes }) as AsyncIterable<Buffer>) chunks.push(chunk)
   const bytes = Buffer.concat(chunks)
-  if (bytes.length <= bytesMax) return bytes
-  throw redactedError('ERR_OPTION', `${path} must be at most ${bytesMax} bytes`)
+  if (bytes.length <= maxFileBytes) return bytes
+  throw redactedError('ERR_OPTION', `${path} must be at most ${maxFileBytes} bytes`)
 }
 
 /** Decodes UTF-16; undefined for other bytes. Such a text begins with a byte-order mark or an ASCII character. */

@@ -16,7 +16,7 @@ export interface BorrowedBytes {
 }
 
 /** Borrowed bytes as the argument of a function of the system that keeps nothing, or that returns a copy. */
-export function forOneCall(bytes: BorrowedBytes): Uint8Array {
+export function asTransientBytes(bytes: BorrowedBytes): Uint8Array {
   return bytes as Uint8Array
 }
 

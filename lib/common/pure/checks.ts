@@ -27,6 +27,6 @@ export interface CheckedTable {
  * Called after each complete change of a table. In the self-check mode it checks the table, the more rarely the larger
  * that is, so that the cost for each change stays constant.
  */
-export function changed(table: CheckedTable): void {
+export function checkAfterChange(table: CheckedTable): void {
   if (checks.isOn && --table.changesUntilCheck < 0) table.changesUntilCheck = table.check()
 }

@@ -8,13 +8,13 @@ export function mix32(h: number): number {
 }
 
 /** Continues a checksum over more bytes (FNV-1a). Changing any one byte changes the sum. */
-export function sumBytes(sum: number, bytes: BorrowedBytes, start = 0, end = bytes.length): number {
-  for (let i = start; i < end; i++) sum = Math.imul(sum ^ (bytes[i] as number), 0x01000193)
-  return sum >>> 0
+export function updateChecksum(checksum: number, bytes: BorrowedBytes, start = 0, end = bytes.length): number {
+  for (let i = start; i < end; i++) checksum = Math.imul(checksum ^ (bytes[i] as number), 0x01000193)
+  return checksum >>> 0
 }
 
 /** Initial value of a checksum. */
-export const sumStart = 0x811c9dc5
+export const initialChecksum = 0x811c9dc5
 
 /** 32-bit hash of a text (FNV-1a, then mixed), different for each `seed`. Not for cryptography. */
 export function hash32(text: string, seed: number): number {

@@ -12,7 +12,7 @@ export interface Random {
 }
 
 /** True with the given probability, 0 .. 1. */
-export function happens(random: Random, chance: number): boolean {
+export function randomChance(random: Random, chance: number): boolean {
   return chance > 0 && random.unit() < chance
 }
 

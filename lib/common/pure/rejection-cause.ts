@@ -33,6 +33,6 @@ export interface RejectionReason {
   readonly reason: string
 }
 
-export function kindOf(cause: RejectionCause): RejectionKind {
+export function toRejectionKind(cause: RejectionCause): RejectionKind {
   return cause.split(':')[0] as RejectionKind
 }

@@ -35,9 +35,9 @@ export class Slices {
 
   /** Adds a task. A function is a single step, which enlarges the next slice. */
   add(work: Steps | (() => void), subject?: string): void {
-    if (typeof work === 'function') this.enlarge(1)
+    if (typeof work === 'function') this.extendNextSlice(1)
     this.append(work, subject)
-    if (this.#first === this.#last) this.#spend()
+    if (this.#first === this.#last) this.#runSteps()
   }
 
   /** Adds a task that neither begins at once nor enlarges a slice. */
@@ -50,7 +50,7 @@ export class Slices {
   }
 
   /** Input has caused further work. If tasks wait, the next slice grows by as much, so that work cannot pile up. */
-  enlarge(steps: number): void {
+  extendNextSlice(steps: number): void {
     if (!this.isIdle) this.#extraSteps += steps
   }
 
@@ -58,16 +58,16 @@ export class Slices {
   run(steps = thresholds.sliceSteps): void {
     this.#stepsLeft = steps + this.#extraSteps
     this.#extraSteps = 0
-    this.#spend()
+    this.#runSteps()
     this.#stepsLeft = Math.min(this.#stepsLeft, steps)
   }
 
   /** Runs all tasks to their end. */
-  finish(): void {
+  runToCompletion(): void {
     while (!this.isIdle) this.run()
   }
 
-  #spend(): void {
+  #runSteps(): void {
     for (let task = this.#first; task !== undefined; task = this.#first) {
       if (this.#stepsLeft <= 0) return void crossings.sliceSteps++
       const { work } = task
@@ -97,13 +97,13 @@ export const keyBytesPerStep = 256
 let charged = 0
 
 /** Counts further steps for the running step, so that expensive work ends its slice sooner. */
-export function charge(steps: number): void {
+export function chargeSteps(steps: number): void {
   charged += steps
 }
 
 /** Charges for reading or writing a key, so that a slice of long keys does not block the event loop. */
 export function chargeKey(bytes: number): void {
-  if (bytes >= keyBytesPerStep) charge(Math.floor(bytes / keyBytesPerStep))
+  if (bytes >= keyBytesPerStep) chargeSteps(Math.floor(bytes / keyBytesPerStep))
 }
 
 /** All steps that were charged in this process. Only its rise during a step has a meaning. */
@@ -112,7 +112,7 @@ export function chargedSteps(): number {
 }
 
 /** Takes all remaining steps now. */
-export function finish(steps: Steps): void {
+export function runToCompletion(steps: Steps): void {
   while (steps.next().done !== true);
 }
 

@@ -12,27 +12,27 @@ export const thresholds = {
   /** A page of a column has 2 to this power cells; see `columns.ts`. */
   pageBits: 16,
   /** Fewer replaced entries are not worth a sweep of a log. */
-  replacedMin: 64,
+  minReplacedEntries: 64,
   /** Less deleted memory is not worth a compaction of a key index. */
-  deletedBytesMin: 1_024,
+  minDeletedBytes: 1_024,
   /** Rows that each change adds to a rehash or to a sweep of a log. With fewer than 8, a hash table could fill up. */
-  upkeepRows: 16,
+  maintenanceRows: 16,
   /** Largest chunk that several values share. */
-  chunkBytesMax: 64 << 10,
+  maxChunkBytes: 64 << 10,
   /** Bounds on a block of events. */
-  blockEventsMax: 512,
-  blockBytesMax: 64 << 10,
+  maxBlockEvents: 512,
+  maxBlockBytes: 64 << 10,
   /** Messages from this size on keep the values of their events, so that these are not copied. */
-  sharedBytesMin: 16 << 10,
+  minSharedBytes: 16 << 10,
 
   // ---- scratch memory and caches
 
   /** Largest buffer that a writer keeps after `lend`. */
-  lentBytesMax: 64 << 10,
+  maxReusedBufferBytes: 64 << 10,
   /** Above this size the encoder's buffer is released after use. */
-  scratchBytesMax: 1 << 20,
+  maxScratchBytes: 1 << 20,
   /** Identities of members that the peers of one process share. */
-  identitiesMax: 1 << 15,
+  maxIdentities: 1 << 15,
 
   // ---- sending
 
@@ -40,59 +40,59 @@ export const thresholds = {
   broadcastBatchBytes: 60 << 10,
   transferBatchBytes: 16 << 10,
   /** Most bytes that a transfer sends of each unknown log before the others begin. */
-  introductionBytes: 512,
+  initialLogBytes: 512,
   /** Bound on parallel transfers. Further partners ask again later. */
-  transfersMax: 32,
+  maxTransfers: 32,
   /**
    * Backlog from which a connection counts as congested: less urgent messages wait or take another route. Transfers
    * pause at half of it, so the marks at which a transport reports `drained` follow from it.
    */
-  queuedBytesHigh: 256 << 10,
+  highWaterMarkBytes: 256 << 10,
   /** Up to this many live peers, the origin sends its datagrams to each of them itself. */
-  directPeersMax: 64,
+  maxDirectPeers: 64,
   /** Marks that record when own updates were sent, for flow control. */
-  updateMarksMax: 400,
+  maxUpdateMarks: 400,
   /** Most entries under one signature. The wire format allows no more than 256. */
-  signedBatchMax: 256,
+  maxSignedBatch: 256,
 
   // ---- repair and membership
 
   /** Bounds on the sections that wait for earlier entries. */
-  parkedMax: 256,
-  parkedBytesMax: 1 << 20,
+  maxParkedSections: 256,
+  maxParkedBytes: 1 << 20,
   /** Bound on the recent changes that are remembered. */
-  recentChangesMax: 256,
+  maxRecentChanges: 256,
   /** Logs listed in a heartbeat: recent changes, so that a peer notices what it missed. */
-  heartbeatLogsMax: 8,
+  maxHeartbeatLogs: 8,
   /** Own summaries that are remembered. */
-  summariesMax: 64,
+  maxSummaries: 64,
   /** Bound on the exchanges in progress, and on the differences to look into. */
-  exchangesMax: 256,
+  maxExchanges: 256,
   /** Unknown peers contacted between two regular exchanges. The bound matters because a sender can claim any name. */
-  strangersMax: 16,
+  maxUnknownPeers: 16,
   /** Dead members contacted in one check. */
-  deadProbesMax: 16,
+  maxDeadProbes: 16,
   /** Bound on the forgotten incarnations that are remembered. Late messages cannot bring these back. */
-  forgottenMax: 4_096,
+  maxForgottenMembers: 4_096,
   /** Bound on the oversized entries of one log that are remembered. Beyond it, later entries are not relayed. */
-  omissionsMax: 4_096,
+  maxOmissions: 4_096,
   /** Peers that are asked at a time: by a peer that leaves, and by one that has slept. */
-  askedMax: 64,
+  maxQueriedPeers: 64,
 
   // ---- shared tables
 
   /** Most keys of a table in its small form; see `few-keys.ts`. */
-  fewKeysMax: 32,
+  maxSmallTableKeys: 32,
   /** Fewer abandoned rows of small tables are not worth a new pool. */
-  abandonedRowsMin: 1_024,
+  minAbandonedRows: 1_024,
   /** Most shares of a counter that a read sums. A counter with more keeps its sum. */
-  summedSharesMax: 4,
+  maxSummedShares: 4,
   /** How long a log keeps a record, so that it can repair a lost broadcast. */
-  recordsKeptMs: 1_500,
+  recordRetentionMs: 1_500,
   /** About the most fingerprints in one request for entries. The source holds them until it has answered. */
-  fingerprintsMax: 100_000,
+  maxFingerprints: 100_000,
   /** Most entries that are examined in one tick for release 1.1.0, so that none stalls the process. */
-  copiedMax: 2_000,
+  maxLegacyCopies: 2_000,
 
   // ---- persistence
 
@@ -103,21 +103,21 @@ export const thresholds = {
   /** A file is compacted when it exceeds twice the size of its snapshot by this much. */
   persistSlackBytes: 1 << 20,
   /** Fewer changed keys are always appended, instead of being saved as a new snapshot. */
-  unsavedKeysMin: 16_384,
+  minUnsavedKeys: 16_384,
 
   // ---- calls
 
   /** First size of a table of calls; a power of two. */
-  serialSlotsMin: 16,
+  minSerialSlots: 16,
   /** Most serials in one message. */
-  listedSerialsMax: 8_192,
+  maxListedSerials: 8_192,
   /** Bounds on the unacknowledged bytes of large values for one peer. */
-  windowBytesMin: 256 << 10,
-  windowBytesMax: 1 << 20,
+  minWindowBytes: 256 << 10,
+  maxWindowBytes: 1 << 20,
   /** Bytes of a large value that are joined in one turn of the event loop. */
-  assembledBytesMax: 256 << 10,
+  maxAssembledBytes: 256 << 10,
   /** Names of services whose bytes are cached. */
-  serviceNamesMax: 1_024,
+  maxServiceNames: 1_024,
 }
 
 export type Threshold = keyof typeof thresholds

@@ -51,7 +51,7 @@ export class TimeBuckets<T extends Bucketed> {
   /** The item must be in no bucket, and `time` must be finite. */
   add(item: T, time: number): void {
     const number = Math.ceil(time / this.#widthMs)
-    const bucket = this.#latest?.number === number ? this.#latest : this.#turnTo(number)
+    const bucket = this.#latest?.number === number ? this.#latest : this.#selectBucket(number)
     const last = bucket.previousTimed
     item.previousTimed = last
     item.nextTimed = bucket
@@ -103,12 +103,12 @@ export class TimeBuckets<T extends Bucketed> {
     return this.#heap[0]
   }
 
-  #turnTo(number: number): Bucket {
+  #selectBucket(number: number): Bucket {
     this.#dropLatestIfEmpty()
     let bucket = this.#buckets.get(number)
     if (bucket === undefined) {
       this.#buckets.set(number, (bucket = new Bucket(number)))
-      this.#place(bucket, this.#heap.length)
+      this.#siftIntoHeap(bucket, this.#heap.length)
     }
     return (this.#latest = bucket)
   }
@@ -123,11 +123,11 @@ export class TimeBuckets<T extends Bucketed> {
   #drop(bucket: Bucket): void {
     this.#buckets.delete(bucket.number)
     const last = this.#heap.pop() as Bucket
-    if (last !== bucket) this.#place(last, bucket.at)
+    if (last !== bucket) this.#siftIntoHeap(last, bucket.at)
   }
 
   /** Puts a bucket into the heap, above or below a free place. */
-  #place(bucket: Bucket, free: number): void {
+  #siftIntoHeap(bucket: Bucket, free: number): void {
     const heap = this.#heap
     let at = free
     for (;;) {

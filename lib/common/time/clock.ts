@@ -48,20 +48,20 @@ export interface SimulatedProcess {
 }
 
 /** Longest delay that one timer of the system can hold, about 25 days. A longer one would end at once. */
-export const delayMsMax = 2 ** 31 - 1
+export const maxTimerDelayMs = 2 ** 31 - 1
 
 /** Like {@link Clock.after}, also beyond {@link delayMsMax}. Infinity is never. */
-export function afterLong(clock: Pick<Clock, 'after'>, ms: number, run: () => void): () => void {
+export function setLongTimeout(clock: Pick<Clock, 'after'>, ms: number, run: () => void): () => void {
   if (ms === Infinity) return () => undefined
-  if (ms <= delayMsMax) return clock.after(Math.max(0, ms), run)
-  let cancel = clock.after(delayMsMax, () => {
-    cancel = afterLong(clock, ms - delayMsMax, run)
+  if (ms <= maxTimerDelayMs) return clock.after(Math.max(0, ms), run)
+  let cancel = clock.after(maxTimerDelayMs, () => {
+    cancel = setLongTimeout(clock, ms - maxTimerDelayMs, run)
   })
   return () => cancel()
 }
 
 /** A clock that has not advanced for so long is driven by a test, which waits. */
-const stillMs = 250
+const frozenClockMs = 250
 
 /**
  * A promise that takes time on a clock, for a program to wait for; see {@link Clock.awaited}. A test may await it
@@ -79,7 +79,7 @@ export function awaited(clock: Clock, promise: Promise<void>): Promise<void> {
     const timer = setInterval(() => {
       if (clock.now() === last) end()
       last = clock.now()
-    }, stillMs)
+    }, frozenClockMs)
     void promise.then(end)
   })
 }
@@ -107,10 +107,10 @@ function countRealTimers(): number {
 }
 
 /** Smallest jump of the wall clock that may be a suspend. Smaller ones are adjustments. */
-const jumpMs = 500
+const minSuspendMs = 500
 
 /** Minimum interval between reads of the wall clock, which cost as much as all the rest. */
-const checkMs = 20
+const wallCheckIntervalMs = 20
 
 /** The clocks that a {@link SuspendAwareTime} combines, each in ms. */
 export interface TimeSources {
@@ -147,8 +147,8 @@ export class SuspendAwareTime {
   now(): number {
     const monotonic = this.#sources.monotonic()
     if (monotonic >= this.#checkAt) {
-      this.#checkAt = monotonic + checkMs
-      if (Math.abs(this.#sources.wall() - monotonic - this.#wallOffsetMs) > jumpMs) this.#addSuspend(monotonic)
+      this.#checkAt = monotonic + wallCheckIntervalMs
+      if (Math.abs(this.#sources.wall() - monotonic - this.#wallOffsetMs) > minSuspendMs) this.#addSuspend(monotonic)
     }
     return monotonic + this.#suspendedMs
   }
@@ -157,7 +157,7 @@ export class SuspendAwareTime {
     this.#wallOffsetMs = this.#sources.wall() - monotonic
     const bootOffsetMs = this.#sources.sinceBoot() - monotonic
     const suspendedMs = bootOffsetMs - this.#bootOffsetMs
-    if (suspendedMs < jumpMs) return
+    if (suspendedMs < minSuspendMs) return
     this.#suspendedMs += suspendedMs
     this.#bootOffsetMs = bootOffsetMs
   }

@@ -4,13 +4,13 @@ import type { Clock } from './clock.js'
 /** Runs {@link Slices} by a clock, one in each turn of the event loop. It serves owners that have no tick. */
 export class ClockedSlices {
   readonly #clock: Pick<Clock, 'soon'>
-  readonly #stepsPerTurn: number
+  readonly #stepsPerSlice: number
   readonly #slices = new Slices()
   #isScheduled = false
 
-  constructor(clock: Pick<Clock, 'soon'>, stepsPerTurn: number) {
+  constructor(clock: Pick<Clock, 'soon'>, stepsPerSlice: number) {
     this.#clock = clock
-    this.#stepsPerTurn = stepsPerTurn
+    this.#stepsPerSlice = stepsPerSlice
   }
 
   /** Runs a task after the earlier ones. It never begins within this call. */
@@ -20,8 +20,8 @@ export class ClockedSlices {
   }
 
   /** Adds a task with one step for each item. */
-  addEach<T>(items: Iterable<T>, act: (item: T) => void): void {
-    this.add(stepsOf(items, act))
+  addEach<T>(items: Iterable<T>, callback: (item: T) => void): void {
+    this.add(toSteps(items, callback))
   }
 
   /** Resolves in a later turn, after the earlier tasks. */
@@ -30,12 +30,12 @@ export class ClockedSlices {
   }
 
   /** Runs an asynchronous step for each item. The first slice begins at once, each other when the last has ended. */
-  async map<T, R>(items: readonly T[], act: (item: T) => Promise<R>): Promise<R[]> {
+  async map<T, R>(items: readonly T[], callback: (item: T) => Promise<R>): Promise<R[]> {
     const results: R[] = []
-    for (let at = 0; at < items.length; at += this.#stepsPerTurn) {
+    for (let at = 0; at < items.length; at += this.#stepsPerSlice) {
       // Without this wait, steps that need no I/O would all run in one turn and block the event loop.
       if (at > 0) await this.next()
-      results.push(...(await Promise.all(items.slice(at, at + this.#stepsPerTurn).map(act))))
+      results.push(...(await Promise.all(items.slice(at, at + this.#stepsPerSlice).map(callback))))
     }
     return results
   }
@@ -45,15 +45,15 @@ export class ClockedSlices {
     this.#isScheduled = true
     this.#clock.soon(() => {
       this.#isScheduled = false
-      this.#slices.run(this.#stepsPerTurn)
+      this.#slices.run(this.#stepsPerSlice)
       this.#schedule()
     })
   }
 }
 
-function* stepsOf<T>(items: Iterable<T>, act: (item: T) => void): Steps {
+function* toSteps<T>(items: Iterable<T>, callback: (item: T) => void): Steps {
   for (const item of items) {
-    act(item)
+    callback(item)
     yield
   }
 }

@@ -1,5 +1,5 @@
 import { TimeBuckets } from '../pure/time-buckets.js'
-import { type Clock, delayMsMax } from './clock.js'
+import { type Clock, maxTimerDelayMs } from './clock.js'
 
 /** An item with a deadline. {@link Deadlines} links it into a list. */
 export interface Timed {
@@ -49,7 +49,7 @@ export class Deadlines<T extends Timed> {
   #schedule(at: number): void {
     this.#cancelTimer?.()
     this.#wakeAt = at
-    const delayMs = Math.min(Math.max(0, Math.ceil(at - this.#clock.now())), delayMsMax)
+    const delayMs = Math.min(Math.max(0, Math.ceil(at - this.#clock.now())), maxTimerDelayMs)
     this.#cancelTimer = this.#clock.after(delayMs, () => {
       this.#wakeAt = Infinity
       this.#cancelTimer = undefined

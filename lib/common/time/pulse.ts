@@ -3,7 +3,7 @@ import type { Clock } from './clock.js'
 /** A check may run this much earlier or later than asked. A heartbeat at the default interval falls into that span. */
 const slackMs = 280
 
-interface Check {
+interface CoalescedTimer {
   readonly earliestAt: number
   readonly latestAt: number
   readonly run: () => void
@@ -14,17 +14,17 @@ interface Check {
  * Runs periodic checks when the peer is awake anyway, so that they do not wake an idle process. A check gets a timer
  * only if no {@link Pulse.beat} is promised in time, because even a cancelled timer wakes Node.js.
  */
-export class Pulse {
+export class TimerCoalescer {
   readonly clock: Clock
   /** The time of the latest beat. A check that a beat runs still sees the previous beat. */
-  beatAt = -Infinity
-  readonly #checks = new Set<Check>()
+  lastAwakeAt = -Infinity
+  readonly #timers = new Set<CoalescedTimer>()
   /** No check may run before this time. */
   #earliestAt = Infinity
   /** The checks without a timer need a beat by this time. */
-  #neededAt = Infinity
+  #wakeNeededBy = Infinity
   /** The next beat comes at this time, or earlier. */
-  #promisedAt = Infinity
+  #nextWakeAt = Infinity
 
   constructor(clock: Clock) {
     this.clock = clock
@@ -34,61 +34,61 @@ export class Pulse {
   after(ms: number, run: () => void): () => void {
     const now = this.clock.now()
     const earliestAt = now + Math.max(1, ms - slackMs)
-    const check: Check = { earliestAt, latestAt: now + ms + slackMs, run, cancelTimer: undefined }
-    this.#checks.add(check)
-    this.#plan(check, now)
-    return () => this.#cancel(check)
+    const timer: CoalescedTimer = { earliestAt, latestAt: now + ms + slackMs, run, cancelTimer: undefined }
+    this.#timers.add(timer)
+    this.#schedule(timer, now)
+    return () => this.#cancel(timer)
   }
 
   /** Calls `run` about every `ms`, until the returned function is called. An early or late run keeps the rhythm. */
   every(ms: number, run: () => void): () => void {
     const timers = ms > 2 * slackMs ? this : this.clock
     let dueAt = this.clock.now() + ms
-    const repeat = (): void => {
+    const onInterval = (): void => {
       const now = this.clock.now()
       dueAt = (Math.abs(now - dueAt) < ms / 2 ? dueAt : now) + ms
-      cancel = timers.after(dueAt - now, repeat)
+      cancel = timers.after(dueAt - now, onInterval)
       run()
     }
-    let cancel = timers.after(ms, repeat)
+    let cancel = timers.after(ms, onInterval)
     return () => cancel()
   }
 
   /** The peer is awake. It promises the next beat for `nextAt` at the latest. */
-  beat(now: number, nextAt = Infinity): void {
-    this.#promisedAt = nextAt
-    if (now >= this.#earliestAt || nextAt > this.#neededAt) this.#review(now)
-    this.beatAt = now
+  notifyAwake(now: number, nextAt = Infinity): void {
+    this.#nextWakeAt = nextAt
+    if (now >= this.#earliestAt || nextAt > this.#wakeNeededBy) this.#runDue(now)
+    this.lastAwakeAt = now
   }
 
   /** Withdraws the promise of a next beat. */
   stop(): void {
-    this.#promisedAt = Infinity
-    for (const check of this.#checks) this.#plan(check, this.clock.now())
+    this.#nextWakeAt = Infinity
+    for (const timer of this.#timers) this.#schedule(timer, this.clock.now())
   }
 
-  #review(now: number): void {
-    this.#earliestAt = this.#neededAt = Infinity
-    for (const check of this.#checks) {
-      if (check.earliestAt <= now) this.#run(check)
-      else this.#plan(check, now)
+  #runDue(now: number): void {
+    this.#earliestAt = this.#wakeNeededBy = Infinity
+    for (const timer of this.#timers) {
+      if (timer.earliestAt <= now) this.#run(timer)
+      else this.#schedule(timer, now)
     }
   }
 
-  #plan(check: Check, now: number): void {
-    this.#earliestAt = Math.min(this.#earliestAt, check.earliestAt)
-    if (check.cancelTimer !== undefined) return
-    if (check.latestAt >= this.#promisedAt) this.#neededAt = Math.min(this.#neededAt, check.latestAt)
-    else check.cancelTimer = this.clock.after(Math.max(0, check.latestAt - now), () => this.#run(check))
+  #schedule(timer: CoalescedTimer, now: number): void {
+    this.#earliestAt = Math.min(this.#earliestAt, timer.earliestAt)
+    if (timer.cancelTimer !== undefined) return
+    if (timer.latestAt >= this.#nextWakeAt) this.#wakeNeededBy = Math.min(this.#wakeNeededBy, timer.latestAt)
+    else timer.cancelTimer = this.clock.after(Math.max(0, timer.latestAt - now), () => this.#run(timer))
   }
 
-  #run(check: Check): void {
-    this.#cancel(check)
-    check.run()
+  #run(timer: CoalescedTimer): void {
+    this.#cancel(timer)
+    timer.run()
   }
 
-  #cancel(check: Check): void {
-    check.cancelTimer?.()
-    this.#checks.delete(check)
+  #cancel(timer: CoalescedTimer): void {
+    timer.cancelTimer?.()
+    this.#timers.delete(timer)
   }
 }

@@ -1,9 +1,9 @@
 import type { Clock } from './clock.js'
-import type { Pulse } from './pulse.js'
+import type { TimerCoalescer } from './pulse.js'
 
 const tickMs = 500
 /** Other peers declare a process dead after about two seconds of silence, and close their connections to it. */
-const stallMs = 1_750
+const stallThresholdMs = 1_750
 /** Recovery counts timers, not time: the process reads its input between any two of them. */
 const recoveryTicks = 10
 const recoveryTickMs = 10
@@ -12,20 +12,20 @@ const recoveryTickMs = 10
  * Notices that this process has stood still. Its connections then look open until it has read their ends, and messages
  * written to them are lost. Senders wait for {@link StallWatch.recovery} first.
  */
-export class StallWatch {
-  readonly #pulse: Pulse
+export class StallDetector {
+  readonly #pulse: TimerCoalescer
   readonly #clock: Clock
-  readonly #stalled: (() => void) | undefined
+  readonly #onStall: (() => void) | undefined
   /** When the watch last ticked; Infinity while it is stopped. */
   #tickedAt = Infinity
   #ticksLeft = 0
   #recovery: Promise<void> | undefined
-  #recovered: (() => void) | undefined
+  #resolveRecovery: (() => void) | undefined
   #cancelTimer: (() => void) | undefined
 
   /** @param stalled called when a stall is noticed */
-  constructor(pulse: Pulse, stalled?: () => void) {
-    this.#stalled = stalled
+  constructor(pulse: TimerCoalescer, onStall?: () => void) {
+    this.#onStall = onStall
     this.#pulse = pulse
     this.#clock = pulse.clock
   }
@@ -43,12 +43,12 @@ export class StallWatch {
 
   /** Shortly after a stall, returns a promise that resolves when sending is safe again. Otherwise undefined. */
   recovery(): Promise<void> | undefined {
-    if (this.#clock.now() - this.#tickedAt < stallMs) return this.#recovery
+    if (this.#clock.now() - this.#tickedAt < stallThresholdMs) return this.#recovery
     // A further stall does not prolong a recovery: a process that is always busy would never send.
     if (this.#recovery === undefined) this.#ticksLeft = recoveryTicks
-    this.#recovery ??= new Promise((resolve) => (this.#recovered = resolve))
+    this.#recovery ??= new Promise((resolve) => (this.#resolveRecovery = resolve))
     this.#schedule()
-    this.#stalled?.()
+    this.#onStall?.()
     return this.#recovery
   }
 
@@ -64,7 +64,7 @@ export class StallWatch {
   }
 
   #endRecovery(): void {
-    this.#recovered?.()
-    this.#recovery = this.#recovered = undefined
+    this.#resolveRecovery?.()
+    this.#recovery = this.#resolveRecovery = undefined
   }
 }

@@ -2,7 +2,7 @@
 const base = new URL(location.pathname.endsWith('/') ? '.' : `${location.pathname}/`, location.href)
 
 /** The full address of a route. */
-export function addressOf(path: string, protocol: 'http' | 'ws' = 'http'): URL {
+export function routeURL(path: string, protocol: 'http' | 'ws' = 'http'): URL {
   const address = new URL(path.replace(/^\//, './'), base)
   if (protocol === 'ws') address.protocol = address.protocol === 'https:' ? 'wss:' : 'ws:'
   return address
@@ -12,13 +12,13 @@ export function addressOf(path: string, protocol: 'http' | 'ws' = 'http'): URL {
  * Finds out why the feed does not connect. A page cannot see the answer to a refused WebSocket, so this sends an
  * ordinary request to the same route.
  */
-export async function findProblem(): Promise<string> {
+export async function diagnoseConnection(): Promise<string> {
   try {
-    const answer = await fetch(addressOf('/live'), { method: 'POST', cache: 'no-store', redirect: 'error' })
+    const response = await fetch(routeURL('/live'), { method: 'POST', cache: 'no-store', redirect: 'error' })
     // only the peer answers with 405, so ordinary requests reach it
-    if (answer.status === 405) return 'A proxy between this page and the peer does not forward WebSockets.'
-    const { error } = (await answer.json()) as { error?: { message?: string } }
-    return `The peer rejected the connection: ${error?.message ?? `status ${answer.status}`}.`
+    if (response.status === 405) return 'A proxy between this page and the peer does not forward WebSockets.'
+    const { error } = (await response.json()) as { error?: { message?: string } }
+    return `The peer rejected the connection: ${error?.message ?? `status ${response.status}`}.`
   } catch {
     return 'The peer is not responding.'
   }

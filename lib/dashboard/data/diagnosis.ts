@@ -1,6 +1,6 @@
-import type { PeerRow, ProblemRow, RefusalRow, MembershipUpdateRow } from '../../http/live/protocol.js'
+import type { PeerRow, ProblemRow, SeedRejectionRow, MembershipUpdateRow } from '../../http/live/protocol.js'
 import type { Mirror } from '../../http/live/mirror.js'
-import { clock, plural, some, visible } from './format.js'
+import { formatTime, plural, formatList, escapeInvisible } from './format.js'
 import { type QueueFinding, queueFindings } from './queue-health.js'
 
 /** The health of a cluster, in sentences for operators. The most severe problem comes first. */
@@ -15,15 +15,15 @@ interface PageDiagnosis extends Diagnosis {
 }
 
 /** Peers that failed within this time may have failed for the same reason. */
-const groupMs = 10_000
+const failureWindowMs = 10_000
 /** Smallest such group worth reporting: a number of peers, and a share of the cluster. */
-const groupMin = 3
-const groupShareMin = 0.1
+const minGroupSize = 3
+const minGroupFraction = 0.1
 /** Longest list of sentences of one kind. */
-const sentencesMax = 3
+const maxSentences = 3
 
 /** The diagnosis of the peer that the page shows. Undefined before the first snapshot. */
-export function diagnosisOf({
+export function diagnoseMirror({
   self,
   peers,
   rumours,
@@ -46,27 +46,27 @@ export function diagnose(
   self: string,
   peers: readonly PeerRow[],
   rumours: readonly MembershipUpdateRow[],
-  refusals: readonly RefusalRow[] = [],
+  refusals: readonly SeedRejectionRow[] = [],
   problems: readonly ProblemRow[] = [],
 ): Diagnosis {
   const dead = peers.filter(({ state }) => state === 'dead')
   const suspects = peers.filter(({ state }) => state === 'suspect')
   const known = peers.filter(({ state }) => state !== 'left')
   const lines = [
-    ...refusals.slice(0, sentencesMax).map(({ key, reason }) => {
-      return `Seed ${visible(key)} rejected this peer: ${visible(reason)}.`
+    ...refusals.slice(0, maxSentences).map(({ key, reason }) => {
+      return `Seed ${escapeInvisible(key)} rejected this peer: ${escapeInvisible(reason)}.`
     }),
     ...deadLines(known, dead),
     ...problemLines(self, problems),
-    ...suspects.slice(0, sentencesMax).map(({ key }) => suspectLine(key, self, rumours)),
-    ...(suspects.length > sentencesMax ? [`${suspects.length - sentencesMax} more peers are suspected.`] : []),
+    ...suspects.slice(0, maxSentences).map(({ key }) => suspectLine(key, self, rumours)),
+    ...(suspects.length > maxSentences ? [`${suspects.length - maxSentences} more peers are suspected.`] : []),
     ...peers
       .flatMap(({ key, state, muteSince }) => {
         // peers of earlier releases do not send `muteSince`
         if (state !== 'alive' || !muteSince) return []
-        return `${visible(key)} has not responded on its connection since ${clock(muteSince)}.`
+        return `${escapeInvisible(key)} has not responded on its connection since ${formatTime(muteSince)}.`
       })
-      .slice(0, sentencesMax),
+      .slice(0, maxSentences),
     ...selfLines(self, rumours),
   ]
   if (dead.length > 0 || (refusals.length > 0 && known.length < 2)) return { level: 'bad', lines }
@@ -81,14 +81,14 @@ function problemLines(self: string, problems: readonly ProblemRow[]): string[] {
   return firsts.map(({ peer, kind, cause, remedy }) => {
     const others = new Set(problems.filter((other) => other.kind === kind).map((other) => other.peer))
     others.delete(peer)
-    const also = others.size === 0 ? '' : ` Also on ${some([...others])}.`
-    return visible(`${peer === self ? 'This peer' : peer}: ${cause}; ${remedy}.${also}`)
+    const also = others.size === 0 ? '' : ` Also on ${formatList([...others])}.`
+    return escapeInvisible(`${peer === self ? 'This peer' : peer}: ${cause}; ${remedy}.${also}`)
   })
 }
 
 function deadLines(known: readonly PeerRow[], dead: readonly PeerRow[]): string[] {
   if (dead.length === 0) return []
-  const names = some(dead.map(({ key }) => visible(key)))
+  const names = formatList(dead.map(({ key }) => escapeInvisible(key)))
   const lines = [`${dead.length} of ${plural(known.length, 'peer')} dead: ${names}.`]
   if (dead.length * 2 >= known.length) {
     lines.push('At least half of the cluster is unreachable. This peer may be on the minority side of a partition.')
@@ -96,14 +96,14 @@ function deadLines(known: readonly PeerRow[], dead: readonly PeerRow[]): string[
   const hosts = new Map<string, PeerRow[]>()
   for (const peer of known) hosts.set(hostOf(peer.key), [...(hosts.get(hostOf(peer.key)) ?? []), peer])
   const deadHosts = [...hosts].filter(([, all]) => all.length > 1 && all.every(({ state }) => state === 'dead'))
-  for (const [host, all] of deadHosts.slice(0, sentencesMax)) {
-    lines.push(`All ${all.length} peers on host ${visible(host)} are dead.`)
+  for (const [host, all] of deadHosts.slice(0, maxSentences)) {
+    lines.push(`All ${all.length} peers on host ${escapeInvisible(host)} are dead.`)
   }
   const group = largestGroup(dead)
   const [first] = group
-  const isLarge = group.length >= Math.max(groupMin, known.length * groupShareMin)
+  const isLarge = group.length >= Math.max(minGroupSize, known.length * minGroupFraction)
   if (first && isLarge && deadHosts.length === 0) {
-    const when = `within ${groupMs / 1_000} s, at ${clock(first.since)}`
+    const when = `within ${failureWindowMs / 1_000} s, at ${formatTime(first.since)}`
     lines.push(`${group.length} peers failed ${when}, which suggests a network partition or a common cause.`)
   }
   return lines
@@ -115,7 +115,7 @@ function largestGroup(dead: readonly PeerRow[]): readonly PeerRow[] {
   let best: readonly PeerRow[] = []
   let from = 0
   for (const [to, { since }] of sorted.entries()) {
-    while (since - (sorted[from]?.since ?? since) > groupMs) from++
+    while (since - (sorted[from]?.since ?? since) > failureWindowMs) from++
     if (to + 1 - from > best.length) best = sorted.slice(from, to + 1)
   }
   return best
@@ -123,8 +123,8 @@ function largestGroup(dead: readonly PeerRow[]): readonly PeerRow[] {
 
 function suspectLine(peer: string, self: string, rumours: readonly MembershipUpdateRow[]): string {
   const by = rumours.filter(({ about, verdict, stands }) => about === peer && verdict === 'suspect' && stands)
-  const names = by.map((update) => (update.by === self ? 'this peer' : visible(update.by)))
-  return `${visible(peer)} is suspected${names.length > 0 ? ` by ${some(names, 2)}` : ''}.`
+  const names = by.map((update) => (update.by === self ? 'this peer' : escapeInvisible(update.by)))
+  return `${escapeInvisible(peer)} is suspected${names.length > 0 ? ` by ${formatList(names, 2)}` : ''}.`
 }
 
 /** What other peers report about this one. */
@@ -136,7 +136,9 @@ function selfLines(self: string, rumours: readonly MembershipUpdateRow[]): strin
     ] as const
   ).flatMap(([reported, predicate]) => {
     const by = rumours.filter(({ about, verdict, stands }) => about === self && verdict === reported && stands)
-    return by.length === 0 ? [] : `This peer ${predicate} by ${some(by.map((update) => visible(update.by)))}.`
+    return by.length === 0
+      ? []
+      : `This peer ${predicate} by ${formatList(by.map((update) => escapeInvisible(update.by)))}.`
   })
 }
 
@@ -148,5 +150,5 @@ export function hostOf(name: string): string {
 /** Returns a function that shortens these names: to the port if all share one host. */
 export function shortNames(names: readonly string[]): (name: string) => string {
   const isOneHost = new Set(names.map(hostOf)).size <= 1
-  return (name) => visible(isOneHost ? name.slice(hostOf(name).length) : name)
+  return (name) => escapeInvisible(isOneHost ? name.slice(hostOf(name).length) : name)
 }

@@ -1,29 +1,29 @@
 import { Mirror } from '../../http/live/mirror.js'
-import { foundMax, LiveClose, liveProtocol, liveVersion } from '../../http/live/protocol.js'
+import { maxSearchRows, LiveClose, liveProtocol, liveVersion } from '../../http/live/protocol.js'
 import type {
   ActivityEntry,
   KeyRow,
-  KeyWant,
+  KeyQuery,
   LiveMessage,
-  LiveWant,
-  StreamWant,
+  LiveSubscription,
+  ActivityQuery,
   TableName,
 } from '../../http/live/protocol.js'
-import { addressOf, findProblem } from './address.js'
+import { routeURL, diagnoseConnection } from './address.js'
 
-const entriesMax = 2_000
-const keysMax = 1_000
+const maxEntries = 2_000
+const maxKeys = 1_000
 /** Samples of each queue: five minutes. */
-const jobSamplesMax = 150
+const maxJobSamples = 150
 /** Delay before the page connects again. It doubles with each attempt, up to the maximum. */
-const retryMs = 250
-const retryMsMax = 5_000
+const initialRetryDelayMs = 250
+const maxRetryDelayMs = 5_000
 
 /** A part of the feed that components can listen to. */
 export type Topic = TableName | 'status' | 'history' | 'keys' | 'stream'
 
 /** The state of the connection. `denied` means that reading needs a token, and none or a wrong one was sent. */
-export type Status = 'connecting' | 'live' | 'lost' | 'denied'
+export type ConnectionStatus = 'connecting' | 'live' | 'lost' | 'denied'
 
 /** Figures of one job name at one time. The rates are per second, over all its workers. */
 export type JobSample = readonly [at: number, waiting: number, done: number, failed: number]
@@ -31,7 +31,7 @@ export type JobSample = readonly [at: number, waiting: number, done: number, fai
 /** The connection to the peer and the data from it. Connects again by itself, with the same search and filter. */
 export class Feed {
   readonly mirror = new Mirror()
-  status: Status = 'connecting'
+  status: ConnectionStatus = 'connecting'
   /** Time of the last message, by `performance.now()`. 0 before the first. */
   receivedAt = 0
   /** The latest last. At most `entriesMax`. */
@@ -46,15 +46,15 @@ export class Feed {
   found: number | undefined
   token: string | undefined
   /** Whether the peer refused the last token. */
-  wasWrong = false
+  wasTokenRejected = false
   /** Why the first connection failed, for users. Undefined until that is known. */
-  problem: string | undefined
+  connectionError: string | undefined
   /** Whether each match has a row. Otherwise only the peer can count them. */
   #hasAllKeys = false
   #id = 0
-  #want: LiveWant = { stream: {}, keys: null }
+  #subscription: LiveSubscription = { stream: {}, keys: null }
   #socket: WebSocket | undefined
-  #retryMs = retryMs
+  #retryDelayMs = initialRetryDelayMs
   readonly #listeners = new Map<Topic, Set<() => void>>()
   readonly #changed = new Set<Topic>()
   #isNotifying = false
@@ -76,32 +76,32 @@ export class Feed {
   }
 
   /** Begins a search among the keys of all peers. Null ends it. */
-  search(keys: KeyWant | null): void {
+  search(keys: KeyQuery | null): void {
     if (keys) this.found = undefined
     else this.keys.clear()
-    this.#request({ keys })
+    this.#subscribe({ keys })
   }
 
   /** Sets the filter for activity entries. */
-  filter(stream: StreamWant): void {
-    this.#request({ stream })
+  filter(stream: ActivityQuery): void {
+    this.#subscribe({ stream })
   }
 
   /** Connects again with this token, or without one. */
   authorize(token: string | undefined): void {
     this.token = token
-    this.wasWrong = false
-    this.#retryMs = retryMs
+    this.wasTokenRejected = false
+    this.#retryDelayMs = initialRetryDelayMs
     this.#connect()
   }
 
-  #request(want: LiveWant): void {
-    this.#want = { ...this.#want, ...want }
+  #subscribe(want: LiveSubscription): void {
+    this.#subscription = { ...this.#subscription, ...want }
     if (this.status === 'live') this.#socket?.send(JSON.stringify({ type: 'want', want }))
   }
 
   #connect(): void {
-    const socket = new WebSocket(addressOf('/live', 'ws'), liveProtocol)
+    const socket = new WebSocket(routeURL('/live', 'ws'), liveProtocol)
     this.#socket?.close()
     this.#socket = socket
     const ifCurrent = (run: () => void): void => {
@@ -109,21 +109,21 @@ export class Feed {
     }
     socket.addEventListener('open', () => {
       const token = this.token === undefined ? {} : { token: this.token }
-      socket.send(JSON.stringify({ type: 'hello', version: liveVersion, want: this.#want, ...token }))
+      socket.send(JSON.stringify({ type: 'hello', version: liveVersion, want: this.#subscription, ...token }))
     })
     socket.addEventListener('message', ({ data }) => {
       ifCurrent(() => this.#receive(JSON.parse(String(data)) as LiveMessage))
     })
-    socket.addEventListener('close', ({ code }) => ifCurrent(() => this.#closed(code)))
+    socket.addEventListener('close', ({ code }) => ifCurrent(() => this.#handleClose(code)))
   }
 
-  #closed(code: number): void {
+  #handleClose(code: number): void {
     this.#socket = undefined
     this.#notify('status')
     if (code === LiveClose.unauthorized && this.token !== undefined) {
       // the peer may let the page read without a token
       this.token = undefined
-      this.wasWrong = true
+      this.wasTokenRejected = true
       return this.#connect()
     }
     if (code === LiveClose.unauthorized) {
@@ -132,13 +132,13 @@ export class Feed {
     }
     this.status = 'lost'
     if (this.receivedAt === 0) {
-      void findProblem().then((problem) => {
-        this.problem = problem
+      void diagnoseConnection().then((connectionError) => {
+        this.connectionError = connectionError
         this.#notify('status')
       })
     }
-    setTimeout(() => this.#socket ?? this.#connect(), this.#retryMs)
-    this.#retryMs = Math.min(this.#retryMs * 2, retryMsMax)
+    setTimeout(() => this.#socket ?? this.#connect(), this.#retryDelayMs)
+    this.#retryDelayMs = Math.min(this.#retryDelayMs * 2, maxRetryDelayMs)
   }
 
   #receive(message: LiveMessage): void {
@@ -146,7 +146,7 @@ export class Feed {
     for (const table of this.mirror.apply(message)) this.#notify(table)
     if (message.type === 'snapshot') {
       this.status = 'live'
-      this.#retryMs = retryMs
+      this.#retryDelayMs = initialRetryDelayMs
       this.#notify('status')
       this.#notify('history')
       return
@@ -160,7 +160,7 @@ export class Feed {
     if (stream) {
       // The page assigns its own ids, because the peer's ids repeat after a restart.
       const numbered = stream.map((entry) => ({ ...entry, id: ++this.#id }))
-      this.activity = [...this.activity, ...numbered].slice(-entriesMax)
+      this.activity = [...this.activity, ...numbered].slice(-maxEntries)
       this.missed += missed
       this.#notify('stream')
     }
@@ -168,7 +168,7 @@ export class Feed {
     if (keys.found) {
       this.keys.clear()
       this.found = keys.found.count
-      this.#hasAllKeys = keys.found.count <= foundMax
+      this.#hasAllKeys = keys.found.count <= maxSearchRows
     }
     for (const row of keys.set ?? []) {
       const id = keyId(row)
@@ -178,7 +178,7 @@ export class Feed {
     for (const gone of keys.gone ?? []) this.keys.delete(keyId(gone))
     if (this.found !== undefined) this.found = this.#hasAllKeys ? this.keys.size : (keys.count ?? this.found)
     for (const id of this.keys.keys()) {
-      if (this.keys.size <= keysMax) break
+      if (this.keys.size <= maxKeys) break
       this.#hasAllKeys = false
       this.keys.delete(id)
     }
@@ -197,7 +197,7 @@ export class Feed {
     }
     for (const { key, waiting } of queues.values()) {
       const sample: JobSample = [at, waiting, ...(rates.get(key) ?? [0, 0])]
-      this.jobSamples.set(key, [...(this.jobSamples.get(key) ?? []), sample].slice(-jobSamplesMax))
+      this.jobSamples.set(key, [...(this.jobSamples.get(key) ?? []), sample].slice(-maxJobSamples))
     }
   }
 

@@ -4,18 +4,18 @@ import type { Feed, Topic } from './feed.js'
 import { request } from './request.js'
 
 /** State that all components share. */
-export interface Shared {
+export interface SharedState {
   readonly feed: Feed
   /** The peer whose details are open. */
-  readonly chosen: string | undefined
-  readonly choose: (peer: string | undefined) => void
+  readonly selectedPeer: string | undefined
+  readonly selectPeer: (peer: string | undefined) => void
   /** Shows the keys of a peer. */
   readonly showKeys: (peer: string) => void
 }
 
-export const SharedContext = createContext<Shared | undefined>(undefined)
+export const SharedContext = createContext<SharedState | undefined>(undefined)
 
-export function useShared(): Shared {
+export function useShared(): SharedState {
   const shared = useContext(SharedContext)
   if (!shared) throw new Error('useShared() needs a SharedContext around the component')
   return shared
@@ -24,25 +24,25 @@ export function useShared(): Shared {
 /** Returns the feed, and renders the component again when one of these topics changes. */
 export function useFeed(...topics: readonly Topic[]): Feed {
   const { feed } = useShared()
-  const [, draw] = useReducer<number, undefined>((n) => n + 1, 0)
+  const [, rerender] = useReducer<number, undefined>((n) => n + 1, 0)
   // `useEffect` would subscribe after the paint, and the view would miss a change in between
   useLayoutEffect(() => {
-    const offs = topics.map((topic) => feed.listen(topic, () => draw(undefined)))
+    const unsubscribers = topics.map((topic) => feed.listen(topic, () => rerender(undefined)))
     return () => {
-      for (const off of offs) off()
+      for (const off of unsubscribers) off()
     }
   }, [feed, ...topics])
   return feed
 }
 
 /** Time from an answer to the next request. */
-const pollMs = 2_000
+const pollIntervalMs = 2_000
 
 /**
  * The last JSON answer to a GET request, which is repeated unless the peer refuses its options. Also returns a function
  * that repeats it at once, and the error of the last request. An answer that `isFinal` ends the repetition too.
  */
-export function usePolled<T>(
+export function usePolling<T>(
   path: string,
   isFinal?: (value: T) => boolean,
 ): readonly [last: T | undefined, reload: () => void, problem?: string] {
@@ -59,7 +59,8 @@ export function usePolled<T>(
       const value = isOk ? (JSON.parse(text) as T) : undefined
       if (value !== undefined) setLast({ path, value })
       setProblem(isOk ? undefined : text)
-      if (value === undefined ? !text.startsWith('ERR_OPTION') : !isFinal?.(value)) timer = setTimeout(reload, pollMs)
+      if (value === undefined ? !text.startsWith('ERR_OPTION') : !isFinal?.(value))
+        timer = setTimeout(reload, pollIntervalMs)
     })
     return () => {
       isCurrent = false

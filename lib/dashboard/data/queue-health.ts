@@ -1,10 +1,10 @@
 /** What the counts of a queue mean for an operator. */
 import type { QueueRow, QueueState } from '../../http/live/protocol.js'
-import { count, visible } from './format.js'
+import { formatCount, escapeInvisible } from './format.js'
 
 /** The lists of a name that have a count. */
 export const countedStates = ['waiting', 'delayed', 'running', 'dead'] as const
-type Counted = (typeof countedStates)[number]
+type CountedState = (typeof countedStates)[number]
 
 /** A sentence about trouble, and the address of its view. */
 export interface QueueFinding {
@@ -13,7 +13,7 @@ export interface QueueFinding {
 }
 
 /** Most names with a sentence of one kind. */
-const namesMax = 3
+const maxNames = 3
 
 /** The address of the view `queues`, with a list of jobs or with one job. */
 export function queuesLink(choice: { name?: string; state?: string; token?: string } = {}): string {
@@ -22,13 +22,13 @@ export function queuesLink(choice: { name?: string; state?: string; token?: stri
 }
 
 /** The jobs of some names in one state: `120`, or `10,000+` for a lower bound. */
-export function totalOf(rows: readonly QueueRow[], state: Counted): string {
-  const isCut = rows.some(({ atLeast = '' }) => atLeast.includes(state))
-  return `${count(rows.reduce((sum, row) => sum + (row[state] ?? 0), 0))}${isCut ? '+' : ''}`
+export function formatTotal(rows: readonly QueueRow[], state: CountedState): string {
+  const isLowerBound = rows.some(({ atLeast = '' }) => atLeast.includes(state))
+  return `${formatCount(rows.reduce((sum, row) => sum + (row[state] ?? 0), 0))}${isLowerBound ? '+' : ''}`
 }
 
 /** The names in trouble, the worst first. Without a worker, the jobs that JetStream counts as running wait too. */
-export function troubledOf(rows: readonly QueueRow[]): { dead: QueueRow[]; unserved: QueueRow[] } {
+export function findUnhealthyQueues(rows: readonly QueueRow[]): { dead: QueueRow[]; unserved: QueueRow[] } {
   return {
     dead: rows.filter(({ dead }) => dead).sort((a, b) => (b.dead ?? 0) - (a.dead ?? 0)),
     unserved: rows
@@ -40,28 +40,28 @@ export function troubledOf(rows: readonly QueueRow[]): { dead: QueueRow[]; unser
 
 /** Empty for a healthy queue. The age of a job alone is no finding, as a backlog may be intended. */
 export function queueFindings(queue: QueueState | null, rows: readonly QueueRow[]): QueueFinding[] {
-  const { dead, unserved } = troubledOf(rows)
+  const { dead, unserved } = findUnhealthyQueues(rows)
   return [
     ...(queue?.silentSince ? [{ text: 'The queue is not responding.', link: queuesLink() }] : []),
-    ...findingsOf(
+    ...toFindings(
       unserved,
       'waiting',
       'waiting job and no worker in this cluster',
       'waiting jobs and no worker in this cluster',
     ),
-    ...findingsOf(dead, 'dead', 'dead letter', 'dead letters'),
+    ...toFindings(dead, 'dead', 'dead letter', 'dead letters'),
   ]
 }
 
-function findingsOf(rows: readonly QueueRow[], state: Counted, one: string, many: string): QueueFinding[] {
-  const named = rows.length > namesMax ? rows.slice(0, namesMax - 1) : rows
+function toFindings(rows: readonly QueueRow[], state: CountedState, one: string, many: string): QueueFinding[] {
+  const named = rows.length > maxNames ? rows.slice(0, maxNames - 1) : rows
   const findings = named.map((row) => ({
-    text: `${visible(row.key)} has ${totalOf([row], state)} ${row[state] === 1 ? one : many}.`,
+    text: `${escapeInvisible(row.key)} has ${formatTotal([row], state)} ${row[state] === 1 ? one : many}.`,
     link: queuesLink({ name: row.key, state }),
   }))
   if (named === rows) return findings
   return [
     ...findings,
-    { text: `${count(rows.length - named.length)} more job names have ${many}.`, link: queuesLink() },
+    { text: `${formatCount(rows.length - named.length)} more job names have ${many}.`, link: queuesLink() },
   ]
 }

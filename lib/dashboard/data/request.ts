@@ -1,15 +1,15 @@
-import { addressOf } from './address.js'
+import { routeURL } from './address.js'
 import type { Feed } from './feed.js'
 
 /** The answer to a {@link request}. */
-export interface Answer {
+export interface RequestResult {
   readonly isOk: boolean
   /** The body, or a message for users. */
   readonly text: string
 }
 
 /** Sends a request to the peer, with the token if the user entered one. Never rejects. */
-export async function request(feed: Feed, method: string, path: string, json?: unknown): Promise<Answer> {
+export async function request(feed: Feed, method: string, path: string, json?: unknown): Promise<RequestResult> {
   const { token } = feed
   const headers = {
     accept: 'application/json',
@@ -18,15 +18,18 @@ export async function request(feed: Feed, method: string, path: string, json?: u
   }
   try {
     const body = json === undefined ? null : JSON.stringify(json)
-    const answer = await fetch(addressOf(path), { method, headers, body, cache: 'no-store', redirect: 'error' })
-    const text = (await answer.text()).trim()
-    return { isOk: answer.ok, text: answer.ok ? text || 'done' : errorOf(text) || `status ${answer.status}` }
+    const response = await fetch(routeURL(path), { method, headers, body, cache: 'no-store', redirect: 'error' })
+    const text = (await response.text()).trim()
+    return {
+      isOk: response.ok,
+      text: response.ok ? text || 'done' : parseErrorMessage(text) || `status ${response.status}`,
+    }
   } catch {
     return { isOk: false, text: 'no response from the peer' }
   }
 }
 
-function errorOf(text: string): string {
+function parseErrorMessage(text: string): string {
   try {
     const { error } = JSON.parse(text) as { error?: { code?: string; message?: string } }
     return [error?.code, error?.message].filter((part) => part !== undefined).join(': ')
@@ -36,7 +39,7 @@ function errorOf(text: string): string {
 }
 
 /** Parses an input as JSON. Any other input is a string. */
-export function valueOf(text: string): unknown {
+export function parseInput(text: string): unknown {
   try {
     return JSON.parse(text)
   } catch {
@@ -45,6 +48,6 @@ export function valueOf(text: string): unknown {
 }
 
 /** Joins segments to a path, with any characters in them. A lone surrogate, which has no encoding, becomes U+FFFD. */
-export function pathOf(...segments: readonly string[]): string {
+export function buildPath(...segments: readonly string[]): string {
   return `/${segments.map((segment) => encodeURIComponent(segment.replaceAll(/\p{Surrogate}/gu, '\ufffd'))).join('/')}`
 }

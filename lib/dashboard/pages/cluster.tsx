@@ -1,22 +1,22 @@
 import { type PeerRow, type QueueRow, sampleFields } from '../../http/live/protocol.js'
 import { Lag, Traffic } from '../parts/charts.js'
-import { diagnosisOf } from '../data/diagnosis.js'
+import { diagnoseMirror } from '../data/diagnosis.js'
 import { Disputes } from './disputes.js'
-import { bytes, count, lagged, plural, rate, span, visible } from '../data/format.js'
+import { formatBytes, formatCount, formatLag, plural, formatRate, formatAge, escapeInvisible } from '../data/format.js'
 import { useFeed, useNow } from '../data/hooks.js'
-import { queuesLink, totalOf, troubledOf } from '../data/queue-health.js'
+import { queuesLink, formatTotal, findUnhealthyQueues } from '../data/queue-health.js'
 import { Peers } from './peers.js'
 import { Ring } from '../parts/ring.js'
 import { Panel } from '../parts/text.js'
 
 /** The view `cluster`. */
-export function Cluster() {
+export function ClusterView() {
   return (
     <main class="cluster">
       <Health />
       <div class="key-figures">
-        <Figures />
-        <QueueFigures />
+        <ClusterStats />
+        <QueueStats />
       </div>
       <Panel title="Ring" className="ring-panel" note="each peer monitors its predecessors">
         <Ring />
@@ -33,7 +33,7 @@ export function Cluster() {
 
 function Health() {
   const { mirror } = useFeed('peers', 'rumours', 'refusals', 'problems', 'queues', 'status')
-  const diagnosis = diagnosisOf(mirror)
+  const diagnosis = diagnoseMirror(mirror)
   if (!diagnosis) return null
   const { level, lines, findings } = diagnosis
   const ofCluster = lines.map((line) => <p key={line}>{line}</p>)
@@ -50,7 +50,7 @@ function Health() {
 }
 
 /** The key figures of the cluster. */
-function Figures() {
+function ClusterStats() {
   const { mirror } = useFeed('peers', 'history', 'workers', 'shared', 'status')
   const peers = [...mirror.peers.values()]
   const workers = [...mirror.workers.values()]
@@ -67,24 +67,32 @@ function Figures() {
   const maps = shared.filter(({ key }) => key.startsWith('map ')).length
   return (
     <dl class="figures">
-      <Figure name="Live peers" value={count(live)} />
-      <Figure name="Keys" value={count(sum(({ keys }) => keys ?? 0))} note={bytes(sum((peer) => peer.bytes))} />
-      {shared.length > 0 && <Figure name="Shared entries" value={count(entries)} note={plural(maps, 'map')} />}
-      <Figure name="Updates" value={rate(sample('arrivals') ?? 0)} note="per second" />
-      <Figure name="Update lag" value={lag === null ? '–' : lagged(lag)} note="p99" />
-      <Figure name="Sent" value={bytes(sent)} note="per second" />
-      <Figure name="Calls" value={rate(calls)} note={errors > 0 ? `/s, ${rate(errors)} failed` : 'per second'} />
+      <Stat name="Live peers" value={formatCount(live)} />
+      <Stat
+        name="Keys"
+        value={formatCount(sum(({ keys }) => keys ?? 0))}
+        note={formatBytes(sum((peer) => peer.bytes))}
+      />
+      {shared.length > 0 && <Stat name="Shared entries" value={formatCount(entries)} note={plural(maps, 'map')} />}
+      <Stat name="Updates" value={formatRate(sample('arrivals') ?? 0)} note="per second" />
+      <Stat name="Update lag" value={lag === null ? '–' : formatLag(lag)} note="p99" />
+      <Stat name="Sent" value={formatBytes(sent)} note="per second" />
+      <Stat
+        name="Calls"
+        value={formatRate(calls)}
+        note={errors > 0 ? `/s, ${formatRate(errors)} failed` : 'per second'}
+      />
     </dl>
   )
 }
 
 /** The key figures of the queue. Each leads to the name that contributes most. */
-function QueueFigures() {
+function QueueStats() {
   const { queue, queues } = useFeed('queues', 'status').mirror
   const now = useNow()
   if (queue === null) return null
   const rows = [...queues.values()]
-  const { dead, unserved } = troubledOf(rows)
+  const { dead, unserved } = findUnhealthyQueues(rows)
   const [oldest] = rows
     .filter(({ oldestDueAt }) => oldestDueAt)
     .sort((a, b) => (a.oldestDueAt ?? 0) - (b.oldestDueAt ?? 0))
@@ -93,24 +101,24 @@ function QueueFigures() {
   const noAge = rows.some(({ delayed }) => delayed === null) ? unknown : { value: 'none' }
   return (
     <dl class="figures">
-      <Figure
+      <Stat
         name="Dead letters"
         link={linkTo(dead[0], 'dead')}
-        {...(rows.some((row) => row.dead === null) ? unknown : { value: totalOf(dead, 'dead') })}
+        {...(rows.some((row) => row.dead === null) ? unknown : { value: formatTotal(dead, 'dead') })}
       />
-      <Figure
+      <Stat
         name="Unserved jobs"
         link={linkTo(unserved[0], 'waiting')}
-        value={totalOf(unserved, 'waiting')}
+        value={formatTotal(unserved, 'waiting')}
         note="waiting"
       />
-      <Figure
+      <Stat
         name="Oldest due job"
         link={linkTo(oldest, 'waiting')}
         {...(oldest?.oldestDueAt
           ? {
-              value: span(now - oldest.oldestDueAt),
-              note: `${visible(oldest.key)}${oldest.isPaused ? ', paused' : ''}`,
+              value: formatAge(now - oldest.oldestDueAt),
+              note: `${escapeInvisible(oldest.key)}${oldest.isPaused ? ', paused' : ''}`,
             }
           : noAge)}
       />
@@ -118,7 +126,7 @@ function QueueFigures() {
   )
 }
 
-function Figure(props: {
+function Stat(props: {
   readonly name: string
   readonly value: string
   readonly note?: string

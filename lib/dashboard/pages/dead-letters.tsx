@@ -1,14 +1,14 @@
 import { useEffect, useState } from 'preact/hooks'
 import type { JobRow, QueueRow } from '../../http/live/protocol.js'
-import { count, date, plural } from '../data/format.js'
+import { formatCount, formatDateTime, plural } from '../data/format.js'
 import { useShared } from '../data/hooks.js'
-import { fieldsOf } from '../parts/form.js'
-import { JobList, lengthMax } from '../parts/job-item.js'
-import { pathOf, request } from '../data/request.js'
+import { readFormFields } from '../parts/form.js'
+import { JobList, maxPreviewLength } from '../parts/job-item.js'
+import { buildPath, request } from '../data/request.js'
 import { Text } from '../parts/text.js'
 
 /** The peer ends a list without pages after so many. */
-const lettersMax = 100
+const maxDeadLetters = 100
 
 /**
  * The newest dead letters of one job name, for an engine without lists. Reading them is work for its server, so they
@@ -25,10 +25,12 @@ export function NewestDeadLetters({ row: { key: name, dead } }: { readonly row: 
     // one request at a time, however fast jobs fail
     if (isBusy || found?.of === wanted) return
     setBusy(true)
-    void request(feed, 'GET', `${pathOf('queues', name)}?order=newest&preview=${lengthMax}`).then(({ isOk, text }) => {
-      setFound({ of: wanted, letters: isOk ? (JSON.parse(text) as JobRow[]) : text })
-      setBusy(false)
-    })
+    void request(feed, 'GET', `${buildPath('queues', name)}?order=newest&preview=${maxPreviewLength}`).then(
+      ({ isOk, text }) => {
+        setFound({ of: wanted, letters: isOk ? (JSON.parse(text) as JobRow[]) : text })
+        setBusy(false)
+      },
+    )
   }, [feed, name, wanted, isBusy])
   const letters = found?.letters
   if (letters === undefined) return <p class="faint">…</p>
@@ -36,7 +38,7 @@ export function NewestDeadLetters({ row: { key: name, dead } }: { readonly row: 
   return (
     <>
       <p class="faint">
-        {isText ? '' : cutOf(letters.length, dead)}
+        {isText ? '' : truncationNotice(letters.length, dead)}
         <button type="button" class="link" onClick={reload} disabled={isBusy}>
           refresh
         </button>
@@ -52,40 +54,45 @@ export function NewestDeadLetters({ row: { key: name, dead } }: { readonly row: 
   )
 }
 
-function cutOf(listed: number, dead: number | null): string {
+function truncationNotice(listed: number, dead: number | null): string {
   if (dead !== null)
-    return listed < dead ? `Showing the newest ${listed} of ${count(dead)}. This engine can't paginate. ` : ''
-  return listed < lettersMax ? '' : `Showing the newest ${listed} of up to 10,000 scanned. There may be more. `
+    return listed < dead ? `Showing the newest ${listed} of ${formatCount(dead)}. This engine can't paginate. ` : ''
+  return listed < maxDeadLetters ? '' : `Showing the newest ${listed} of up to 10,000 scanned. There may be more. `
 }
 
 /** Which dead letters of a name to discard. */
-interface Selection {
+interface DiscardFilter {
   readonly before?: number
 }
 
 /** Discards all dead letters of a name, or the old ones, after it has shown their number and asked. */
 export function DiscardAll({ name, done }: { readonly name: string; readonly done: () => void }) {
   const { feed } = useShared()
-  const [step, setStep] = useState<{ text: string; asks?: Selection; isBusy?: true; isBad?: true }>({ text: '' })
-  const send = async (selection: Selection, { dryRun = false } = {}): Promise<void> => {
+  const [step, setStep] = useState<{ text: string; toConfirm?: DiscardFilter; isBusy?: true; isError?: true }>({
+    text: '',
+  })
+  const send = async (filter: DiscardFilter, { dryRun = false } = {}): Promise<void> => {
     setStep({ text: dryRun ? 'Counting…' : 'Discarding…', isBusy: true })
-    const { isOk, text } = await request(feed, 'POST', '/discards', { name, ...selection, dryRun })
-    if (!isOk) return setStep({ text, isBad: true })
+    const { isOk, text } = await request(feed, 'POST', '/discards', { name, ...filter, dryRun })
+    if (!isOk) return setStep({ text, isError: true })
     const found = JSON.parse(text) as { count: number; isCut: boolean }
-    const when = selection.before === undefined ? '' : ` enqueued before ${date(selection.before)}`
+    const when = filter.before === undefined ? '' : ` enqueued before ${formatDateTime(filter.before)}`
     const letters = `${found.isCut ? 'at least ' : ''}${plural(found.count, 'dead letter')}${when}`
     if (!dryRun) {
       done()
       return setStep({ text: `Discarded ${letters}.` })
     }
     if (found.count === 0 && !found.isCut) return setStep({ text: `There are no dead letters${when}.` })
-    setStep({ text: `Discard ${letters}${when === '' ? ' of any age' : ''}? This cannot be undone.`, asks: selection })
+    setStep({
+      text: `Discard ${letters}${when === '' ? ' of any age' : ''}? This cannot be undone.`,
+      toConfirm: filter,
+    })
   }
   const submit = (event: SubmitEvent): void => {
     event.preventDefault()
-    void send({ before: new Date(fieldsOf(event)('before')).getTime() }, { dryRun: true })
+    void send({ before: new Date(readFormFields(event)('before')).getTime() }, { dryRun: true })
   }
-  const { text, asks, isBusy = false, isBad } = step
+  const { text, toConfirm, isBusy = false, isError } = step
   return (
     <>
       <button type="button" disabled={isBusy} onClick={() => void send({}, { dryRun: true })}>
@@ -95,7 +102,7 @@ export function DiscardAll({ name, done }: { readonly name: string; readonly don
         class="act"
         aria-label="Discard old dead letters"
         onSubmit={submit}
-        onInput={() => asks && setStep({ text: '' })}
+        onInput={() => toConfirm && setStep({ text: '' })}
       >
         <input type="datetime-local" name="before" aria-label="Enqueued before" required />
         <button type="submit" disabled={isBusy}>
@@ -103,11 +110,11 @@ export function DiscardAll({ name, done }: { readonly name: string; readonly don
         </button>
       </form>
       {text !== '' && (
-        <p class={asks ? 'question' : isBad ? 'bad' : ''} role="alert">
+        <p class={toConfirm ? 'question' : isError ? 'bad' : ''} role="alert">
           <Text of={text} />
-          {asks && (
+          {toConfirm && (
             <>
-              <button type="button" onClick={() => void send(asks)}>
+              <button type="button" onClick={() => void send(toConfirm)}>
                 Yes, discard
               </button>
               <button type="button" onClick={() => setStep({ text: '' })}>

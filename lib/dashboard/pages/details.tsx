@@ -1,17 +1,17 @@
-import { date, bytes, count, span } from '../data/format.js'
+import { formatDateTime, formatBytes, formatCount, formatAge } from '../data/format.js'
 import { useFeed, useNow, useShared } from '../data/hooks.js'
 import { Phi } from './peers.js'
-import { State, Text } from '../parts/text.js'
+import { PeerStateBadge, Text } from '../parts/text.js'
 
 /** Only such names become links: they come from other peers and may contain anything. */
 const addressPattern = /^(\[[0-9a-f:.]+\]|[a-z0-9][a-z0-9.-]*):\d{1,5}$/i
 
 /** The details of the selected peer. */
-export function Details() {
+export function PeerDetails() {
   const { mirror } = useFeed('peers', 'workers', 'problems', 'status')
-  const { chosen, choose, showKeys } = useShared()
+  const { selectedPeer, selectPeer, showKeys } = useShared()
   const now = useNow()
-  const peer = chosen === undefined ? undefined : mirror.peers.get(chosen)
+  const peer = selectedPeer === undefined ? undefined : mirror.peers.get(selectedPeer)
   if (!peer) return null
   const services = [...mirror.workers.values()].filter((worker) => worker.peer === peer.key)
   const problems = [...mirror.problems.values()].filter((problem) => problem.peer === peer.key)
@@ -22,14 +22,14 @@ export function Details() {
         <h2>
           <Text of={peer.key} />
         </h2>
-        <button type="button" onClick={() => choose(undefined)} aria-label="Close">
+        <button type="button" onClick={() => selectPeer(undefined)} aria-label="Close">
           ✕
         </button>
       </header>
       <dl>
         <dt>State</dt>
         <dd>
-          <State of={peer.state} /> for {span(now - peer.since)}
+          <PeerStateBadge of={peer.state} /> for {formatAge(now - peer.since)}
         </dd>
         {problems.length > 0 && (
           <>
@@ -54,13 +54,13 @@ export function Details() {
         <dd>
           {peer.incarnation}
           <br />
-          <span class="faint">{date(peer.incarnation)}</span>
+          <span class="faint">{formatDateTime(peer.incarnation)}</span>
         </dd>
         <dt>Log</dt>
-        <dd>received up to version {count(peer.version)}</dd>
+        <dd>received up to version {formatCount(peer.version)}</dd>
         <dt>Keys</dt>
         <dd>
-          {peer.keys === null ? '…' : count(peer.keys)}, {bytes(peer.bytes)}{' '}
+          {peer.keys === null ? '…' : formatCount(peer.keys)}, {formatBytes(peer.bytes)}{' '}
           <button type="button" class="link" onClick={() => showKeys(peer.key)}>
             show
           </button>

@@ -1,7 +1,7 @@
 import type { PeerRow, MembershipUpdateRow } from '../../http/live/protocol.js'
-import { plural, some, span, visible } from '../data/format.js'
+import { plural, formatList, formatAge, escapeInvisible } from '../data/format.js'
 import { useFeed, useNow, useShared } from '../data/hooks.js'
-import { Panel, State, Text } from '../parts/text.js'
+import { Panel, PeerStateBadge, Text } from '../parts/text.js'
 
 /** A peer that was suspected, declared dead or refuted a suspicion in the last minute. */
 interface Dispute {
@@ -13,9 +13,9 @@ interface Dispute {
   readonly isOpen: boolean
 }
 
-const disputesMax = 40
+const maxDisputes = 40
 /** Names shown for each opinion. */
-const namedMax = 3
+const maxListedPeers = 3
 
 const severity = { alive: 0, left: 0, suspect: 1, dead: 2 } as const
 
@@ -23,7 +23,7 @@ const severity = { alive: 0, left: 0, suspect: 1, dead: 2 } as const
 export function Disputes() {
   const { mirror } = useFeed('rumours', 'peers', 'status')
   const now = useNow()
-  const disputes = disputesOf([...mirror.rumours.values()], mirror.peers)
+  const disputes = findDisputes([...mirror.rumours.values()], mirror.peers)
   const open = disputes.filter(({ isOpen }) => isOpen).length
   return (
     <Panel
@@ -35,10 +35,10 @@ export function Disputes() {
         {disputes.length === 0 && <p class="empty">No suspicions in the last minute.</p>}
         {disputes.length > 0 && (
           <ul class="cases">
-            {disputes.slice(0, disputesMax).map((each) => (
+            {disputes.slice(0, maxDisputes).map((each) => (
               <DisputeItem key={each.about} {...each} now={now} />
             ))}
-            {disputes.length > disputesMax && <li class="faint">and {disputes.length - disputesMax} more</li>}
+            {disputes.length > maxDisputes && <li class="faint">and {disputes.length - maxDisputes} more</li>}
           </ul>
         )}
       </div>
@@ -47,17 +47,17 @@ export function Disputes() {
 }
 
 function DisputeItem({ about, peer, rumours, isOpen, now }: Dispute & { readonly now: number }) {
-  const { choose } = useShared()
+  const { selectPeer } = useShared()
   return (
     <li>
       <div>
-        <button type="button" class="plain" onClick={() => choose(about)}>
+        <button type="button" class="plain" onClick={() => selectPeer(about)}>
           <Text of={about} />
         </button>
         {peer ? (
           <>
             {' '}
-            seen locally as <State of={peer.state} />
+            seen locally as <PeerStateBadge of={peer.state} />
           </>
         ) : (
           <span class="faint"> unknown to this peer</span>
@@ -65,47 +65,47 @@ function DisputeItem({ about, peer, rumours, isOpen, now }: Dispute & { readonly
         {!isOpen && rumours.some(({ verdict }) => verdict !== 'alive') && <span class="faint"> · undisputed</span>}
       </div>
       <ul>
-        <Opinion verdict="dead" among={rumours} now={now} />
-        <Opinion verdict="suspect" among={rumours} now={now} />
-        <Opinion verdict="alive" among={rumours} now={now} />
+        <VerdictLine verdict="dead" updates={rumours} now={now} />
+        <VerdictLine verdict="suspect" updates={rumours} now={now} />
+        <VerdictLine verdict="alive" updates={rumours} now={now} />
       </ul>
     </li>
   )
 }
 
-const words = { dead: 'declared dead by', suspect: 'suspected by', alive: 'refuted the suspicion' } as const
+const verdictLabels = { dead: 'declared dead by', suspect: 'suspected by', alive: 'refuted the suspicion' } as const
 
 /** The peers that hold the same opinion, and when the last one reported it. */
-function Opinion({
+function VerdictLine({
   verdict,
-  among,
+  updates,
   now,
 }: {
   readonly verdict: MembershipUpdateRow['verdict']
-  readonly among: readonly MembershipUpdateRow[]
+  readonly updates: readonly MembershipUpdateRow[]
   readonly now: number
 }) {
-  const same = among.filter((update) => update.verdict === verdict)
+  const same = updates.filter((update) => update.verdict === verdict)
   const [latest] = same
   if (!latest) return null
-  const names = some(
-    same.map(({ by }) => visible(by)),
-    namedMax,
+  const names = formatList(
+    same.map(({ by }) => escapeInvisible(by)),
+    maxListedPeers,
   )
   const isRefuted = verdict !== 'alive' && same.every(({ stands }) => !stands)
   return (
     <li>
-      <span class={`word ${verdict}`}>{words[verdict]}</span> {verdict !== 'alive' && <bdi>{names}</bdi>}
+      <span class={`word ${verdict}`}>{verdictLabels[verdict]}</span> {verdict !== 'alive' && <bdi>{names}</bdi>}
       <span class="faint">
         {' '}
-        {span(now - latest.at)} ago{isRefuted && ', refuted'}
+        {formatAge(now - latest.at)} ago{isRefuted && ', refuted'}
       </span>
     </li>
   )
 }
 
 /** Open disputes first, then the latest. */
-function disputesOf(rumours: readonly MembershipUpdateRow[], peers: ReadonlyMap<string, PeerRow>): Dispute[] {
+function findDisputes(rumours: readonly MembershipUpdateRow[], peers: ReadonlyMap<string, PeerRow>): Dispute[] {
   const about = new Map<string, MembershipUpdateRow[]>()
   for (const update of rumours) about.set(update.about, [...(about.get(update.about) ?? []), update])
   const disputes = [...about].map(([name, reports]) => ({

@@ -1,11 +1,11 @@
 import { useState } from 'preact/hooks'
 import type { EntityRow } from '../../http/live/protocol.js'
-import { byName, count, plural } from '../data/format.js'
+import { compareNames, formatCount, plural } from '../data/format.js'
 import { List, type Column } from '../parts/list.js'
-import { Branch, Panel, Text } from '../parts/text.js'
+import { ExpandButton, Panel, Text } from '../parts/text.js'
 
 /** A row of the table: a type with all its hosts, or one of these hosts. */
-interface Line {
+interface EntityTableRow {
   readonly type: string
   /** Undefined in the row of the whole type. */
   readonly peer?: string
@@ -16,12 +16,12 @@ interface Line {
 export function EntityPanel({ rows }: { readonly rows: readonly EntityRow[] }) {
   const [closed, setClosed] = useState<ReadonlySet<string>>(new Set())
   const types = new Map<string, EntityRow[]>()
-  for (const row of [...rows].sort((a, b) => byName(a.type, b.type) || byName(a.peer, b.peer))) {
+  for (const row of [...rows].sort((a, b) => compareNames(a.type, b.type) || compareNames(a.peer, b.peer))) {
     const hosts = types.get(row.type) ?? []
     types.set(row.type, hosts)
     hosts.push(row)
   }
-  const lines = [...types].flatMap(([type, hosts]): Line[] => [
+  const lines = [...types].flatMap(([type, hosts]): EntityTableRow[] => [
     { type, hosts },
     ...(closed.has(type) ? [] : hosts.map((host) => ({ type, peer: host.peer, hosts: [host] }))),
   ])
@@ -30,13 +30,13 @@ export function EntityPanel({ rows }: { readonly rows: readonly EntityRow[] }) {
     if (!next.delete(type)) next.add(type)
     setClosed(next)
   }
-  const name: Column<Line> = {
+  const name: Column<EntityTableRow> = {
     id: 'type',
     title: 'Type',
     cell: ({ type, peer, hosts }) =>
       peer === undefined ? (
         <>
-          <Branch name={type} isOpen={!closed.has(type)} onToggle={() => toggle(type)} />
+          <ExpandButton name={type} isOpen={!closed.has(type)} onToggle={() => toggle(type)} />
           <span class="faint"> ×{hosts.length}</span>
         </>
       ) : (
@@ -51,29 +51,33 @@ export function EntityPanel({ rows }: { readonly rows: readonly EntityRow[] }) {
         label="Entities by type and host"
         className="entities"
         rows={lines}
-        keyOf={({ type, peer = '' }) => `${peer} ${type}`}
-        columns={[name, ...figures]}
+        getKey={({ type, peer = '' }) => `${peer} ${type}`}
+        columns={[name, ...countColumns]}
         empty="No entities."
       />
     </Panel>
   )
 }
 
-const figures = [
-  figure('open', 'Open'),
-  figure('waiting', 'Waiting', 'warn'),
-  figure('listeners', 'Listeners'),
-  figure('shards', 'Shards'),
+const countColumns = [
+  countColumn('open', 'Open'),
+  countColumn('waiting', 'Waiting', 'warn'),
+  countColumn('listeners', 'Listeners'),
+  countColumn('shards', 'Shards'),
 ]
 
-function figure(id: 'open' | 'waiting' | 'listeners' | 'shards', title: string, level = ''): Column<Line> {
+function countColumn(
+  id: 'open' | 'waiting' | 'listeners' | 'shards',
+  title: string,
+  level = '',
+): Column<EntityTableRow> {
   return {
     id,
     title,
     cell: ({ hosts }) => {
       if (hosts.every((host) => host[id] === null)) return <span class="faint">–</span>
       const sum = hosts.reduce((total, host) => total + (host[id] ?? 0), 0)
-      return <span class={sum > 0 ? level : ''}>{count(sum)}</span>
+      return <span class={sum > 0 ? level : ''}>{formatCount(sum)}</span>
     },
   }
 }

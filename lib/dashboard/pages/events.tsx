@@ -1,10 +1,10 @@
 import { useEffect, useRef, useState } from 'preact/hooks'
 import { activityKinds, type ActivityEntry, type ActivityKind } from '../../http/live/protocol.js'
-import { Field, Form } from '../parts/form.js'
-import { count, preciseClock } from '../data/format.js'
+import { Field, ActionForm } from '../parts/form.js'
+import { formatCount, formatPreciseTime } from '../data/format.js'
 import { useFeed, useShared } from '../data/hooks.js'
 import { List, type Column } from '../parts/list.js'
-import { pathOf, request, valueOf } from '../data/request.js'
+import { buildPath, request, parseInput } from '../data/request.js'
 import { Panel, Text } from '../parts/text.js'
 
 /** The filter of the events view. The page keeps it while another view is open. */
@@ -14,14 +14,18 @@ export interface EventsQuery {
 }
 
 /** Time without typing before the filter changes. */
-const typingMs = 150
+const debounceMs = 150
 
 /** What the page calls the kind `rumour`; the others go by their names. */
-const titleOf = (kind: ActivityKind): string => (kind === 'rumour' ? 'suspicion' : kind)
+const kindLabel = (kind: ActivityKind): string => (kind === 'rumour' ? 'suspicion' : kind)
 
 const columns: readonly Column<ActivityEntry>[] = [
-  { id: 'at', title: 'Time', cell: ({ at }) => preciseClock(at) },
-  { id: 'kind', title: 'Kind', cell: (each) => <span class={`word ${levelOf(each)}`}>{titleOf(each.kind)}</span> },
+  { id: 'at', title: 'Time', cell: ({ at }) => formatPreciseTime(at) },
+  {
+    id: 'kind',
+    title: 'Kind',
+    cell: (each) => <span class={`word ${severityClass(each)}`}>{kindLabel(each.kind)}</span>,
+  },
   { id: 'peer', title: 'Peer', cell: ({ peer }) => <Text of={peer} /> },
   { id: 'name', title: 'Name', cell: ({ name }) => <Text of={name} className="mono" /> },
   {
@@ -39,12 +43,12 @@ const columns: readonly Column<ActivityEntry>[] = [
 ]
 
 /** The view `events`: a live list of all that this peer learns, the latest first. */
-export function Events({
+export function EventsView({
   query,
-  change,
+  onChange,
 }: {
   readonly query: EventsQuery
-  readonly change: (query: EventsQuery) => void
+  readonly onChange: (query: EventsQuery) => void
 }) {
   const feed = useFeed('stream', 'status')
   const [paused, setPaused] = useState<{ readonly rows: readonly ActivityEntry[] }>()
@@ -53,7 +57,7 @@ export function Events({
   useEffect(() => {
     // the first filter is the one that the feed already has
     if (isFirst.current) return void (isFirst.current = false)
-    const timer = setTimeout(() => feed.filter({ text, kinds }), typingMs)
+    const timer = setTimeout(() => feed.filter({ text, kinds }), debounceMs)
     return () => clearTimeout(timer)
   }, [feed, text, kinds])
   const wanted = text.toLowerCase()
@@ -63,11 +67,11 @@ export function Events({
   const waiting = paused ? (feed.activity.at(-1)?.id ?? 0) - (paused.rows.at(-1)?.id ?? 0) : 0
   const togglePause = (): void => setPaused(paused ? undefined : { rows: feed.activity })
   const toggle = (kind: ActivityKind): void => {
-    change({ text, kinds: kinds.includes(kind) ? kinds.filter((each) => each !== kind) : [...kinds, kind] })
+    onChange({ text, kinds: kinds.includes(kind) ? kinds.filter((each) => each !== kind) : [...kinds, kind] })
   }
   return (
     <main class="single">
-      <Panel title="Events" note={feed.missed > 0 ? `${count(feed.missed)} more not shown` : undefined}>
+      <Panel title="Events" note={feed.missed > 0 ? `${formatCount(feed.missed)} more not shown` : undefined}>
         <div class="bar">
           <input
             type="search"
@@ -75,10 +79,10 @@ export function Events({
             placeholder="Search name or peer"
             aria-label="Search events"
             value={text}
-            onInput={({ currentTarget }) => change({ kinds, text: currentTarget.value })}
+            onInput={({ currentTarget }) => onChange({ kinds, text: currentTarget.value })}
           />
           <button type="button" class="pause" aria-pressed={paused !== undefined} onClick={togglePause}>
-            {paused ? `Resume${waiting > 0 ? ` (${count(waiting)} new)` : ''}` : 'Pause'}
+            {paused ? `Resume${waiting > 0 ? ` (${formatCount(waiting)} new)` : ''}` : 'Pause'}
           </button>
           <span class="kinds" role="group" aria-label="Kinds">
             {activityKinds.map((kind) => (
@@ -89,7 +93,7 @@ export function Events({
                 aria-pressed={kinds.includes(kind)}
                 onClick={() => toggle(kind)}
               >
-                {titleOf(kind)}
+                {kindLabel(kind)}
               </button>
             ))}
           </span>
@@ -98,7 +102,7 @@ export function Events({
           label="Events, newest first"
           className="events"
           {...{ columns, rows }}
-          keyOf={({ id }) => String(id)}
+          getKey={({ id }) => String(id)}
           empty={kinds.length === 0 ? 'Select at least one event kind.' : 'No events since this page was opened.'}
         />
         <SayForm />
@@ -110,14 +114,17 @@ export function Events({
 function SayForm() {
   const { feed } = useShared()
   return (
-    <Form label="Say" act={(field) => request(feed, 'POST', pathOf('events', field('event')), valueOf(field('data')))}>
+    <ActionForm
+      label="Say"
+      act={(field) => request(feed, 'POST', buildPath('events', field('event')), parseInput(field('data')))}
+    >
       <Field name="event" label="event" />
       <Field name="data" label="data: JSON or text" wide />
-    </Form>
+    </ActionForm>
   )
 }
 
-function levelOf({ kind, name }: ActivityEntry): string {
+function severityClass({ kind, name }: ActivityEntry): string {
   if (kind === 'peer') return name === 'failed' ? 'dead' : name === 'is there' ? 'alive' : 'left'
   if (kind === 'rumour') return name === 'alive' ? 'alive' : name === 'dead' ? 'dead' : 'suspect'
   return kind === 'missed' || kind === 'rejected' ? 'suspect' : kind

@@ -1,19 +1,19 @@
 import type { JobStatusRow } from '../../http/live/protocol.js'
-import { usePolled } from '../data/hooks.js'
+import { usePolling } from '../data/hooks.js'
 import { queuesLink } from '../data/queue-health.js'
-import { pathOf } from '../data/request.js'
-import { fieldsOf, useWriteAccess } from '../parts/form.js'
+import { buildPath } from '../data/request.js'
+import { readFormFields, useWriteAccess } from '../parts/form.js'
 import { JobItem } from '../parts/job-item.js'
 import { Text } from '../parts/text.js'
 
 /** Longest input or result of a single job, in characters. */
-const lengthMax = 20_000
+const maxValueLength = 20_000
 
 /** Opens the job with a token. */
 export function JobSearch() {
   const submit = (event: SubmitEvent): void => {
     event.preventDefault()
-    const token = fieldsOf(event)('job').trim()
+    const token = readFormFields(event)('job').trim()
     location.assign(queuesLink(token === '' ? {} : { token }))
   }
   return (
@@ -33,8 +33,8 @@ export function JobSearch() {
 }
 
 /** What became of one job. */
-export function OneJob({ token, close }: { readonly token: string; readonly close: () => void }) {
-  const { mayWrite, why } = useWriteAccess()
+export function JobDetails({ token, close }: { readonly token: string; readonly close: () => void }) {
+  const { mayWrite, reason } = useWriteAccess()
   return (
     <aside class="value jobs" aria-label="Job details">
       <header>
@@ -45,18 +45,21 @@ export function OneJob({ token, close }: { readonly token: string; readonly clos
           ✕
         </button>
       </header>
-      {mayWrite ? <Status token={token} /> : <p class="faint">Jobs contain private data. {why}</p>}
+      {mayWrite ? <JobStatusPanel token={token} /> : <p class="faint">Jobs contain private data. {reason}</p>}
     </aside>
   )
 }
 
 /** Only a job on its way is polled: RabbitMQ reads all dead letters to find any other. */
-function isAtRest({ state }: JobStatusRow): boolean {
+function isSettled({ state }: JobStatusRow): boolean {
   return state !== 'waiting' && state !== 'delayed' && state !== 'running'
 }
 
-function Status({ token }: { readonly token: string }) {
-  const [job, reload, problem] = usePolled(`${pathOf('jobs', token, 'status')}?preview=${lengthMax}`, isAtRest)
+function JobStatusPanel({ token }: { readonly token: string }) {
+  const [job, reload, problem] = usePolling(
+    `${buildPath('jobs', token, 'status')}?preview=${maxValueLength}`,
+    isSettled,
+  )
   if (problem !== undefined)
     return (
       <p class="bad" role="alert">
@@ -77,7 +80,7 @@ function Status({ token }: { readonly token: string }) {
             </a>
           </>
         )}
-        {isAtRest(job) && (
+        {isSettled(job) && (
           <>
             {' '}
             ·{' '}

@@ -2,19 +2,19 @@ import { useState } from 'preact/hooks'
 import type { FinishedRows, JobPage, QueueRow } from '../../http/live/protocol.js'
 import { Throughput } from '../parts/charts.js'
 import { DiscardAll, NewestDeadLetters } from './dead-letters.js'
-import { Form, useActions, useWriteAccess } from '../parts/form.js'
-import { count, plural } from '../data/format.js'
-import { usePolled } from '../data/hooks.js'
-import { JobList, jobStates, lengthMax, type JobState } from '../parts/job-item.js'
-import { countedStates, queuesLink, totalOf } from '../data/queue-health.js'
-import { pathOf } from '../data/request.js'
+import { ActionForm, useActions, useWriteAccess } from '../parts/form.js'
+import { formatCount, plural } from '../data/format.js'
+import { usePolling } from '../data/hooks.js'
+import { JobList, jobStates, maxPreviewLength, type JobState } from '../parts/job-item.js'
+import { countedStates, queuesLink, formatTotal } from '../data/queue-health.js'
+import { buildPath } from '../data/request.js'
 import { Text } from '../parts/text.js'
 
 /** Jobs on a page. */
 const pageSize = 20
 
 /** The list that a name opens with. */
-export function firstStateOf(row: QueueRow): JobState {
+export function defaultJobState(row: QueueRow): JobState {
   return countedStates.findLast((each) => (row[each] ?? 0) > 0) ?? 'running'
 }
 
@@ -28,10 +28,10 @@ export function Jobs({
   readonly wanted: string | undefined
   readonly close: () => void
 }) {
-  const { mayWrite, why } = useWriteAccess()
+  const { mayWrite, reason } = useWriteAccess()
   const act = useActions()
   const { key: name, isPaused, perSecond, workerCount: workers = 0, workerNames = '' } = row
-  const [first] = useState(() => firstStateOf(row))
+  const [first] = useState(() => defaultJobState(row))
   const [cleanups, setCleanups] = useState(0)
   const state = jobStates.find((each) => each === wanted) ?? first
   return (
@@ -40,13 +40,13 @@ export function Jobs({
         <h2>
           <Text of={name} className="mono" />
         </h2>
-        <Form
+        <ActionForm
           label={isPaused ? 'Resume' : 'Pause'}
           about={`${name} jobs`}
-          act={act('PUT', pathOf('queues', name), { isPaused: !isPaused })}
+          act={act('PUT', buildPath('queues', name), { isPaused: !isPaused })}
         >
           {null}
-        </Form>
+        </ActionForm>
         <button type="button" onClick={close} aria-label="Close">
           ✕
         </button>
@@ -66,7 +66,7 @@ export function Jobs({
       {perSecond !== null && <p>Rate limit: {plural(perSecond, 'job')} per second.</p>}
       <Throughput name={name} />
       {!mayWrite ? (
-        <p class="faint">Jobs contain private data. {why}</p>
+        <p class="faint">Jobs contain private data. {reason}</p>
       ) : (
         <>
           <div class="kinds" role="group" aria-label="Job state">
@@ -79,21 +79,21 @@ export function Jobs({
                 onClick={() => location.replace(queuesLink({ name, state: each }))}
               >
                 {each}
-                {each !== 'finished' && row[each] !== null && ` ${totalOf([row], each)}`}
+                {each !== 'finished' && row[each] !== null && ` ${formatTotal([row], each)}`}
               </button>
             ))}
           </div>
           {state === 'dead' && (
             <div class="bulk">
               {row.dead !== 0 && (
-                <Form label="Retry all" about={`${name} dead letters`} act={act('POST', '/retries', { name })}>
+                <ActionForm label="Retry all" about={`${name} dead letters`} act={act('POST', '/retries', { name })}>
                   {null}
-                </Form>
+                </ActionForm>
               )}
               <DiscardAll name={name} done={() => setCleanups(cleanups + 1)} />
             </div>
           )}
-          <Pages key={`${state} ${cleanups}`} row={row} state={state} />
+          <PagedJobList key={`${state} ${cleanups}`} row={row} state={state} />
         </>
       )}
     </aside>
@@ -101,19 +101,19 @@ export function Jobs({
 }
 
 /** The jobs in one state, a page at a time. */
-function Pages({ row, state }: { readonly row: QueueRow; readonly state: JobState }) {
+function PagedJobList({ row, state }: { readonly row: QueueRow; readonly state: JobState }) {
   // where each page after the first begins, up to the shown one
-  const [starts, setStarts] = useState<readonly string[]>([])
-  const manner = state === 'dead' ? 'order=newest' : 'bounded=true'
-  const query = `state=${state}&limit=${pageSize}&preview=${lengthMax}&${manner}`
-  const from = starts.length === 0 ? '' : `&from=${starts.at(-1)}`
-  const [page, reload, problem] = usePolled<JobPage | FinishedRows>(`${pathOf('queues', row.key)}?${query}${from}`)
+  const [cursors, setCursors] = useState<readonly string[]>([])
+  const listOptions = state === 'dead' ? 'order=newest' : 'bounded=true'
+  const query = `state=${state}&limit=${pageSize}&preview=${maxPreviewLength}&${listOptions}`
+  const from = cursors.length === 0 ? '' : `&from=${cursors.at(-1)}`
+  const [page, reload, problem] = usePolling<JobPage | FinishedRows>(`${buildPath('queues', row.key)}?${query}${from}`)
   if (problem?.startsWith('ERR_OPTION') === true) {
     return state === 'dead' ? <NewestDeadLetters row={row} /> : <p>This queue engine cannot list {state} jobs.</p>
   }
   // a folder would search the delayed jobs of all other names in vain
   const next =
-    state === 'delayed' && starts.length === 0 && page?.jobs.length === row.delayed && page.jobs.length < pageSize
+    state === 'delayed' && cursors.length === 0 && page?.jobs.length === row.delayed && page.jobs.length < pageSize
       ? undefined
       : page?.next
   return (
@@ -124,22 +124,22 @@ function Pages({ row, state }: { readonly row: QueueRow; readonly state: JobStat
         </p>
       )}
       {page && 'among' in page && (
-        <p class="faint">Only the newest {count(page.among)} outcomes across all job names are searched.</p>
+        <p class="faint">Only the newest {formatCount(page.among)} outcomes across all job names are searched.</p>
       )}
-      {(starts.length > 0 || next !== undefined) && (
+      {(cursors.length > 0 || next !== undefined) && (
         <nav class="pages" aria-label="Pages">
-          <button type="button" disabled={starts.length === 0} onClick={() => setStarts(starts.slice(0, -1))}>
+          <button type="button" disabled={cursors.length === 0} onClick={() => setCursors(cursors.slice(0, -1))}>
             Previous
           </button>
           <span>
-            page {starts.length + 1}
+            page {cursors.length + 1}
             {state === 'dead' && ', newest first'}
             {next !== undefined && ' (more available)'}
           </span>
           <button
             type="button"
             disabled={next === undefined}
-            onClick={() => next !== undefined && setStarts([...starts, next])}
+            onClick={() => next !== undefined && setCursors([...cursors, next])}
           >
             Next
           </button>

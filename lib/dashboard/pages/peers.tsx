@@ -1,9 +1,9 @@
 import { useMemo, useState } from 'preact/hooks'
 import type { PeerRow } from '../../http/live/protocol.js'
-import { bytes, count, sortable, span } from '../data/format.js'
+import { formatBytes, formatCount, naturalSortKey, formatAge } from '../data/format.js'
 import { useFeed, useNow, useShared } from '../data/hooks.js'
-import { List, sorted, type Column, type Sorting } from '../parts/list.js'
-import { State, Text } from '../parts/text.js'
+import { List, sortRows, type Column, type Sorting } from '../parts/list.js'
+import { PeerStateBadge, Text } from '../parts/text.js'
 
 /** The order of states in the list: problems first. */
 const severity = { suspect: 0, dead: 1, alive: 2, left: 3 } as const
@@ -11,18 +11,23 @@ const severity = { suspect: 0, dead: 1, alive: 2, left: 3 } as const
 /** The list of all peers, those with problems first. */
 export function Peers() {
   const { mirror } = useFeed('peers', 'status')
-  const { chosen, choose } = useShared()
+  const { selectedPeer, selectPeer } = useShared()
   const now = useNow()
-  const [sorting, setSorting] = useState<Sorting>({ id: 'state', isDown: false })
+  const [sorting, setSorting] = useState<Sorting>({ id: 'state', isDescending: false })
   const [text, setText] = useState('')
   const { self } = mirror
   const columns = useMemo(
     (): Column<PeerRow>[] => [
-      { id: 'state', title: 'State', cell: ({ state }) => <State of={state} />, by: ({ state }) => severity[state] },
+      {
+        id: 'state',
+        title: 'State',
+        cell: ({ state }) => <PeerStateBadge of={state} />,
+        sortBy: ({ state }) => severity[state],
+      },
       {
         id: 'peer',
         title: 'Peer',
-        by: ({ key }) => sortable(key),
+        sortBy: ({ key }) => naturalSortKey(key),
         cell: ({ key }) => (
           <>
             <button type="button" class="plain">
@@ -35,18 +40,23 @@ export function Peers() {
       {
         id: 'phi',
         title: 'φ',
-        by: ({ phi }) => phi ?? -1,
+        sortBy: ({ phi }) => phi ?? -1,
         cell: ({ phi }) => <Phi phi={phi} max={self?.phiThreshold} />,
       },
-      { id: 'since', title: 'Duration', cell: ({ since }) => span(now - since), by: ({ since }) => -since },
+      { id: 'since', title: 'Duration', cell: ({ since }) => formatAge(now - since), sortBy: ({ since }) => -since },
       {
         id: 'keys',
         title: 'Keys',
-        cell: ({ keys }) => (keys === null ? '…' : count(keys)),
-        by: ({ keys }) => keys ?? -1,
+        cell: ({ keys }) => (keys === null ? '…' : formatCount(keys)),
+        sortBy: ({ keys }) => keys ?? -1,
       },
-      { id: 'bytes', title: 'Size', cell: (peer) => bytes(peer.bytes), by: (peer) => peer.bytes },
-      { id: 'version', title: 'Log version', cell: ({ version }) => count(version), by: ({ version }) => version },
+      { id: 'bytes', title: 'Size', cell: (peer) => formatBytes(peer.bytes), sortBy: (peer) => peer.bytes },
+      {
+        id: 'version',
+        title: 'Log version',
+        cell: ({ version }) => formatCount(version),
+        sortBy: ({ version }) => version,
+      },
       { id: 'metadata', title: 'Metadata', cell: ({ metadata }) => <Text of={metadata} className="mono" /> },
     ],
     [self, now],
@@ -55,7 +65,7 @@ export function Peers() {
   const matching = [...mirror.peers.values()].filter(({ key, state, metadata }) => {
     return wanted === '' || `${key} ${state} ${metadata}`.toLowerCase().includes(wanted)
   })
-  const rows = sorted(matching, columns, sorting, ({ key }) => sortable(key))
+  const rows = sortRows(matching, columns, sorting, ({ key }) => naturalSortKey(key))
   return (
     <>
       <div class="bar">
@@ -75,10 +85,10 @@ export function Peers() {
       <List
         label="List of peers"
         className="peers"
-        keyOf={({ key }) => key}
+        getKey={({ key }) => key}
         empty="No matching peers."
-        onChoose={({ key }) => choose(key)}
-        {...{ rows, columns, chosen, sorting, onSort: setSorting }}
+        onSelect={({ key }) => selectPeer(key)}
+        {...{ rows, columns, selectedKey: selectedPeer, sorting, onSort: setSorting }}
       />
     </>
   )

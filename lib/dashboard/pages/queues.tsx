@@ -1,30 +1,30 @@
 import { useState } from 'preact/hooks'
 import type { QueueRow } from '../../http/live/protocol.js'
 import type { JobSample } from '../data/feed.js'
-import { count, plural, some, sortable, span } from '../data/format.js'
+import { formatCount, plural, formatList, naturalSortKey, formatAge } from '../data/format.js'
 import { useFeed, useNow } from '../data/hooks.js'
-import { JobSearch, OneJob } from './job.js'
-import { queuesLink, totalOf } from '../data/queue-health.js'
-import { firstStateOf, Jobs } from './jobs.js'
-import { List, sorted, type Column, type Sorting } from '../parts/list.js'
+import { JobSearch, JobDetails } from './job.js'
+import { queuesLink, formatTotal } from '../data/queue-health.js'
+import { defaultJobState, Jobs } from './jobs.js'
+import { List, sortRows, type Column, type Sorting } from '../parts/list.js'
 import { Schedules } from './schedules.js'
 import { Panel, Text } from '../parts/text.js'
 
 /** Size of the small chart of waiting jobs. */
 const [width, height] = [120, 18]
 /** Samples that fill its width, at least: one minute. */
-const samplesMin = 30
+const minSamples = 30
 const noJobs = { waiting: 0, delayed: 0, running: 0, dead: 0, unreadable: 0, isPaused: false, perSecond: null }
 
 /** The view `queues`: the jobs in the queue of this peer, and its dead letters. `query` selects a name or a job. */
-export function Queues({ query }: { readonly query: URLSearchParams }) {
+export function QueuesView({ query }: { readonly query: URLSearchParams }) {
   const { mirror, jobSamples } = useFeed('queues', 'history', 'status')
-  const [sorting, setSorting] = useState<Sorting>({ id: 'queue', isDown: false })
+  const [sorting, setSorting] = useState<Sorting>({ id: 'queue', isDescending: false })
   const [chosen, state, token] = ['name', 'state', 'token'].map((field) => query.get(field) ?? undefined)
   const close = (): void => location.assign(queuesLink())
   const { queue, queues } = mirror
-  const columns = columnsFor(jobSamples, useNow())
-  const rows = sorted(queues.values(), columns, sorting, ({ key }) => key)
+  const columns = buildColumns(jobSamples, useNow())
+  const rows = sortRows(queues.values(), columns, sorting, ({ key }) => key)
   // A name without jobs and workers has no row, but may have outcomes.
   const row = chosen === undefined || queue === null ? undefined : (queues.get(chosen) ?? { ...noJobs, key: chosen })
   const empty =
@@ -36,24 +36,24 @@ export function Queues({ query }: { readonly query: URLSearchParams }) {
   const all = plural(rows.length + (queue?.more ?? 0), 'job name')
   return (
     <main class="single">
-      <Panel title="Queues" note={queue?.more ? `${count(rows.length)} of ${all}` : all}>
+      <Panel title="Queues" note={queue?.more ? `${formatCount(rows.length)} of ${all}` : all}>
         <QueueAlert />
-        <OtherQueues rows={rows} />
+        <SplitQueueAlert rows={rows} />
         {queue !== null && <JobSearch />}
         <div class="split">
           <List
             label="Jobs in the queue, by name"
             className="queues"
             rows={rows}
-            keyOf={({ key }) => key}
-            chosen={chosen}
-            onChoose={(each) => location.assign(queuesLink({ name: each.key, state: firstStateOf(each) }))}
+            getKey={({ key }) => key}
+            selectedKey={chosen}
+            onSelect={(each) => location.assign(queuesLink({ name: each.key, state: defaultJobState(each) }))}
             {...{ empty, columns, sorting, onSort: setSorting }}
           />
           {token === undefined ? (
             row && <Jobs key={row.key} row={row} wanted={state} close={close} />
           ) : (
-            <OneJob key={token} token={token} close={close} />
+            <JobDetails key={token} token={token} close={close} />
           )}
         </div>
         <Schedules />
@@ -71,7 +71,7 @@ function QueueAlert() {
   const { silentSince = null } = useFeed('queues').mirror.queue ?? {}
   const now = useNow()
   if (silentSince === null) return null
-  const age = span(now - silentSince)
+  const age = formatAge(now - silentSince)
   return (
     <p class="lost">
       <span role="alert">The queue is not responding.</span> The data is {age} old.
@@ -80,38 +80,41 @@ function QueueAlert() {
 }
 
 /** Warns of peers that serve the same names from another queue. */
-function OtherQueues({ rows }: { readonly rows: readonly QueueRow[] }) {
+function SplitQueueAlert({ rows }: { readonly rows: readonly QueueRow[] }) {
   const split = rows.filter(({ otherQueues = '' }) => otherQueues !== '')
   if (split.length === 0) return null
   const peers = new Set(split.flatMap(({ otherQueues = '' }) => otherQueues.split(', ')))
   return (
     <p class="lost" role="alert">
-      A different queue is used for <Text of={some(split.map(({ key }) => key))} /> on <Text of={some([...peers])} />.
-      Each queue has its own jobs, schedules and leaders, so configure all peers to use the same one.
+      A different queue is used for <Text of={formatList(split.map(({ key }) => key))} /> on{' '}
+      <Text of={formatList([...peers])} />. Each queue has its own jobs, schedules and leaders, so configure all peers
+      to use the same one.
     </p>
   )
 }
 
-function columnsFor(history: ReadonlyMap<string, readonly JobSample[]>, now: number): Column<QueueRow>[] {
-  const figure = (
+function buildColumns(history: ReadonlyMap<string, readonly JobSample[]>, now: number): Column<QueueRow>[] {
+  const countColumn = (
     id: 'waiting' | 'delayed' | 'running' | 'dead' | 'unreadable',
     title: string,
     level = '',
   ): Column<QueueRow> => ({
     id,
     title,
-    by: (row) => row[id] ?? -1,
+    sortBy: (row) => row[id] ?? -1,
     cell: (row) => {
       const value = row[id]
       if (value === null) return <span class="faint">–</span>
-      return <span class={value > 0 ? level : ''}>{id === 'unreadable' ? count(value) : totalOf([row], id)}</span>
+      return (
+        <span class={value > 0 ? level : ''}>{id === 'unreadable' ? formatCount(value) : formatTotal([row], id)}</span>
+      )
     },
   })
   return [
     {
       id: 'queue',
       title: 'Job',
-      by: ({ key }) => sortable(key),
+      sortBy: ({ key }) => naturalSortKey(key),
       cell: ({ key, isPaused }) => (
         <button type="button" class="plain">
           <Text of={key} className="mono" />
@@ -119,23 +122,23 @@ function columnsFor(history: ReadonlyMap<string, readonly JobSample[]>, now: num
         </button>
       ),
     },
-    figure('waiting', 'Waiting'),
-    figure('delayed', 'Delayed'),
-    figure('running', 'Running'),
-    figure('dead', 'Dead', 'bad'),
-    figure('unreadable', 'Unreadable', 'bad'),
+    countColumn('waiting', 'Waiting'),
+    countColumn('delayed', 'Delayed'),
+    countColumn('running', 'Running'),
+    countColumn('dead', 'Dead', 'bad'),
+    countColumn('unreadable', 'Unreadable', 'bad'),
     {
       id: 'workers',
       title: 'Workers',
-      by: ({ workerCount: workers = 0 }) => workers,
-      cell: ({ workerCount: workers = 0, isUnserved }) => (isUnserved ? <b class="bad">none</b> : count(workers)),
+      sortBy: ({ workerCount: workers = 0 }) => workers,
+      cell: ({ workerCount: workers = 0, isUnserved }) => (isUnserved ? <b class="bad">none</b> : formatCount(workers)),
     },
     {
       id: 'oldest',
       title: 'Oldest due',
-      by: ({ oldestDueAt }) => now - (oldestDueAt ?? now),
+      sortBy: ({ oldestDueAt }) => now - (oldestDueAt ?? now),
       cell: ({ oldestDueAt, waiting }) =>
-        oldestDueAt ? span(now - oldestDueAt) : waiting > 0 && <span class="faint">–</span>,
+        oldestDueAt ? formatAge(now - oldestDueAt) : waiting > 0 && <span class="faint">–</span>,
     },
     {
       id: 'trail',
@@ -147,11 +150,11 @@ function columnsFor(history: ReadonlyMap<string, readonly JobSample[]>, now: num
 
 /** A small chart, with the latest value at the right. */
 function Sparkline({ values }: { readonly values: readonly number[] }) {
-  const most = Math.max(...values, 0)
-  const step = width / (Math.max(values.length, samplesMin) - 1)
+  const peak = Math.max(...values, 0)
+  const step = width / (Math.max(values.length, minSamples) - 1)
   const points = values.map((value, i) => {
     const x = width - step * (values.length - 1 - i)
-    return `${x.toFixed(1)},${(height - 1 - ((height - 2) * value) / Math.max(most, 1)).toFixed(1)}`
+    return `${x.toFixed(1)},${(height - 1 - ((height - 2) * value) / Math.max(peak, 1)).toFixed(1)}`
   })
   return (
     <svg
@@ -159,7 +162,7 @@ function Sparkline({ values }: { readonly values: readonly number[] }) {
       viewBox={`0 0 ${width} ${height}`}
       preserveAspectRatio="none"
       role="img"
-      aria-label={`Peak: ${count(most)} waiting`}
+      aria-label={`Peak: ${formatCount(peak)} waiting`}
     >
       <polyline points={points.join(' ')} />
     </svg>

@@ -1,13 +1,13 @@
 import type { ScheduleRow } from '../../http/live/protocol.js'
-import { Form, useActions } from '../parts/form.js'
-import { date, span } from '../data/format.js'
-import { useNow, usePolled } from '../data/hooks.js'
-import { pathOf } from '../data/request.js'
+import { ActionForm, useActions } from '../parts/form.js'
+import { formatDateTime, formatAge } from '../data/format.js'
+import { useNow, usePolling } from '../data/hooks.js'
+import { buildPath } from '../data/request.js'
 import { Text } from '../parts/text.js'
 
 /** The schedules in the queue of this peer. Absent without schedules. */
 export function Schedules() {
-  const [schedules = [], reload] = usePolled<readonly ScheduleRow[]>('/schedules')
+  const [schedules = [], reload] = usePolling<readonly ScheduleRow[]>('/schedules')
   if (schedules.length === 0) return null
   return (
     <ul class="schedules" aria-label="Schedules">
@@ -27,7 +27,7 @@ function ScheduleItem({ schedule, reload }: { readonly schedule: ScheduleRow; re
     ? 'paused'
     : nextAt === undefined
       ? 'no more runs'
-      : `next run in ${span(nextAt - now)}, ${date(nextAt)}`
+      : `next run in ${formatAge(nextAt - now)}, ${formatDateTime(nextAt)}`
   return (
     <li>
       <p>
@@ -38,14 +38,14 @@ function ScheduleItem({ schedule, reload }: { readonly schedule: ScheduleRow; re
           </>
         )}
         <span class="faint">
-          {typeof when === 'number' ? `every ${span(when)}` : <Text of={`${when} ${timeZone ?? ''}`} />}
+          {typeof when === 'number' ? `every ${formatAge(when)}` : <Text of={`${when} ${timeZone ?? ''}`} />}
         </span>
       </p>
       <p>
         {next}
         {lastAt !== undefined && (
           <>
-            ; last run {span(now - lastAt)} ago: {lastOutcome ?? 'no outcome yet'}
+            ; last run {formatAge(now - lastAt)} ago: {lastOutcome ?? 'no outcome yet'}
           </>
         )}
         {lastError && (
@@ -55,16 +55,16 @@ function ScheduleItem({ schedule, reload }: { readonly schedule: ScheduleRow; re
           </>
         )}
       </p>
-      <Form label="Run now" about={id} act={act('POST', pathOf('schedules', id))}>
+      <ActionForm label="Run now" about={id} act={act('POST', buildPath('schedules', id))}>
         {null}
-      </Form>
-      <Form
+      </ActionForm>
+      <ActionForm
         label={isPaused ? 'Resume' : 'Pause'}
         about={id}
-        act={act(isPaused ? 'DELETE' : 'POST', pathOf('pauses', id))}
+        act={act(isPaused ? 'DELETE' : 'POST', buildPath('pauses', id))}
       >
         {null}
-      </Form>
+      </ActionForm>
     </li>
   )
 }

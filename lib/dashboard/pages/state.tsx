@@ -1,11 +1,19 @@
 import { useEffect, useMemo, useState } from 'preact/hooks'
 import type { KeyRow } from '../../http/live/protocol.js'
 import { keyId } from '../data/feed.js'
-import { Field, Form, useWriteAccess } from '../parts/form.js'
-import { byName, bytes, count, sortable, span, visible, visibleLines } from '../data/format.js'
+import { Field, ActionForm, useWriteAccess } from '../parts/form.js'
+import {
+  compareNames,
+  formatBytes,
+  formatCount,
+  naturalSortKey,
+  formatAge,
+  escapeInvisible,
+  escapeInvisibleLines,
+} from '../data/format.js'
 import { useFeed, useNow, useShared } from '../data/hooks.js'
-import { List, sorted, type Column, type Sorting } from '../parts/list.js'
-import { pathOf, request, valueOf } from '../data/request.js'
+import { List, sortRows, type Column, type Sorting } from '../parts/list.js'
+import { buildPath, request, parseInput } from '../data/request.js'
 import { Panel, Text } from '../parts/text.js'
 
 /** The search of the state view. The page keeps it while another view is open. */
@@ -16,23 +24,23 @@ export interface StateQuery {
 }
 
 /** Time without typing before a search begins. */
-const typingMs = 150
+const debounceMs = 150
 
 /** The view `state`: the keys of all peers, and what they share. */
 export function StateView({
   query,
-  change,
+  onChange,
 }: {
   readonly query: StateQuery
-  readonly change: (query: StateQuery) => void
+  readonly onChange: (query: StateQuery) => void
 }) {
   const feed = useFeed('keys', 'peers', 'shared', 'status')
   const now = useNow()
-  const [sorting, setSorting] = useState<Sorting>({ id: 'key', isDown: false })
+  const [sorting, setSorting] = useState<Sorting>({ id: 'key', isDescending: false })
   const [chosen, setChosen] = useState<string>()
   const { text, peer } = query
   useEffect(() => {
-    const timer = setTimeout(() => feed.search({ text, ...(peer !== '' && { peer }) }), typingMs)
+    const timer = setTimeout(() => feed.search({ text, ...(peer !== '' && { peer }) }), debounceMs)
     return () => clearTimeout(timer)
   }, [feed, text, peer])
   useEffect(() => () => feed.search(null), [feed])
@@ -41,7 +49,7 @@ export function StateView({
       {
         id: 'key',
         title: 'Key',
-        by: ({ key }) => sortable(key),
+        sortBy: ({ key }) => naturalSortKey(key),
         cell: ({ key }) => (
           <button type="button" class="plain">
             <Text of={key} className="mono" />
@@ -49,33 +57,38 @@ export function StateView({
         ),
       },
       { id: 'value', title: 'Value', cell: (row) => <Text of={row.text} className="mono" /> },
-      { id: 'peer', title: 'Owner', cell: (row) => <Text of={row.peer} />, by: (row) => sortable(row.peer) },
+      { id: 'peer', title: 'Owner', cell: (row) => <Text of={row.peer} />, sortBy: (row) => naturalSortKey(row.peer) },
       {
         id: 'version',
         title: 'Version',
-        by: ({ version }) => version,
-        cell: (row) => (isShared(row.peer) ? '' : count(row.version)),
+        sortBy: ({ version }) => version,
+        cell: (row) => (isShared(row.peer) ? '' : formatCount(row.version)),
       },
-      { id: 'bytes', title: 'Size', cell: (row) => (row.bytes === 0 ? '' : bytes(row.bytes)), by: (row) => row.bytes },
+      {
+        id: 'bytes',
+        title: 'Size',
+        cell: (row) => (row.bytes === 0 ? '' : formatBytes(row.bytes)),
+        sortBy: (row) => row.bytes,
+      },
       {
         id: 'ends',
         title: 'TTL',
-        by: ({ expiresAt }) => expiresAt ?? Infinity,
+        sortBy: ({ expiresAt }) => expiresAt ?? Infinity,
         cell: ({ expiresAt, bytes: size }) =>
-          expiresAt !== null ? span(expiresAt - now) : size > 0 && <span class="faint">none</span>,
+          expiresAt !== null ? formatAge(expiresAt - now) : size > 0 && <span class="faint">none</span>,
       },
     ],
     [now],
   )
-  const rows = sorted(feed.keys.values(), columns, sorting, (each) => sortable(keyId(each)))
+  const rows = sortRows(feed.keys.values(), columns, sorting, (each) => naturalSortKey(keyId(each)))
   const row = chosen === undefined ? undefined : feed.keys.get(chosen)
-  const peers = [...feed.mirror.peers.keys()].sort(byName)
+  const peers = [...feed.mirror.peers.keys()].sort(compareNames)
   const shared = [...feed.mirror.shared.values()]
   const isKnown = peer === '' || feed.mirror.peers.has(peer) || feed.mirror.shared.has(peer)
   const { found } = feed
   return (
     <main class="single">
-      <Panel title="State" note={found === undefined ? 'searching…' : shownOf(rows.length, found)}>
+      <Panel title="State" note={found === undefined ? 'searching…' : formatMatchCount(rows.length, found)}>
         <div class="bar">
           <input
             type="search"
@@ -83,26 +96,26 @@ export function StateView({
             placeholder="Search keys"
             aria-label="Search keys"
             value={text}
-            onInput={({ currentTarget }) => change({ ...query, text: currentTarget.value })}
+            onInput={({ currentTarget }) => onChange({ ...query, text: currentTarget.value })}
           />
           <select
             aria-label="Owner"
             value={peer}
-            onChange={({ currentTarget }) => change({ ...query, peer: currentTarget.value })}
+            onChange={({ currentTarget }) => onChange({ ...query, peer: currentTarget.value })}
           >
             <option value="">All keys</option>
-            {!isKnown && <option value={peer}>{visible(peer)}</option>}
+            {!isKnown && <option value={peer}>{escapeInvisible(peer)}</option>}
             {shared.length > 0 && (
               <optgroup label="Shared">
                 {shared.map(({ key, size }) => (
-                  <option key={key} value={key}>{`${visible(key)} (${count(size)})`}</option>
+                  <option key={key} value={key}>{`${escapeInvisible(key)} (${formatCount(size)})`}</option>
                 ))}
               </optgroup>
             )}
             <optgroup label="Peers">
               {peers.map((name) => (
                 <option key={name} value={name}>
-                  {visible(name)}
+                  {escapeInvisible(name)}
                 </option>
               ))}
             </optgroup>
@@ -113,44 +126,44 @@ export function StateView({
             label="Matching keys"
             className="keys"
             rows={rows}
-            keyOf={keyId}
-            chosen={chosen}
-            onChoose={(each) => setChosen(keyId(each))}
+            getKey={keyId}
+            selectedKey={chosen}
+            onSelect={(each) => setChosen(keyId(each))}
             empty="No matching keys."
             {...{ columns, sorting, onSort: setSorting }}
           />
           {row && <KeyDetails key={chosen} row={row} close={() => setChosen(undefined)} />}
         </div>
-        <SetForm key={mapOf(peer)} map={mapOf(peer)} />
+        <SetForm key={parseMapName(peer)} map={parseMapName(peer)} />
       </Panel>
     </main>
   )
 }
 
-function shownOf(shown: number, found: number): string {
-  return found > shown ? `${count(shown)} of ${count(found)}` : count(shown)
+function formatMatchCount(shown: number, found: number): string {
+  return found > shown ? `${formatCount(shown)} of ${formatCount(found)}` : formatCount(shown)
 }
 
 /** The selected key with its whole value. */
 function KeyDetails({ row, close }: { readonly row: KeyRow; readonly close: () => void }) {
   const { feed } = useShared()
   const { mayWrite } = useWriteAccess()
-  const [answer, setAnswer] = useState<string>()
+  const [response, setResponse] = useState<string>()
   const { peer, key, version, text } = row
-  const map = mapOf(peer)
-  const path = pathTo(row)
+  const map = parseMapName(peer)
+  const path = valuePath(row)
   const query = isShared(peer) ? '' : `?peer=${encodeURIComponent(peer)}`
   useEffect(() => {
     let isCurrent = true
     void request(feed, 'GET', path + query).then((received) => {
-      if (isCurrent) setAnswer(received.text)
+      if (isCurrent) setResponse(received.text)
     })
     return () => {
       isCurrent = false
     }
   }, [feed, path, query, version, text])
   const isOwn = map !== undefined || peer === feed.mirror.self?.name
-  const { value, by } = answer === undefined ? { value: '…' } : readAnswer(answer, row)
+  const { value, by } = response === undefined ? { value: '…' } : parseValueResponse(response, row)
   return (
     <aside class="value" aria-label="Selected key">
       <header>
@@ -164,23 +177,23 @@ function KeyDetails({ row, close }: { readonly row: KeyRow; readonly close: () =
       <p class="faint">
         {!isShared(peer) && (
           <>
-            set by <Text of={peer} />, version {count(version)}, {bytes(row.bytes)}
+            set by <Text of={peer} />, version {formatCount(version)}, {formatBytes(row.bytes)}
           </>
         )}
         {isShared(peer) && <Text of={peer} />}
         {by !== undefined && (
           <>
-            , set by <Text of={by} />, {bytes(row.bytes)}
+            , set by <Text of={by} />, {formatBytes(row.bytes)}
           </>
         )}
       </p>
       <pre tabIndex={0} aria-label="Value">
-        {visibleLines(value)}
+        {escapeInvisibleLines(value)}
       </pre>
       {isOwn && (
-        <Form label="Delete" act={() => request(feed, 'DELETE', path)}>
+        <ActionForm label="Delete" act={() => request(feed, 'DELETE', path)}>
           {null}
-        </Form>
+        </ActionForm>
       )}
       {!isOwn && !isShared(peer) && mayWrite && (
         <p class="faint">
@@ -192,7 +205,7 @@ function KeyDetails({ row, close }: { readonly row: KeyRow; readonly close: () =
 }
 
 /** The name of a shared map, if it owns the key. */
-function mapOf(owner: string): string | undefined {
+function parseMapName(owner: string): string | undefined {
   return owner.startsWith('map ') ? owner.slice(4) : undefined
 }
 
@@ -202,52 +215,55 @@ function isShared(owner: string): boolean {
 }
 
 /** The path of a key, a presence list, or the counters. */
-function pathTo({ peer, key }: KeyRow): string {
-  const map = mapOf(peer)
-  if (map !== undefined) return pathOf('maps', map, key)
-  if (!isShared(peer)) return pathOf('state', key)
-  return peer === 'counters' ? pathOf('counters') : pathOf('presence', peer.slice('presence '.length))
+function valuePath({ peer, key }: KeyRow): string {
+  const map = parseMapName(peer)
+  if (map !== undefined) return buildPath('maps', map, key)
+  if (!isShared(peer)) return buildPath('state', key)
+  return peer === 'counters' ? buildPath('counters') : buildPath('presence', peer.slice('presence '.length))
 }
 
 /** Sets a key of a shared map, or of the peer that serves the page. */
 function SetForm({ map }: { readonly map: string | undefined }) {
   const { feed } = useShared()
   return (
-    <Form
+    <ActionForm
       label="Set"
       act={(field) => {
         const seconds = Number(field('ttl'))
         const expires = seconds > 0 ? `?expiresAt=${Math.round(feed.now() + seconds * 1_000)}` : ''
-        const path = map === undefined ? pathOf('state', field('key')) : pathOf('maps', map, field('key'))
-        return request(feed, 'PUT', `${path}${expires}`, valueOf(field('value')))
+        const path = map === undefined ? buildPath('state', field('key')) : buildPath('maps', map, field('key'))
+        return request(feed, 'PUT', `${path}${expires}`, parseInput(field('value')))
       }}
     >
-      <Field name="key" label={map === undefined ? 'key on this peer' : `key in map ${visible(map)}`} />
+      <Field name="key" label={map === undefined ? 'key on this peer' : `key in map ${escapeInvisible(map)}`} />
       <Field name="value" label="value: JSON or text" wide />
       <Field name="ttl" label="TTL seconds (optional)" />
-    </Form>
+    </ActionForm>
   )
 }
 
 /** Reads the value of a row from the answer to a request for {@link pathTo}. */
-function readAnswer(text: string, { peer, key }: KeyRow): { readonly value: string; readonly by?: string | undefined } {
+function parseValueResponse(
+  text: string,
+  { peer, key }: KeyRow,
+): { readonly value: string; readonly by?: string | undefined } {
   try {
-    const answer = JSON.parse(text) as {
+    const response = JSON.parse(text) as {
       value: unknown
       by?: string
       names?: Record<string, unknown>
       counters?: { name: string; value: number }[]
     }
-    const { counters = [], names = {} } = answer
-    if (peer === 'counters') return { value: pretty(counters.find(({ name }) => name === key)?.value) }
-    if (isShared(peer) && mapOf(peer) === undefined) return { value: pretty(names[key]) }
-    return { value: pretty(answer.value), by: answer.by }
+    const { counters = [], names = {} } = response
+    if (peer === 'counters') return { value: formatValue(counters.find(({ name }) => name === key)?.value) }
+    if (isShared(peer) && parseMapName(peer) === undefined) return { value: formatValue(names[key]) }
+    return { value: formatValue(response.value), by: response.by }
   } catch {
     return { value: text }
   }
 }
 
 /** Formats a value for reading. */
-function pretty(value: unknown): string {
+function formatValue(value: unknown): string {
   return typeof value === 'string' ? value : (JSON.stringify(value, undefined, 2) ?? 'not found')
 }

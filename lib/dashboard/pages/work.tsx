@@ -1,18 +1,18 @@
 import { useState } from 'preact/hooks'
 import type { AppRow, WorkerRow } from '../../http/live/protocol.js'
-import { Field, Form, useWriteAccess } from '../parts/form.js'
-import { byName, count, plural, rate, some, took } from '../data/format.js'
+import { Field, ActionForm, useWriteAccess } from '../parts/form.js'
+import { compareNames, formatCount, plural, formatRate, formatList, formatDuration } from '../data/format.js'
 import { useFeed, useShared } from '../data/hooks.js'
 import { List, type Column } from '../parts/list.js'
-import { pathOf, request, valueOf } from '../data/request.js'
-import { Branch, Panel, Text } from '../parts/text.js'
+import { buildPath, request, parseInput } from '../data/request.js'
+import { ExpandButton, Panel, Text } from '../parts/text.js'
 import { EntityPanel } from './entities.js'
 
 /** Prefix of the services of worker apps. */
 const appPrefix = 'apps/'
 
 /** A row of the table: a service with all its workers, or one of these workers. */
-interface Line {
+interface ServiceTableRow {
   readonly id: string
   readonly service: string
   /** Undefined in the row of the whole service. */
@@ -22,19 +22,19 @@ interface Line {
 }
 
 /** The view `work`: services, worker apps and entities with their figures. */
-export function Work() {
+export function WorkView() {
   const { mirror } = useFeed('workers', 'apps', 'entities', 'status')
   const [open, setOpen] = useState<ReadonlySet<string>>(new Set())
   const [chosen, setChosen] = useState<string>()
-  const services = servicesOf([...mirror.workers.values()], [...mirror.apps.values()])
+  const services = buildServiceRows([...mirror.workers.values()], [...mirror.apps.values()])
   const isOpen = (service: string): boolean => open.has(service) || services.length === 1
-  const lines = services.flatMap((line) => [line, ...(isOpen(line.service) ? partsOf(line) : [])])
+  const lines = services.flatMap((line) => [line, ...(isOpen(line.service) ? buildPeerRows(line) : [])])
   const toggle = (service: string): void => {
     const next = new Set(open)
     if (!next.delete(service)) next.add(service)
     setOpen(next)
   }
-  const columns = columnsFor(isOpen, toggle)
+  const columns = buildColumns(isOpen, toggle)
   const app = lines.find(({ id }) => id === chosen)?.service ?? ''
   return (
     <main class="single stacked">
@@ -43,11 +43,11 @@ export function Work() {
           label="List of services"
           className="work"
           rows={lines}
-          keyOf={({ id }) => id}
+          getKey={({ id }) => id}
           columns={columns}
           empty="No services."
-          chosen={chosen}
-          onChoose={({ id }) => setChosen(id)}
+          selectedKey={chosen}
+          onSelect={({ id }) => setChosen(id)}
         />
         <Actions key={app} service={app} />
         <p class="hint faint">
@@ -60,26 +60,29 @@ export function Work() {
   )
 }
 
-function columnsFor(isOpen: (service: string) => boolean, toggle: (service: string) => void): Column<Line>[] {
+function buildColumns(
+  isOpen: (service: string) => boolean,
+  toggle: (service: string) => void,
+): Column<ServiceTableRow>[] {
   const total =
     (of: (worker: WorkerRow) => number | null) =>
-    ({ workers }: Line): number | null => {
+    ({ workers }: ServiceTableRow): number | null => {
       const reported = workers.map(of).filter((value) => value !== null)
       return reported.length === 0 ? null : reported.reduce((sum, value) => sum + value, 0)
     }
-  const most =
+  const highest =
     (of: (worker: WorkerRow) => number | null) =>
-    ({ workers }: Line): number | null => {
+    ({ workers }: ServiceTableRow): number | null => {
       const reported = workers.map(of).filter((value) => value !== null)
       return reported.length === 0 ? null : Math.max(...reported)
     }
-  const figure = (
+  const metricColumn = (
     id: string,
     title: string,
-    value: (line: Line) => number | null,
+    value: (line: ServiceTableRow) => number | null,
     format: (value: number) => string,
     level = '',
-  ): Column<Line> => ({
+  ): Column<ServiceTableRow> => ({
     id,
     title,
     cell: (line) => {
@@ -99,56 +102,56 @@ function columnsFor(isOpen: (service: string) => boolean, toggle: (service: stri
           </span>
         ) : (
           <>
-            <Branch name={service} isOpen={isOpen(service)} onToggle={() => toggle(service)} />
+            <ExpandButton name={service} isOpen={isOpen(service)} onToggle={() => toggle(service)} />
             <span class="faint"> {workers.length > 0 || apps.length === 0 ? `×${workers.length}` : ''}</span>
           </>
         ),
     },
     { id: 'app', title: 'App', cell: (line) => <AppState {...line} /> },
-    figure(
+    metricColumn(
       'calls',
       'Calls/s',
       total(({ calls }) => calls),
-      rate,
+      formatRate,
     ),
-    figure(
+    metricColumn(
       'errors',
       'Errors/s',
       total(({ errors }) => errors),
-      rate,
+      formatRate,
       'bad',
     ),
-    figure(
+    metricColumn(
       'refused',
       'Rejected/s',
       total(({ refused }) => refused),
-      rate,
+      formatRate,
       'warn',
     ),
-    figure(
+    metricColumn(
       'running',
       'Running',
       total(({ running }) => running),
-      count,
+      formatCount,
     ),
-    figure(
+    metricColumn(
       'waiting',
       'Queued',
       total(({ waiting }) => waiting),
-      count,
+      formatCount,
       'warn',
     ),
-    figure(
+    metricColumn(
       'p50',
       'p50',
-      most(({ p50 }) => p50),
-      took,
+      highest(({ p50 }) => p50),
+      formatDuration,
     ),
-    figure(
+    metricColumn(
       'p99',
       'p99',
-      most(({ p99 }) => p99),
-      took,
+      highest(({ p99 }) => p99),
+      formatDuration,
     ),
     {
       id: 'load',
@@ -160,7 +163,7 @@ function columnsFor(isOpen: (service: string) => boolean, toggle: (service: stri
       title: 'Version, tags',
       cell: ({ workers }) => {
         const distinct = (values: string[]): string =>
-          some(
+          formatList(
             [...new Set(values)].filter((value) => value !== ''),
             2,
           )
@@ -172,13 +175,13 @@ function columnsFor(isOpen: (service: string) => boolean, toggle: (service: stri
 }
 
 /** The state of an app at one peer, or a summary of all peers that have it. */
-function AppState({ peer, apps }: Line) {
+function AppState({ peer, apps }: ServiceTableRow) {
   const [first] = apps
   if (!first) return null
   if (peer !== undefined)
     return (
       <>
-        <AppWord {...first} /> <Text of={first.error} className="bad" />
+        <AppStateLabel {...first} /> <Text of={first.error} className="bad" />
       </>
     )
   const failed = apps.find(({ state }) => state === 'failed')
@@ -187,7 +190,7 @@ function AppState({ peer, apps }: Line) {
   if (failed)
     return (
       <>
-        <AppWord {...failed} /> <Text of={failed.error} className="bad" />
+        <AppStateLabel {...failed} /> <Text of={failed.error} className="bad" />
       </>
     )
   if (!first.isWanted) return <span class="faint">stopped</span>
@@ -198,7 +201,7 @@ function AppState({ peer, apps }: Line) {
   )
 }
 
-function AppWord({ state }: AppRow) {
+function AppStateLabel({ state }: AppRow) {
   const level = state === 'running' ? 'alive' : state === 'failed' ? 'dead' : state === 'stopped' ? 'left' : 'suspect'
   return (
     <span class={`word ${level}`}>
@@ -207,50 +210,50 @@ function AppWord({ state }: AppRow) {
   )
 }
 
-function servicesOf(workers: readonly WorkerRow[], apps: readonly AppRow[]): Line[] {
+function buildServiceRows(workers: readonly WorkerRow[], apps: readonly AppRow[]): ServiceTableRow[] {
   const names = new Set([...workers.map(({ service }) => service), ...apps.map(({ app }) => appPrefix + app)])
-  return [...names].sort(byName).map((service) => ({
+  return [...names].sort(compareNames).map((service) => ({
     id: service,
     service,
     peer: undefined,
-    workers: workers.filter((worker) => worker.service === service).sort((a, b) => byName(a.peer, b.peer)),
+    workers: workers.filter((worker) => worker.service === service).sort((a, b) => compareNames(a.peer, b.peer)),
     apps: apps.filter(({ app }) => appPrefix + app === service),
   }))
 }
 
 /** The rows of a service's peers: those that serve it, and those that are to run its app. */
-function partsOf({ service, workers, apps }: Line): Line[] {
+function buildPeerRows({ service, workers, apps }: ServiceTableRow): ServiceTableRow[] {
   const peers = new Set([...workers, ...apps].map(({ peer }) => peer).filter((peer) => peer !== ''))
-  return [...peers].sort(byName).map((peer) => {
-    const isIts = (row: { readonly peer: string }): boolean => row.peer === peer
-    return { id: `${peer} ${service}`, service, peer, workers: workers.filter(isIts), apps: apps.filter(isIts) }
+  return [...peers].sort(compareNames).map((peer) => {
+    const isOnPeer = (row: { readonly peer: string }): boolean => row.peer === peer
+    return { id: `${peer} ${service}`, service, peer, workers: workers.filter(isOnPeer), apps: apps.filter(isOnPeer) }
   })
 }
 
 /** Forms that send a task to a service, and that start or stop an app. */
 function Actions({ service }: { readonly service: string }) {
   const { feed } = useShared()
-  const { mayWrite, why } = useWriteAccess()
-  if (!mayWrite) return <p class="hint faint">{why}</p>
+  const { mayWrite, reason } = useWriteAccess()
+  if (!mayWrite) return <p class="hint faint">{reason}</p>
   const app = service.startsWith(appPrefix) ? service.slice(appPrefix.length) : ''
-  const appPath = (field: (name: string) => string): string => pathOf('apps', ...field('app').split('/'))
+  const appPath = (field: (name: string) => string): string => buildPath('apps', ...field('app').split('/'))
   return (
     <div class="acts">
-      <Form
+      <ActionForm
         label="Send"
         act={(field) => {
-          return request(feed, 'POST', pathOf('jobs', field('service')), valueOf(field('input')))
+          return request(feed, 'POST', buildPath('jobs', field('service')), parseInput(field('input')))
         }}
       >
         <Field name="service" label="service" value={service} />
         <Field name="input" label="input: JSON or text" wide />
-      </Form>
-      <Form label="Start" act={(field) => request(feed, 'PUT', appPath(field), {})}>
+      </ActionForm>
+      <ActionForm label="Start" act={(field) => request(feed, 'PUT', appPath(field), {})}>
         <Field name="app" label="app: folder/worker" value={app} />
-      </Form>
-      <Form label="Stop" act={(field) => request(feed, 'DELETE', appPath(field))}>
+      </ActionForm>
+      <ActionForm label="Stop" act={(field) => request(feed, 'DELETE', appPath(field))}>
         <Field name="app" label="app: folder/worker" value={app} />
-      </Form>
+      </ActionForm>
     </div>
   )
 }

@@ -1,22 +1,22 @@
 import type { ComponentChildren } from 'preact'
 import { useState } from 'preact/hooks'
-import { visible } from '../data/format.js'
+import { escapeInvisible } from '../data/format.js'
 import { useFeed, useShared } from '../data/hooks.js'
-import { type Answer, request } from '../data/request.js'
+import { type RequestResult, request } from '../data/request.js'
 
 /** Whether this page may write to the peer. If not, `why` tells users the reason. */
-export function useWriteAccess(): { readonly mayWrite: boolean; readonly why: string } {
+export function useWriteAccess(): { readonly mayWrite: boolean; readonly reason: string } {
   const { mirror } = useFeed('status')
   const { writes, mayWrite = false } = mirror.self ?? {}
-  const why =
+  const reason =
     writes === 'never'
       ? 'This page is read-only because the peer is reachable from other machines and has no access token.'
       : 'This page is read-only. Click Unlock and enter the access token for full access.'
-  return { mayWrite, why }
+  return { mayWrite, reason }
 }
 
 /** A form with one button, and the answer to its last request. Absent while the page is read-only. */
-export function Form({
+export function ActionForm({
   label,
   about,
   act,
@@ -26,18 +26,18 @@ export function Form({
   /** Distinguishes forms with the same label, for screen readers. */
   readonly about?: string
   /** Sends the request. `field` returns the input with a given name. */
-  readonly act: (field: (name: string) => string) => Promise<Answer>
+  readonly act: (field: (name: string) => string) => Promise<RequestResult>
   readonly children: ComponentChildren
 }) {
   const { mayWrite } = useWriteAccess()
-  const [answer, setAnswer] = useState<Answer>()
+  const [result, setResult] = useState<RequestResult>()
   const [isBusy, setBusy] = useState(false)
   if (!mayWrite) return null
   const submit = (event: SubmitEvent): void => {
     event.preventDefault()
     setBusy(true)
-    void act(fieldsOf(event)).then((received) => {
-      setAnswer(received)
+    void act(readFormFields(event)).then((received) => {
+      setResult(received)
       setBusy(false)
     })
   }
@@ -47,7 +47,7 @@ export function Form({
       <button type="submit" disabled={isBusy}>
         {label}
       </button>
-      {answer && <output class={answer.isOk ? 'good' : 'bad'}>{visible(answer.text.slice(0, 2_000))}</output>}
+      {result && <output class={result.isOk ? 'good' : 'bad'}>{escapeInvisible(result.text.slice(0, 2_000))}</output>}
     </form>
   )
 }
@@ -55,9 +55,9 @@ export function Form({
 /** Returns a function that makes the `act` of a {@link Form} without inputs. Calls `done` after each success. */
 export function useActions(done?: () => void) {
   const { feed } = useShared()
-  return (method: string, path: string, json?: unknown) => async (): Promise<Answer> => {
-    const answer = await request(feed, method, path, json)
-    if (!answer.isOk) return answer
+  return (method: string, path: string, json?: unknown) => async (): Promise<RequestResult> => {
+    const result = await request(feed, method, path, json)
+    if (!result.isOk) return result
     done?.()
     return { isOk: true, text: 'done' }
   }
@@ -80,7 +80,7 @@ export function Field({
 }
 
 /** Returns a function that reads the inputs of a submitted form by name. */
-export function fieldsOf({ currentTarget }: SubmitEvent): (name: string) => string {
+export function readFormFields({ currentTarget }: SubmitEvent): (name: string) => string {
   const data = new FormData(currentTarget as HTMLFormElement)
   return (name) => {
     const value = data.get(name)
@@ -89,9 +89,9 @@ export function fieldsOf({ currentTarget }: SubmitEvent): (name: string) => stri
 }
 
 /** The control that takes the token and forgets it. Without a token, it shows whether the page may write. */
-export function Lock() {
+export function TokenControl() {
   const { feed } = useShared()
-  const { mirror, status, wasWrong } = useFeed('status')
+  const { mirror, status, wasTokenRejected } = useFeed('status')
   const [isOpen, setOpen] = useState(false)
   const { self } = mirror
   if (status !== 'denied' && self?.writes !== 'token') {
@@ -104,8 +104,8 @@ export function Lock() {
       </button>
     )
   }
-  const why = wasWrong ? 'Wrong token.' : status === 'denied' ? 'Access token required.' : ''
-  if (!isOpen && status !== 'denied' && !wasWrong) {
+  const reason = wasTokenRejected ? 'Wrong token.' : status === 'denied' ? 'Access token required.' : ''
+  if (!isOpen && status !== 'denied' && !wasTokenRejected) {
     return (
       <button type="button" onClick={() => setOpen(true)}>
         Unlock
@@ -114,7 +114,7 @@ export function Lock() {
   }
   const submit = (event: SubmitEvent): void => {
     event.preventDefault()
-    const token = fieldsOf(event)('token')
+    const token = readFormFields(event)('token')
     if (token !== '') feed.authorize(token)
     setOpen(false)
   }
@@ -130,9 +130,9 @@ export function Lock() {
         onKeyDown={({ key }) => key === 'Escape' && setOpen(false)}
       />
       <button type="submit">Unlock</button>
-      {why !== '' && (
+      {reason !== '' && (
         <span class="bad" role="alert">
-          {why}
+          {reason}
         </span>
       )}
     </form>

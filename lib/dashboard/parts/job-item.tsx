@@ -1,10 +1,10 @@
 import { useState } from 'preact/hooks'
 import type { JobRow, JobStatusRow } from '../../http/live/protocol.js'
-import { Form, useActions } from './form.js'
-import { plural, span, visibleLines } from '../data/format.js'
+import { ActionForm, useActions } from './form.js'
+import { plural, formatAge, escapeInvisibleLines } from '../data/format.js'
 import { useNow } from '../data/hooks.js'
 import { countedStates, queuesLink } from '../data/queue-health.js'
-import { pathOf } from '../data/request.js'
+import { buildPath } from '../data/request.js'
 import { Text } from './text.js'
 
 /** The lists that a job can be in. */
@@ -13,7 +13,7 @@ export const jobStates = [...countedStates, 'finished'] as const
 export type JobState = (typeof jobStates)[number]
 
 /** Longest text of a job to show, in characters. */
-export const lengthMax = 1_000
+export const maxPreviewLength = 1_000
 
 /** Jobs in one state, with buttons that change them. Calls `reload` after such a change. */
 export function JobList({
@@ -48,22 +48,26 @@ export function JobItem({ job, isOpen, reload }: JobProps & { readonly reload: (
   const { token, state } = job
   return (
     <li>
-      <Job job={job} isOpen={isOpen} />
+      <JobSummary job={job} isOpen={isOpen} />
       {state === 'dead' && (
-        <Form label="Retry" about={token} act={act('POST', pathOf('retries', token))}>
+        <ActionForm label="Retry" about={token} act={act('POST', buildPath('retries', token))}>
           {null}
-        </Form>
+        </ActionForm>
       )}
       {state !== 'done' && state !== 'failed' && (
-        <Form label={state === 'dead' ? 'Discard' : 'Cancel'} about={token} act={act('DELETE', pathOf('jobs', token))}>
+        <ActionForm
+          label={state === 'dead' ? 'Discard' : 'Cancel'}
+          about={token}
+          act={act('DELETE', buildPath('jobs', token))}
+        >
           {null}
-        </Form>
+        </ActionForm>
       )}
     </li>
   )
 }
 
-function Job({ job, isOpen }: JobProps) {
+function JobSummary({ job, isOpen }: JobProps) {
   const now = useNow()
   // a newer job must not fold the stack that the user reads
   const [wasOpen] = useState(isOpen)
@@ -75,7 +79,7 @@ function Job({ job, isOpen }: JobProps) {
     <>
       {error && (
         <p>
-          <b>{error.code}</b> <Text of={(error.reason ?? error.message).slice(0, lengthMax)} className="bad" />
+          <b>{error.code}</b> <Text of={(error.reason ?? error.message).slice(0, maxPreviewLength)} className="bad" />
         </p>
       )}
       {state !== 'failed' && (
@@ -92,7 +96,7 @@ function Job({ job, isOpen }: JobProps) {
       )}
       {progress !== undefined && (
         <p>
-          progress <Text of={JSON.stringify(progress).slice(0, lengthMax)} className="mono" />
+          progress <Text of={JSON.stringify(progress).slice(0, maxPreviewLength)} className="mono" />
         </p>
       )}
       <p class="faint">
@@ -105,15 +109,15 @@ function Job({ job, isOpen }: JobProps) {
             from <Text of={from} />
           </>
         )}
-        {enqueuedAt ? `, ${span(now - enqueuedAt)} ago` : ''}
-        {finishedAt !== undefined && `, finished ${span(now - finishedAt)} ago`}
+        {enqueuedAt ? `, ${formatAge(now - enqueuedAt)} ago` : ''}
+        {finishedAt !== undefined && `, finished ${formatAge(now - finishedAt)} ago`}
         {key !== undefined && (
           <>
             , key <Text of={key} />
           </>
         )}
-        {dueAt !== undefined && `, due in ${span(Math.max(0, dueAt - now))}`}
-        {attemptsOf(job)}
+        {dueAt !== undefined && `, due in ${formatAge(Math.max(0, dueAt - now))}`}
+        {formatAttempts(job)}
         {worker !== undefined && (
           <>
             {' '}
@@ -124,7 +128,7 @@ function Job({ job, isOpen }: JobProps) {
       {error?.stack !== undefined && (
         <details open={wasOpen}>
           <summary>Stack trace</summary>
-          <pre>{visibleLines(error.stack)}</pre>
+          <pre>{escapeInvisibleLines(error.stack)}</pre>
         </details>
       )}
       {isOpen && error?.code === 'ERR_HANDLER' && error.stack === undefined && (
@@ -137,9 +141,9 @@ function Job({ job, isOpen }: JobProps) {
   )
 }
 
-function attemptsOf({ attempts = 0, attemptsMax, state }: JobStatusRow): string {
+function formatAttempts({ attempts = 0, attemptsMax: maxAttempts, state }: JobStatusRow): string {
   if (attempts === 0) return ''
-  const of = attemptsMax === undefined ? '' : ` of ${attemptsMax}`
+  const of = maxAttempts === undefined ? '' : ` of ${maxAttempts}`
   if (state === 'running') return `, attempt ${attempts}${of}`
   return state !== 'waiting' && state !== 'delayed'
     ? `, ${plural(attempts, 'attempt')}`

@@ -7,7 +7,7 @@ export interface Column<Row> {
   readonly title: string
   readonly cell: (row: Row) => ComponentChildren
   /** The value to sort by. Undefined if the column cannot be sorted. */
-  readonly by?: (row: Row) => number | string
+  readonly sortBy?: (row: Row) => number | string
 }
 
 /** Properties of a {@link List}. */
@@ -15,13 +15,13 @@ export interface ListProps<Row> {
   readonly label: string
   readonly columns: readonly Column<Row>[]
   readonly rows: readonly Row[]
-  readonly keyOf: (row: Row) => string
+  readonly getKey: (row: Row) => string
   /** Text in place of rows, if there are none. */
   readonly empty: string
   /** The CSS class that sets the widths of the columns. */
   readonly className: string
-  readonly chosen?: string | undefined
-  readonly onChoose?: (row: Row) => void
+  readonly selectedKey?: string | undefined
+  readonly onSelect?: (row: Row) => void
   readonly sorting?: Sorting
   readonly onSort?: (sorting: Sorting) => void
 }
@@ -29,17 +29,17 @@ export interface ListProps<Row> {
 /** The column that a list is sorted by, and the direction. */
 export interface Sorting {
   readonly id: string
-  readonly isDown: boolean
+  readonly isDescending: boolean
 }
 
 /** Height of a row in pixels, as in style.css. */
 const rowHeight = 28
 /** Rows rendered above and below the visible ones, so that scrolling shows no gap. */
-const spare = 6
+const overscanRows = 6
 
 /** A table of any length. Only visible rows are in the document. */
 export function List<Row>(props: ListProps<Row>) {
-  const { label, columns, rows, keyOf, empty, className, chosen, onChoose, sorting, onSort } = props
+  const { label, columns, rows, getKey, empty, className, selectedKey, onSelect, sorting, onSort } = props
   const scroller = useRef<HTMLDivElement>(null)
   const [top, setTop] = useState(0)
   const [height, setHeight] = useState(600)
@@ -50,16 +50,16 @@ export function List<Row>(props: ListProps<Row>) {
     observer.observe(current)
     return () => observer.disconnect()
   }, [])
-  const first = Math.max(0, Math.min(Math.floor(top / rowHeight) - spare, rows.length - 1))
-  const shown = rows.slice(first, first + Math.ceil(height / rowHeight) + 2 * spare)
-  const at = chosen === undefined ? -1 : rows.findIndex((row) => keyOf(row) === chosen)
+  const first = Math.max(0, Math.min(Math.floor(top / rowHeight) - overscanRows, rows.length - 1))
+  const shown = rows.slice(first, first + Math.ceil(height / rowHeight) + 2 * overscanRows)
+  const at = selectedKey === undefined ? -1 : rows.findIndex((row) => getKey(row) === selectedKey)
 
   const step = (event: KeyboardEvent): void => {
     const by = event.key === 'ArrowDown' ? 1 : event.key === 'ArrowUp' ? -1 : 0
     const next = rows[at < 0 ? 0 : at + by]
-    if (by === 0 || !onChoose || !next) return
+    if (by === 0 || !onSelect || !next) return
     event.preventDefault()
-    onChoose(next)
+    onSelect(next)
   }
   useEffect(() => {
     const { current } = scroller
@@ -82,20 +82,20 @@ export function List<Row>(props: ListProps<Row>) {
       <div role="table" aria-label={label} aria-rowcount={rows.length + 1}>
         <div class="row head" role="row" aria-rowindex={1}>
           {columns.map((column) => (
-            <Head key={column.id} {...{ column, sorting, onSort }} />
+            <HeaderCell key={column.id} {...{ column, sorting, onSort }} />
           ))}
         </div>
         <div class="body" role="rowgroup" style={{ height: `${rows.length * rowHeight}px` }}>
           {shown.map((row, i) => {
-            const key = keyOf(row)
+            const key = getKey(row)
             return (
               <div
                 key={key}
-                class={`row${key === chosen ? ' chosen' : ''}`}
+                class={`row${key === selectedKey ? ' chosen' : ''}`}
                 role="row"
                 aria-rowindex={first + i + 2}
                 style={{ transform: `translateY(${(first + i) * rowHeight}px)` }}
-                onClick={onChoose && (() => onChoose(row))}
+                onClick={onSelect && (() => onSelect(row))}
               >
                 {columns.map(({ id, cell }) => (
                   <div key={id} role="cell" class={`cell c-${id}`}>
@@ -112,7 +112,7 @@ export function List<Row>(props: ListProps<Row>) {
   )
 }
 
-function Head<Row>({
+function HeaderCell<Row>({
   column,
   sorting,
   onSort,
@@ -121,10 +121,10 @@ function Head<Row>({
   readonly sorting: Sorting | undefined
   readonly onSort: ((sorting: Sorting) => void) | undefined
 }) {
-  const { id, title, by } = column
+  const { id, title, sortBy } = column
   const isSorted = sorting?.id === id
-  const direction = sorting?.isDown ? 'descending' : 'ascending'
-  if (!by || !onSort)
+  const direction = sorting?.isDescending ? 'descending' : 'ascending'
+  if (!sortBy || !onSort)
     return (
       <div role="columnheader" class={`cell c-${id}`}>
         {title}
@@ -132,25 +132,25 @@ function Head<Row>({
     )
   return (
     <div role="columnheader" class={`cell c-${id}`} aria-sort={isSorted ? direction : 'none'}>
-      <button type="button" onClick={() => onSort({ id, isDown: isSorted && !sorting.isDown })}>
+      <button type="button" onClick={() => onSort({ id, isDescending: isSorted && !sorting.isDescending })}>
         {title}
-        {isSorted && <span aria-hidden="true">{sorting.isDown ? ' ↓' : ' ↑'}</span>}
+        {isSorted && <span aria-hidden="true">{sorting.isDescending ? ' ↓' : ' ↑'}</span>}
       </button>
     </div>
   )
 }
 
 /** Sorts rows by the column in `sorting`, then by their keys. */
-export function sorted<Row>(
+export function sortRows<Row>(
   rows: Iterable<Row>,
   columns: readonly Column<Row>[],
-  { id, isDown }: Sorting,
-  keyOf: (row: Row) => string,
+  { id, isDescending }: Sorting,
+  getKey: (row: Row) => string,
 ): Row[] {
-  const by = columns.find((column) => column.id === id)?.by ?? keyOf
-  const sign = isDown ? -1 : 1
+  const by = columns.find((column) => column.id === id)?.sortBy ?? getKey
+  const sign = isDescending ? -1 : 1
   return [...rows]
-    .map((row) => ({ row, value: by(row), key: keyOf(row) }))
+    .map((row) => ({ row, value: by(row), key: getKey(row) }))
     .sort((a, b) => {
       if (a.value !== b.value) return a.value < b.value ? -sign : sign
       return a.key < b.key ? -1 : 1

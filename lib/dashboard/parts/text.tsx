@@ -1,36 +1,36 @@
 import type { ComponentChildren } from 'preact'
 import type { PeerRow } from '../../http/live/protocol.js'
-import { visible } from '../data/format.js'
+import { escapeInvisible } from '../data/format.js'
 
 /** Shows a text from the network. It isolates the text direction and escapes invisible characters. */
 export function Text({ of, className = '' }: { readonly of: string; readonly className?: string }) {
   return (
-    <bdi class={className} title={of.length > 24 ? visible(of) : undefined}>
-      {visible(of)}
+    <bdi class={className} title={of.length > 24 ? escapeInvisible(of) : undefined}>
+      {escapeInvisible(of)}
     </bdi>
   )
 }
 
 /** The state of a peer as a shape, a word and a colour. */
-export function State({ of: state }: { readonly of: PeerRow['state'] }) {
+export function PeerStateBadge({ of: state }: { readonly of: PeerRow['state'] }) {
   return (
     <span class={`state ${state}`}>
-      <Glyph state={state} /> {state}
+      <StateIcon state={state} /> {state}
     </span>
   )
 }
 
 /** The shape of a state, for readers who cannot distinguish the colours. */
-export function Glyph({ state }: { readonly state: PeerRow['state'] }) {
+export function StateIcon({ state }: { readonly state: PeerRow['state'] }) {
   return (
     <svg class="glyph" viewBox="-6 -6 12 12" aria-hidden="true">
-      <Shape state={state} size={4.5} />
+      <StateShape state={state} size={4.5} />
     </svg>
   )
 }
 
 /** The shape of a state inside an SVG drawing, centred on the origin. */
-export function Shape({ state, size }: { readonly state: PeerRow['state']; readonly size: number }) {
+export function StateShape({ state, size }: { readonly state: PeerRow['state']; readonly size: number }) {
   const s = size
   if (state === 'alive') return <circle r={s} class="shape alive" />
   if (state === 'suspect') {
@@ -60,7 +60,11 @@ export function Panel(props: {
 }
 
 /** The name of a row that opens to show further rows. */
-export function Branch(props: { readonly name: string; readonly isOpen: boolean; readonly onToggle: () => void }) {
+export function ExpandButton(props: {
+  readonly name: string
+  readonly isOpen: boolean
+  readonly onToggle: () => void
+}) {
   const { name, isOpen, onToggle } = props
   return (
     <button type="button" class="plain" aria-expanded={isOpen} onClick={onToggle}>

@@ -1,27 +1,36 @@
 import { TelepathineError } from '../../common/errors.js'
 import { type Caller, stoppedError } from '../../work/client/caller.js'
-import type { DispatcherParts } from '../../work/dispatcher.js'
+import type { DispatcherInternals } from '../../work/dispatcher.js'
 import { CallError, RemoteError } from '../../work/errors.js'
 import { currentHandler } from '../../work/server/handler.js'
 import { CallTrace, mayTrace } from '../../work/tracing.js'
-import { readRecord } from '../../work/wire/error-record.js'
-import { pieceBytesMax } from '../../work/wire/frame.js'
+import { readErrorRecord } from '../../work/wire/error-record.js'
+import { maxFragmentBytes } from '../../work/wire/frame.js'
 import { EncodedValue } from '../../work/wire/payload.js'
 import { KeyLimit } from '../key-limit.js'
 import type { CallLimits } from '../options.js'
-import { pauseMs } from '../pause.js'
-import { Turn } from '../turn.js'
-import { Answer, Ask, type CallRequest, labelOf, moved, type Reply, servicesOf, traceNameOf } from '../wire.js'
-import { laneOf, type Routes } from './routes.js'
+import { getRetryDelayMs } from '../pause.js'
+import { Invocation } from '../turn.js'
+import {
+  ReplyKind,
+  RequestKind,
+  type CallRequest,
+  entityLabel,
+  movedReply,
+  type EntityReply,
+  getServiceNames,
+  methodTraceName,
+} from '../wire.js'
+import { getRouteIndex, type ShardRouter } from './routes.js'
 import type { Placement } from '../placement.js'
 
 /** A request of this size fits in one message, even if its token is replaced. */
-const smallBytesMax = pieceBytesMax - 16
+const maxSmallRequestBytes = maxFragmentBytes - 16
 
-export interface CallsDeps {
-  readonly work: DispatcherParts
+export interface EntityCallerDeps {
+  readonly work: DispatcherInternals
   readonly caller: Caller
-  readonly routes: Routes
+  readonly routes: ShardRouter
   readonly placement: Placement
   readonly type: string
   /** Returns an id that is unique in the cluster. */
@@ -29,16 +38,16 @@ export interface CallsDeps {
 }
 
 /** Calls entity methods. If an entity moves before a call starts, the call is retried on the new owner. */
-export class Calls {
+export class EntityCaller {
   readonly service: string
-  readonly #deps: CallsDeps
+  readonly #deps: EntityCallerDeps
   /** The number of pending calls for each key that must keep their order: large calls, and calls made after them. */
   readonly #ordered = new Map<string, number>()
   readonly #pending: KeyLimit
   #serial = 0
 
-  constructor(deps: CallsDeps) {
-    this.service = servicesOf(deps.type).calls
+  constructor(deps: EntityCallerDeps) {
+    this.service = getServiceNames(deps.type).calls
     this.#deps = deps
     this.#pending = new KeyLimit(deps.work.settings.maxPending)
   }
@@ -52,11 +61,11 @@ export class Calls {
   }
 
   /** @throws TelepathineError `ERR_STOPPED` */
-  checkRunning(call: 'new' | 'underWay' = 'new'): void {
+  checkRunning(call: 'new' | 'inFlight' = 'new'): void {
     const { work, caller } = this.#deps
     const { port } = work.router
-    const isStray = call === 'new' && work.caller.refusesStrayCalls && currentHandler() === undefined
-    if (work.caller.state === 'stopped' || isStray) {
+    const isDisallowed = call === 'new' && work.caller.allowsOnlyHandlerCalls && currentHandler() === undefined
+    if (work.caller.state === 'stopped' || isDisallowed) {
       throw stoppedError()
     }
     if (caller.state === 'stopped') throw new TelepathineError('ERR_STOPPED', this.stoppedMessage)
@@ -70,8 +79,8 @@ export class Calls {
 
   call(key: string, method: string, args: unknown[], limits: CallLimits): Promise<unknown> {
     const { work, type } = this.#deps
-    const trace = mayTrace() ? CallTrace.of(work.router.port.name, traceNameOf(type, method), 'request') : undefined
-    return trace?.follow(() => this.#call(key, method, args, limits, trace)) ?? this.#call(key, method, args, limits)
+    const trace = mayTrace() ? CallTrace.of(work.router.port.name, methodTraceName(type, method), 'request') : undefined
+    return trace?.runAsync(() => this.#call(key, method, args, limits, trace)) ?? this.#call(key, method, args, limits)
   }
 
   async #call(key: string, method: string, args: unknown[], limits: CallLimits, trace?: CallTrace): Promise<unknown> {
@@ -83,40 +92,41 @@ export class Calls {
     // During shutdown, the last host only accepts calls from running methods. Other callers could delay it forever.
     if (
       routes.isLeaving &&
-      placement.lastResort !== undefined &&
+      placement.fallbackHost !== undefined &&
       !placement.hasHost &&
-      !(currentHandler() instanceof Turn)
+      !(currentHandler() instanceof Invocation)
     ) {
       throw new CallError(
         'ERR_STOPPED',
-        `${placement.lastResort} is stopping, and no other peer hosts ${this.#deps.type}`,
+        `${placement.fallbackHost} is stopping, and no other peer hosts ${this.#deps.type}`,
       )
     }
     if (!this.#pending.hasRoom(key, 1)) {
-      const share = `${this.#pending.amountOf(key)} of them for ${labelOf(this.#deps.type, key)}`
+      const share = `${this.#pending.getUsage(key)} of them for ${entityLabel(this.#deps.type, key)}`
       throw new CallError('ERR_OVERLOAD', `maxPending is ${maxPending}, got ${this.pending} calls in flight, ${share}`)
     }
     const parent = detached ? undefined : currentHandler()
-    const chain = parent instanceof Turn ? [...parent.chain, (parent.id ??= this.#deps.newId())] : undefined
-    const beganAt = clock.now()
-    const dueAt = Math.min(beganAt + timeoutMs, parent?.dueAt ?? Infinity)
+    const chain = parent instanceof Invocation ? [...parent.chain, (parent.id ??= this.#deps.newId())] : undefined
+    const startedAt = clock.now()
+    const dueAt = Math.min(startedAt + timeoutMs, parent?.dueAt ?? Infinity)
     const serial = this.nextSerial()
-    const lane = laneOf(key, chain !== undefined)
-    let route = routes.known(lane)
+    const routeIndex = getRouteIndex(key, chain !== undefined)
+    let route = routes.getCached(routeIndex)
     let token = route?.token ?? 0
-    const fields: CallRequest = [Ask.call, token, key, method, chain, ...args]
+    const fields: CallRequest = [RequestKind.call, token, key, method, chain, ...args]
     // a call that waits needs a copy, as the caller may change objects meanwhile
-    let request = route !== undefined && arePlain(args) ? fields : EncodedValue.of(fields, maxPayloadBytes)
+    let request = route !== undefined && areSmallPrimitives(args) ? fields : EncodedValue.of(fields, maxPayloadBytes)
     // a large input travels in pieces, which later calls would overtake unless they share its key
-    const isLarge = request instanceof EncodedValue && request.bytes.length > smallBytesMax
+    const isLarge = request instanceof EncodedValue && request.bytes.length > maxSmallRequestBytes
     const select = isLarge || (this.#ordered.size > 0 && this.#ordered.has(key)) ? { key } : undefined
     if (select !== undefined) this.#countOrdered(key, 1)
     this.#pending.add(key, 1)
     try {
       for (let attempt = 1, delayMs = 0; ; attempt++) {
-        let now = beganAt
+        let now = startedAt
         if (route === undefined || attempt > 1) {
-          route = routes.known(lane) ?? (await routes.find(lane, { serial, dueAt, signal, delayMs, parent }))
+          route =
+            routes.getCached(routeIndex) ?? (await routes.find(routeIndex, { serial, dueAt, signal, delayMs, parent }))
           now = clock.now()
         }
         if (route.token !== token) {
@@ -126,21 +136,21 @@ export class Calls {
         }
         const timeout = dueAt - now
         if (timeout <= 0) throw new CallError('ERR_TIMEOUT', 'the call timed out before it started')
-        let reply: Reply
+        let reply: EntityReply
         try {
           const options = { target: route.peer, select, timeout, signal, detached }
-          reply = await caller.request<Reply>(this.service, request, options, trace?.forRequest())
+          reply = await caller.request<EntityReply>(this.service, request, options, trace?.forRequest())
         } catch (error) {
-          if (!isUnreached(error)) throw this.#named(error, key, method)
-          reply = moved
+          if (!isHostUnreachable(error)) throw this.#withEntityName(error, key, method)
+          reply = movedReply
         }
         if (typeof reply !== 'object' || reply === null) return reply
-        if (reply[0] === Answer.result) return reply[1]
-        if (reply[0] !== Answer.moved) throw errorOf(reply, route.peer)
-        routes.forget(lane, route)
-        this.checkRunning('underWay')
+        if (reply[0] === ReplyKind.result) return reply[1]
+        if (reply[0] !== ReplyKind.movedReply) throw replyToError(reply, route.peer)
+        routes.invalidate(routeIndex, route)
+        this.checkRunning('inFlight')
         // Retries pause, because an owner that cannot open the entity would otherwise be asked in a busy loop.
-        if (attempt > 1) delayMs = pauseMs(clock.now() - beganAt)
+        if (attempt > 1) delayMs = getRetryDelayMs(clock.now() - startedAt)
       }
     } finally {
       this.#pending.add(key, -1)
@@ -155,35 +165,38 @@ export class Calls {
   }
 
   /** The error of a request, with the entity in place of the internal name of its service. */
-  #named(error: unknown, key: string, method: string): unknown {
+  #withEntityName(error: unknown, key: string, method: string): unknown {
     const service = JSON.stringify(this.service)
     if (!(error instanceof CallError) || !error.message.includes(service)) return error
     const message = error.message.replace(
       service,
-      () => `${method.replace('\0', '')} of ${labelOf(this.#deps.type, key)}`,
+      () => `${method.replace('\0', '')} of ${entityLabel(this.#deps.type, key)}`,
     )
     return new CallError(error.code, message, error)
   }
 }
 
 /** Whether the arguments cannot change, and leave room in one message for the other fields. */
-function arePlain(args: readonly unknown[]): boolean {
+function areSmallPrimitives(args: readonly unknown[]): boolean {
   let bytes = 0
   for (const value of args) {
     if (typeof value === 'object' && value !== null) return false
     bytes += typeof value === 'string' ? 3 * value.length + 5 : 9
   }
-  return bytes <= smallBytesMax / 2
+  return bytes <= maxSmallRequestBytes / 2
 }
 
 /** Whether a request failed before it started, because its host is gone. */
-export function isUnreached(error: unknown): boolean {
+export function isHostUnreachable(error: unknown): boolean {
   if (!(error instanceof CallError) || error.maybeExecuted) return false
   return error.code === 'ERR_NO_WORKER' || error.code === 'ERR_DRAINING' || error.code === 'ERR_PEER_LOST'
 }
 
-export function errorOf(reply: Reply & { 0: typeof Answer.threw | typeof Answer.failed }, peer: string): CallError {
-  if (reply[0] === Answer.failed) return new CallError(reply[1], reply[2], { peer, maybeExecuted: reply[3] })
-  const cause = new RemoteError(readRecord(reply[1]), peer)
+export function replyToError(
+  reply: EntityReply & { 0: typeof ReplyKind.threw | typeof ReplyKind.failed },
+  peer: string,
+): CallError {
+  if (reply[0] === ReplyKind.failed) return new CallError(reply[1], reply[2], { peer, maybeExecuted: reply[3] })
+  const cause = new RemoteError(readErrorRecord(reply[1]), peer)
   return new CallError('ERR_HANDLER', cause.message, { peer, maybeExecuted: true, cause })
 }

@@ -7,27 +7,27 @@ import type { Caller } from '../../work/client/caller.js'
 import { CallError } from '../../work/errors.js'
 import { outsideHandler } from '../../work/server/handler.js'
 import type { ValueStream } from '../../work/types.js'
-import { pauseMs } from '../pause.js'
+import { getRetryDelayMs } from '../pause.js'
 import type { Placement } from '../placement.js'
 import type { EntityEvents, ListenOptions } from '../types.js'
-import { Ask, type Request } from '../wire.js'
-import type { Calls } from './calls.js'
-import { laneOf, type Routes } from './routes.js'
+import { RequestKind, type EntityRequest } from '../wire.js'
+import type { EntityCaller } from './calls.js'
+import { getRouteIndex, type ShardRouter } from './routes.js'
 
-export interface ClientDeps {
+export interface EntityClientDeps {
   readonly clock: Clock
   readonly caller: Caller
-  readonly calls: Calls
-  readonly routes: Routes
+  readonly calls: EntityCaller
+  readonly routes: ShardRouter
   readonly placement: Placement
   /** A close function for each active listener. */
   readonly listeners: Set<() => void>
 }
 
 /** An entity's events, streamed from each successive owner. A slow reader applies backpressure to the owner. */
-export class Listener<Event> implements EntityEvents<Event> {
+export class EntityListener<Event> implements EntityEvents<Event> {
   readonly ready: Promise<void>
-  readonly #deps: ClientDeps
+  readonly #deps: EntityClientDeps
   readonly #key: string
   readonly #options: ListenOptions
   readonly #ended = new AbortController()
@@ -35,7 +35,7 @@ export class Listener<Event> implements EntityEvents<Event> {
   /** Why the next read fails. */
   #error: CallError | undefined
 
-  constructor(deps: ClientDeps, key: string, options: ListenOptions) {
+  constructor(deps: EntityClientDeps, key: string, options: ListenOptions) {
     this.#deps = deps
     this.#key = key
     this.#options = options
@@ -75,7 +75,7 @@ export class Listener<Event> implements EntityEvents<Event> {
     const { signal } = this.#ended
     try {
       for (let stream = await first; stream !== undefined;) {
-        for (let bytes; (bytes = await nextOf(stream)) !== undefined && !signal.aborted;) {
+        for (let bytes; (bytes = await readNext(stream)) !== undefined && !signal.aborted;) {
           yield decodeValue(bytes as Uint8Array) as Event
         }
         stream = await this.#connect()
@@ -91,22 +91,26 @@ export class Listener<Event> implements EntityEvents<Event> {
   #connect(): Promise<ValueStream | undefined> {
     const { clock, caller, calls, routes } = this.#deps
     const { signal } = this.#ended
-    const lane = laneOf(this.#key)
-    const traveller = { serial: calls.nextSerial(), dueAt: Infinity, signal, delayMs: 0 }
+    const routeIndex = getRouteIndex(this.#key)
+    const routeRequest = { serial: calls.nextSerial(), dueAt: Infinity, signal, delayMs: 0 }
     // A listener must not be aborted with the handler that created it.
     return outsideHandler(async () => {
-      for (const beganAt = clock.now(); !signal.aborted; await sleep(clock, pauseMs(clock.now() - beganAt), signal)) {
-        let route = routes.known(lane)
+      for (
+        const startedAt = clock.now();
+        !signal.aborted;
+        await sleep(clock, getRetryDelayMs(clock.now() - startedAt), signal)
+      ) {
+        let route = routes.getCached(routeIndex)
         try {
-          route ??= await routes.find(lane, traveller)
+          route ??= await routes.find(routeIndex, routeRequest)
         } catch {
           return undefined
         }
-        const request: Request = [Ask.listen, this.#key, route.token]
+        const request: EntityRequest = [RequestKind.listen, this.#key, route.token]
         // The stream ends when its host falls silent, because the entity then moves and the listener must follow.
         const stream = caller.stream(calls.service, request, { target: route.peer, signal }, 'silence')
-        if ((await nextOf(stream)) === true) return stream
-        routes.forget(lane, route)
+        if ((await readNext(stream)) === true) return stream
+        routes.invalidate(routeIndex, route)
       }
       return undefined
     })
@@ -125,7 +129,7 @@ export class Listener<Event> implements EntityEvents<Event> {
 }
 
 /** Undefined when the stream has ended or failed. */
-function nextOf(stream: ValueStream): Promise<unknown> {
+function readNext(stream: ValueStream): Promise<unknown> {
   return stream.next().then(
     ({ value }) => value as unknown,
     () => undefined,

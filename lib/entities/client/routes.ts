@@ -5,15 +5,15 @@ import type { PeerPort } from '../../peer/port.js'
 import type { Caller } from '../../work/client/caller.js'
 import { CallError } from '../../work/errors.js'
 import { type HandlerContext, outsideHandler } from '../../work/server/handler.js'
-import { pauseMs } from '../pause.js'
+import { getRetryDelayMs } from '../pause.js'
 import { type Placement, shardCount, shardOf } from '../placement.js'
-import { Ask, type Request, servicesOf } from '../wire.js'
+import { RequestKind, type EntityRequest, getServiceNames } from '../wire.js'
 
 /** A host that does not answer in this time is asked again, or the next proposed one. */
-const locateMs = 2_000
+const locateTimeoutMs = 2_000
 
 /** Calls made inside a method have separate routes, because a closing shard may still accept such calls. */
-export function laneOf(key: string, isNested = false): number {
+export function getRouteIndex(key: string, isNested = false): number {
   return shardOf(key) + (isNested ? shardCount : 0)
 }
 
@@ -45,7 +45,7 @@ interface Waiter extends Timed {
  * Finds the owners of shards, and remembers them. Calls wait here until their owner is known: one search serves them
  * all, and a call that fails meanwhile was certainly not begun.
  */
-export class Routes {
+export class ShardRouter {
   /** Whether this peer stops, and so waits for no host that has yet to come. */
   isLeaving = false
   readonly #port: PeerPort
@@ -57,7 +57,7 @@ export class Routes {
   readonly #waiters = new Map<number, Set<Waiter>>()
   readonly #deadlines: Deadlines<Waiter>
   /** Functions that end the pauses of searches. */
-  readonly #pauses = new Set<() => void>()
+  readonly #wakeCallbacks = new Set<() => void>()
 
   constructor(port: PeerPort, caller: Caller, type: string, placement: Placement) {
     this.#port = port
@@ -65,26 +65,26 @@ export class Routes {
     this.#type = type
     this.#placement = placement
     this.#deadlines = new Deadlines(port.clock, (waiter) => {
-      waiter.fail('ERR_TIMEOUT', `the call timed out before it started: ${this.#whyNoOwner()}`)
+      waiter.fail('ERR_TIMEOUT', `the call timed out before it started: ${this.#explainMissingOwner()}`)
     })
   }
 
-  known(lane: number): Route | undefined {
-    const route = this.#routes[lane]
+  getCached(routeIndex: number): Route | undefined {
+    const route = this.#routes[routeIndex]
     if (route === undefined || this.#placement.isHost(route.peer)) return route
-    this.forget(lane, route)
+    this.invalidate(routeIndex, route)
     return undefined
   }
 
-  forget(lane: number, route: Route): void {
-    if (this.#routes[lane] === route) this.#routes[lane] = undefined
+  invalidate(routeIndex: number, route: Route): void {
+    if (this.#routes[routeIndex] === route) this.#routes[routeIndex] = undefined
   }
 
   /** @throws CallError by rejection `ERR_TIMEOUT`, `ERR_ABORTED`, `ERR_STOPPED` */
-  find(lane: number, { serial, dueAt, signal, delayMs, parent }: RouteRequest): Promise<Route> {
+  find(routeIndex: number, { serial, dueAt, signal, delayMs, parent }: RouteRequest): Promise<Route> {
     return new Promise((resolve, reject) => {
-      const isFirst = !this.#waiters.has(lane)
-      const waiters = this.#waiters.get(lane) ?? new Set()
+      const isFirst = !this.#waiters.has(routeIndex)
+      const waiters = this.#waiters.get(routeIndex) ?? new Set()
       const nested = { abort: (reason: unknown) => waiter.fail('ERR_ABORTED', 'the call was aborted', reason) }
       const aborted = (): void => nested.abort(signal?.reason)
       const leave = (): void => {
@@ -112,72 +112,76 @@ export class Routes {
       this.#deadlines.add(waiter)
       onAbort(signal, aborted)
       if (parent !== undefined) (parent.nestedCalls ??= new Set()).add(nested)
-      this.#waiters.set(lane, waiters)
-      if (isFirst) void outsideHandler(() => this.#search(lane, waiters, delayMs))
+      this.#waiters.set(routeIndex, waiters)
+      if (isFirst) void outsideHandler(() => this.#lookUpOwner(routeIndex, waiters, delayMs))
     })
   }
 
   /** Fails all waiting calls and listeners with `ERR_STOPPED`. */
   stop(why: string): void {
     for (const waiters of this.#waiters.values()) for (const waiter of waiters) waiter.fail('ERR_STOPPED', why)
-    for (const end of this.#pauses) end()
+    for (const end of this.#wakeCallbacks) end()
     this.#waiters.clear()
     this.#routes.fill(undefined)
     this.#deadlines.stop()
   }
 
-  #whyNoOwner(): string {
+  #explainMissingOwner(): string {
     if (this.#placement.hasHost) return `could not reach an owner for this entity of ${this.#type}`
     if (this.#placement.servers.length === 0) return `no live peer hosts ${this.#type}`
     return `the hosts of ${this.#type} cannot use their queue, are on standby, or are stopping`
   }
 
-  async #search(lane: number, waiters: Set<Waiter>, delayMs: number): Promise<void> {
+  async #lookUpOwner(routeIndex: number, waiters: Set<Waiter>, delayMs: number): Promise<void> {
     const { clock } = this.#port
-    const beganAt = clock.now()
-    if (delayMs > 0) await this.#pause(delayMs)
+    const startedAt = clock.now()
+    if (delayMs > 0) await this.#sleep(delayMs)
     while (waiters.size > 0) {
-      const proposed = this.#placement.proposed(lane % shardCount)
-      let answer = await this.#ask(proposed, lane)
+      const proposed = this.#placement.getAssignedHost(routeIndex % shardCount)
+      let response = await this.#requestRoute(proposed, routeIndex)
       // while views differ, the owner may not be the proposed host
-      if (typeof answer === 'string' && answer !== proposed && waiters.size > 0) answer = await this.#ask(answer, lane)
+      if (typeof response === 'string' && response !== proposed && waiters.size > 0)
+        response = await this.#requestRoute(response, routeIndex)
       if (waiters.size === 0) break
-      if (typeof answer === 'object') {
+      if (typeof response === 'object') {
         while (waiters.size > 0) {
-          for (const waiter of [...waiters].sort((a, b) => a.serial - b.serial)) waiter.found(answer)
+          for (const waiter of [...waiters].sort((a, b) => a.serial - b.serial)) waiter.found(response)
           // The waiters resume in a microtask. A new call that found the route earlier would overtake them.
           await Promise.resolve()
         }
-        this.#routes[lane] = answer
+        this.#routes[routeIndex] = response
       } else if (proposed === undefined && this.isLeaving) {
         const why = `${this.#port.name} is stopping, and no other peer hosts ${this.#type}`
         for (const waiter of waiters) waiter.fail('ERR_STOPPED', why)
       } else {
-        await this.#pause(pauseMs(clock.now() - beganAt))
+        await this.#sleep(getRetryDelayMs(clock.now() - startedAt))
       }
     }
-    if (this.#waiters.get(lane) === waiters) this.#waiters.delete(lane)
+    if (this.#waiters.get(routeIndex) === waiters) this.#waiters.delete(routeIndex)
   }
 
-  #pause(ms: number): Promise<void> {
+  #sleep(ms: number): Promise<void> {
     return new Promise((resolve) => {
       const end = (): void => {
         cancel()
-        this.#pauses.delete(end)
+        this.#wakeCallbacks.delete(end)
         resolve()
       }
       const cancel = this.#port.clock.after(ms, end)
-      this.#pauses.add(end)
+      this.#wakeCallbacks.add(end)
     })
   }
 
   /** Resolves to the route, or to another peer to ask. */
-  async #ask(peer: string | undefined, lane: number): Promise<Route | string | undefined> {
+  async #requestRoute(peer: string | undefined, routeIndex: number): Promise<Route | string | undefined> {
     if (peer === undefined) return undefined
-    const request: Request = [Ask.locate, lane % shardCount, lane >= shardCount]
-    const answer = await this.#caller
-      .request<number | string | undefined>(servicesOf(this.#type).calls, request, { target: peer, timeout: locateMs })
+    const request: EntityRequest = [RequestKind.locate, routeIndex % shardCount, routeIndex >= shardCount]
+    const response = await this.#caller
+      .request<number | string | undefined>(getServiceNames(this.#type).calls, request, {
+        target: peer,
+        timeout: locateTimeoutMs,
+      })
       .catch(() => undefined)
-    return typeof answer === 'number' ? { peer, token: answer } : answer
+    return typeof response === 'number' ? { peer, token: response } : response
   }
 }

@@ -1,23 +1,23 @@
 import type { Clock } from '../../common/time/clock.js'
-import type { Store } from '../store/store.js'
+import type { EntityStore } from '../store/store.js'
 import { Semaphore } from '../../common/async/semaphore.js'
-import { Turn } from '../turn.js'
+import { Invocation } from '../turn.js'
 import { noResult } from './replies.js'
 import type { Shard } from './shard.js'
 
 /** Longest time between two reads of the kept shards. Each read also retries the openings that have failed. */
-const intervalMs = 5_000
+const scanIntervalMs = 5_000
 /** Delay after a wake-up, so that a burst of wake-ups causes one read. */
-const gatherMs = 10
+const debounceMs = 10
 /** Maximum concurrent store operations: enough to batch requests, but few enough for calls to interleave. */
-const stepsMax = 128
+const maxConcurrentOperations = 128
 /** Maximum number of entities that open concurrently in one shard. */
-const openingsMax = 4
+const maxConcurrentOpens = 4
 
-export interface KeeperDeps {
+export interface KeepOpenManagerDeps {
   readonly clock: Clock
-  readonly store: Store
-  readonly isProposed: (shard: number) => boolean
+  readonly store: EntityStore
+  readonly isAssigned: (shard: number) => boolean
   /** Resolves to the shard if this host owns it, or gets it now. */
   readonly locate: (shard: number) => Promise<Shard | string | undefined>
 }
@@ -25,25 +25,25 @@ export interface KeeperDeps {
 /**
  * Opens the entities that are kept open, without a call. Removes the marks of keys and shards that are no longer kept.
  */
-export class Keeper {
-  readonly #deps: KeeperDeps
-  readonly #steps = new Semaphore({ holdersMax: stepsMax })
+export class KeepOpenManager {
+  readonly #deps: KeepOpenManagerDeps
+  readonly #semaphore = new Semaphore({ maxHolders: maxConcurrentOperations })
   /** The shards whose entities the keeper is opening. */
-  readonly #visited = new Set<Shard>()
+  readonly #scanningShards = new Set<Shard>()
   #dueAt = Infinity
   #wokenAt = 0
   #cancelTimer: (() => void) | undefined
-  #isLooking = false
+  #isScanning = false
   #isEnded = false
 
-  constructor(deps: KeeperDeps) {
+  constructor(deps: KeepOpenManagerDeps) {
     this.#deps = deps
   }
 
   /** The hosts have changed, or a kept entity has closed. */
   wake(): void {
     this.#wokenAt = this.#deps.clock.now()
-    this.#schedule(gatherMs)
+    this.#schedule(debounceMs)
   }
 
   end(): void {
@@ -59,67 +59,67 @@ export class Keeper {
     this.#dueAt = dueAt
     this.#cancelTimer = clock.after(ms, () => {
       this.#dueAt = Infinity
-      if (this.#isLooking) this.#retry()
-      else void this.#look()
+      if (this.#isScanning) this.#retry()
+      else void this.#scan()
     })
   }
 
   /** Backs off: the pause is a tenth of the time since the last wake-up. */
   #retry(): void {
-    this.#schedule(Math.min(Math.max(gatherMs, (this.#deps.clock.now() - this.#wokenAt) / 10), intervalMs))
+    this.#schedule(Math.min(Math.max(debounceMs, (this.#deps.clock.now() - this.#wokenAt) / 10), scanIntervalMs))
   }
 
-  async #look(): Promise<void> {
-    this.#isLooking = true
+  async #scan(): Promise<void> {
+    this.#isScanning = true
     const isDone = await this.#claimAll().catch(() => false)
-    this.#isLooking = false
-    if (isDone) this.#schedule(intervalMs)
+    this.#isScanning = false
+    if (isDone) this.#schedule(scanIntervalMs)
     else this.#retry()
   }
 
   /** Resolves to whether this host owns each kept shard that is proposed for it. */
   async #claimAll(): Promise<boolean> {
-    const { store, isProposed, locate } = this.#deps
+    const { store, isAssigned, locate } = this.#deps
     const claim = async (index: number): Promise<boolean> => {
-      const shard = await this.#step(() => locate(index))
+      const shard = await this.#runLimited(() => locate(index))
       if (typeof shard !== 'object') return false
-      if (shard.needsKeeper && !this.#visited.has(shard)) void this.#visit(shard)
+      if (shard.needsKeepOpenScan && !this.#scanningShards.has(shard)) void this.#scanShard(shard)
       return true
     }
-    return (await Promise.all((await store.keptShards()).filter(isProposed).map(claim))).every(Boolean)
+    return (await Promise.all((await store.keptShards()).filter(isAssigned).map(claim))).every(Boolean)
   }
 
-  async #visit(shard: Shard): Promise<void> {
-    shard.needsKeeper = false
-    this.#visited.add(shard)
-    const keys = await this.#step(async () => (shard.isOpen() ? shard.ownership.keptKeys() : [])).catch(() => {
-      shard.needsKeeper = true
+  async #scanShard(shard: Shard): Promise<void> {
+    shard.needsKeepOpenScan = false
+    this.#scanningShards.add(shard)
+    const keys = await this.#runLimited(async () => (shard.isOpen() ? shard.ownership.keptKeys() : [])).catch(() => {
+      shard.needsKeepOpenScan = true
       return []
     })
     const openAll = async (): Promise<void> => {
       for (let key; !shard.isClosing && (key = keys.pop()) !== undefined;) await this.#open(shard, key)
     }
-    await Promise.all(Array.from({ length: openingsMax }, openAll))
-    this.#visited.delete(shard)
+    await Promise.all(Array.from({ length: maxConcurrentOpens }, openAll))
+    this.#scanningShards.delete(shard)
   }
 
   /** Only the read of the state counts as a step, so a slow `open` hook holds up no other shard. */
   async #open(shard: Shard, key: string): Promise<void> {
     if (shard.instances.get(key)?.isKept === true) return
     await shard.host.slices.next()
-    const turn = new Turn('keep')
-    const [outcome] = await this.#step(async () => {
+    const invocation = new Invocation('keep')
+    const [outcome] = await this.#runLimited(async () => {
       const isInUse = shard.instances.has(key)
-      const loaded = new Promise<void>((resolve) => (turn.onLoad = resolve))
-      const opened = shard.call(key, turn)
+      const loaded = new Promise<void>((resolve) => (invocation.onLoad = resolve))
+      const opened = shard.call(key, invocation)
       if (!isInUse) await Promise.race([loaded, opened])
       return [opened]
     })
     // The shard needs another visit: to retry a failed opening, or to remove its mark if no kept entity is left.
-    if ((await outcome) !== noResult || shard.instances.get(key)?.isKept !== true) shard.needsKeeper = true
+    if ((await outcome) !== noResult || shard.instances.get(key)?.isKept !== true) shard.needsKeepOpenScan = true
   }
 
-  #step<T>(act: () => Promise<T>): Promise<T> {
-    return this.#steps.run(act)
+  #runLimited<T>(operation: () => Promise<T>): Promise<T> {
+    return this.#semaphore.run(operation)
   }
 }

@@ -1,5 +1,5 @@
 import type { Report } from '../../common/warnings.js'
-import { type HostAdvert, noQueue, type Placement, standingBy } from '../placement.js'
+import { type HostAdvert, noQueue, type Placement, standbyMarker } from '../placement.js'
 
 /**
  * The warning of a host that has met hosts with another queue. The order of their starts decides which ones serve, so
@@ -11,12 +11,12 @@ export function otherQueueWarning(
   own: HostAdvert,
   placement: Placement,
 ): Report | undefined {
-  const [other] = placement.strangersTo(own)
-  const isServing = placement.counts(own) && own.since !== standingBy
+  const [other] = placement.hostsWithOtherStore(own)
+  const isServing = placement.usesActiveStore(own) && own.since !== standbyMarker
   if (other === undefined && isServing) return undefined
   const role = isServing ? `${name} serves the entities of ${type}` : `${name} hosts no entities of ${type}`
   const difference =
-    other === undefined ? 'a previous host used a different queue' : `${other.peer} ${differenceOf(own, other)}`
+    other === undefined ? 'a previous host used a different queue' : `${other.peer} ${describeDifference(own, other)}`
   return {
     code: 'ERR_QUEUE',
     subject: role,
@@ -25,7 +25,7 @@ export function otherQueueWarning(
   }
 }
 
-function differenceOf(own: HostAdvert, other: HostAdvert): string {
+function describeDifference(own: HostAdvert, other: HostAdvert): string {
   if (other.store === noQueue) return 'is a host without a queue'
   if (own.store === noQueue) return 'is a host with a queue, but this host has none'
   return `is a host with ${own.store === other.store ? 'a different copy of its database' : 'a different queue'}`

@@ -8,24 +8,27 @@ export function isPlain(value: unknown): boolean {
   return isPlainObject(value) && Object.values(value).every(isPlain)
 }
 
-export function copyOf(plain: unknown): unknown {
+export function clonePlain(plain: unknown): unknown {
   if (typeof plain !== 'object' || plain === null) return plain
-  if (Array.isArray(plain)) return plain.map(copyOf)
+  if (Array.isArray(plain)) return plain.map(clonePlain)
   const copy: Fields = { ...plain }
-  for (const name in copy) if (typeof copy[name] === 'object') copy[name] = copyOf(copy[name])
+  for (const name in copy) if (typeof copy[name] === 'object') copy[name] = clonePlain(copy[name])
   return copy
 }
 
 /** Whether any value equals a plain one, also in the order of its fields. */
-export function isSame(plain: unknown, value: unknown): boolean {
+export function equalsPlain(plain: unknown, value: unknown): boolean {
   if (typeof plain !== 'object' || plain === null) return Object.is(plain, value)
   if (Array.isArray(plain)) {
-    return Array.isArray(value) && value.length === plain.length && plain.every((item, i) => isSame(item, value[i]))
+    return (
+      Array.isArray(value) && value.length === plain.length && plain.every((item, i) => equalsPlain(item, value[i]))
+    )
   }
   if (typeof value !== 'object' || value === null || !isPlainObject(value)) return false
   const names = Object.keys(value)
   let count = 0
-  for (const name in plain) if (name !== names[count++] || !isSame((plain as Fields)[name], value[name])) return false
+  for (const name in plain)
+    if (name !== names[count++] || !equalsPlain((plain as Fields)[name], value[name])) return false
   return count === names.length
 }
 
@@ -34,12 +37,12 @@ function isPlainObject(value: object): value is Fields {
 }
 
 /** Freezes any decoded value with all that it contains, so that a change throws instead of getting lost. */
-export function frozen(value: unknown, refuse: () => never): unknown {
+export function deepFreeze(value: unknown, onMutation: () => never): unknown {
   if (typeof value !== 'object' || value === null || ArrayBuffer.isView(value)) return value
   const isCollection = value instanceof Map || value instanceof Set
-  for (const part of isCollection ? value.values() : Object.values(value)) frozen(part, refuse)
+  for (const part of isCollection ? value.values() : Object.values(value)) deepFreeze(part, onMutation)
   if (isCollection) {
-    for (const name of ['set', 'add', 'delete', 'clear']) Object.defineProperty(value, name, { value: refuse })
+    for (const name of ['set', 'add', 'delete', 'clear']) Object.defineProperty(value, name, { value: onMutation })
   }
   return Object.freeze(value)
 }

@@ -1,12 +1,12 @@
 /** Encodes method results and errors immediately, so that later mutations don't affect the reply. */
 import { TelepathineError } from '../../common/errors.js'
 import { CallError } from '../../work/errors.js'
-import { encodeRecord, recordOf } from '../../work/wire/error-record.js'
+import { encodeErrorRecord, toErrorRecord } from '../../work/wire/error-record.js'
 import { EncodedValue } from '../../work/wire/payload.js'
-import { Answer, refused, type Reply } from '../wire.js'
+import { ReplyKind, rejectedReply, type EntityReply } from '../wire.js'
 import type { HostDeps } from './deps.js'
 
-export type Outcome = Reply | EncodedValue | string | number | boolean | null
+export type Outcome = EntityReply | EncodedValue | string | number | boolean | null
 
 /** The outcome of a turn that has succeeded without a result. */
 export const noResult = EncodedValue.of(undefined, Infinity)
@@ -17,19 +17,19 @@ export function resultReply({ maxPayloadBytes }: HostDeps, result: unknown): Out
   if (result === undefined) return noResult
   // A string cannot change, so it needs no encoded copy if it is sure to fit the limit.
   if (typeof result === 'string' && 3 * result.length + 5 <= maxPayloadBytes) return result
-  return EncodedValue.of(typeof result === 'object' ? [Answer.result, result] : result, maxPayloadBytes)
+  return EncodedValue.of(typeof result === 'object' ? [ReplyKind.result, result] : result, maxPayloadBytes)
 }
 
 export function errorReply({ maxPayloadBytes, stacks }: HostDeps, thrown: unknown): Outcome {
-  const record = recordOf(thrown, stacks)
+  const record = toErrorRecord(thrown, stacks)
   if (record.code === 'ERR_DENIED' && thrown instanceof TelepathineError && !(thrown instanceof CallError)) {
-    return refused('ERR_DENIED', record.message)
+    return rejectedReply('ERR_DENIED', record.message)
   }
-  return encodeRecord(record, (reduced) => EncodedValue.of([Answer.threw, reduced], maxPayloadBytes))
+  return encodeErrorRecord(record, (reduced) => EncodedValue.of([ReplyKind.threw, reduced], maxPayloadBytes))
 }
 
 /** The approximate size of an outcome, in bytes. */
-export function sizeOf(outcome: Outcome): number {
+export function outcomeSize(outcome: Outcome): number {
   if (outcome instanceof EncodedValue) return outcome.bytes.length
   return typeof outcome === 'string' ? outcome.length : 0
 }

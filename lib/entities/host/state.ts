@@ -1,28 +1,28 @@
 import { outsideRequest } from '../../common/async/context.js'
 import { deferred, type Deferred } from '../../common/async/wait.js'
-import { decodeValue, encodeValue, ownBytes } from '../../common/codec/values.js'
-import { forOneCall } from '../../common/pure/borrowed.js'
+import { decodeValue, encodeValue, toOwnedBytes } from '../../common/codec/values.js'
+import { asTransientBytes } from '../../common/pure/borrowed.js'
 import { TelepathineError } from '../../common/errors.js'
 import { checkFlag } from '../../common/options.js'
-import { codeOf, messageOf } from '../../common/thrown.js'
+import { errorCodeOf, errorMessage } from '../../common/thrown.js'
 import { currentHandler } from '../../work/server/handler.js'
-import type { Loaded, StoredState } from '../store/store.js'
-import { StrayCopy } from '../stray-copy.js'
-import type { Turn } from '../turn.js'
+import type { LoadedState, StoredState } from '../store/store.js'
+import { OutOfContextState } from '../stray-copy.js'
+import type { Invocation } from '../turn.js'
 import type { CloseReason, Entity, EntityCall } from '../types.js'
-import { failed, labelOf, type Reply } from '../wire.js'
-import type { Home } from './deps.js'
-import { copyOf, frozen, isPlain, isSame } from './plain.js'
-import { type Outcome, sizeOf } from './replies.js'
+import { failed, entityLabel, type EntityReply } from '../wire.js'
+import type { ShardContext } from './deps.js'
+import { clonePlain, deepFreeze, isPlain, equalsPlain } from './plain.js'
+import { type Outcome, outcomeSize } from './replies.js'
 
-const readsUntilDecoded = 3
-const eventBytesMax = 8 << 20
+const readsBeforeCaching = 3
+const maxEventBytes = 8 << 20
 /** Most bytes of results and events that wait for one write. Beyond it, the next call waits for that write. */
-const commitBytesMax = 4 << 20
+const maxCommitBytes = 4 << 20
 /** Memory overhead of a call that is waiting for a write, excluding its result. */
-const callBytes = 1_024
+const callOverheadBytes = 1_024
 
-const strayRemedy =
+const outOfContextRemedy =
   'wrap a callback that the method awaits in AsyncResource.bind(); in a timer, call the entity with { detached: true }'
 
 /** One write of a state, with the events and results that must wait for it. */
@@ -30,7 +30,7 @@ interface Commit {
   readonly events: Uint8Array[]
   bytes: number
   /** Resolves when the write has ended: to its failure, or to undefined. */
-  readonly done: Deferred<Reply | undefined>
+  readonly done: Deferred<EntityReply | undefined>
 }
 
 /**
@@ -40,34 +40,34 @@ interface Commit {
  * Turns keep running while a write is in flight, and are batched into the next write. Results and events wait until the
  * state they saw is stored. If the write fails, they all fail and the state is discarded.
  */
-export class State {
+export class EntityState {
   readonly key: string
-  readonly home: Home
+  readonly shard: ShardContext
   readonly entity: Entity = new EntityView(this)
   /** The turn whose code runs or awaits. */
-  running: Turn | undefined
+  running: Invocation | undefined
   /** Whether the state accepts no further changes. */
   isLost = false
   /** Why the signal has aborted. */
-  ending: CloseReason | undefined
+  closeReason: CloseReason | undefined
   readonly #instance: { lose(): void }
   #controller: AbortController | undefined
   /** The state after the last turn, which may not be stored yet; undefined for the initial state. */
   #latest: StoredState | undefined
   #bytes: Uint8Array
-  #stored: Loaded
+  #stored: LoadedState
   #writing: Commit | undefined
   #next: Commit | undefined
-  #failure: Reply | undefined
+  #failure: EntityReply | undefined
   /** Reads since the last change. */
   #reads = 0
   /** The decoded state, if it is plain and is read again and again. Only copies of it leave this class. */
-  #plain: unknown
+  #cachedValue: unknown
 
   /** @throws what `state()` throws */
-  constructor(home: Home, key: string, loaded: Loaded, instance: { lose(): void }) {
+  constructor(shard: ShardContext, key: string, loaded: LoadedState, instance: { lose(): void }) {
     this.key = key
-    this.home = home
+    this.shard = shard
     this.#instance = instance
     this.#stored = loaded
     this.#latest = loaded.state
@@ -75,12 +75,12 @@ export class State {
   }
 
   get label(): string {
-    return labelOf(this.home.host.definition.name, this.key)
+    return entityLabel(this.shard.host.definition.name, this.key)
   }
 
   get signal(): AbortSignal {
     this.#controller ??= new AbortController()
-    if (this.ending !== undefined) this.#controller.abort(this.#reason())
+    if (this.closeReason !== undefined) this.#controller.abort(this.#reason())
     return this.#controller.signal
   }
 
@@ -94,79 +94,79 @@ export class State {
   }
 
   /** Resolves when all changes so far are stored, or have failed. Undefined if no write is under way. */
-  get written(): Promise<unknown> | undefined {
+  get pendingWrite(): Promise<unknown> | undefined {
     return (this.#next ?? this.#writing)?.done.promise
   }
 
   /** Backpressure: set while too many bytes are waiting for a write. Resolves when another turn may fit. */
-  get room(): Promise<unknown> | undefined {
-    return ((this.#next ?? this.#writing)?.bytes ?? 0) < commitBytesMax ? undefined : this.#writing?.done.promise
+  get backpressure(): Promise<unknown> | undefined {
+    return ((this.#next ?? this.#writing)?.bytes ?? 0) < maxCommitBytes ? undefined : this.#writing?.done.promise
   }
 
   isValid(): boolean {
-    return !this.isLost && this.home.ownership.isValid()
+    return !this.isLost && this.shard.ownership.isValid()
   }
 
   /** Aborts the signal. The first reason counts. */
-  end(ending: CloseReason): CloseReason {
-    if (ending === 'lost') this.isLost = true
-    this.ending ??= ending
+  end(closeReason: CloseReason): CloseReason {
+    if (closeReason === 'lost') this.isLost = true
+    this.closeReason ??= closeReason
     if (this.#controller !== undefined) outsideRequest(() => this.#controller?.abort(this.#reason()))
-    return this.ending
+    return this.closeReason
   }
 
   /** Returns a copy of the state. */
   read(): unknown {
-    if (this.#plain !== undefined) return copyOf(this.#plain)
+    if (this.#cachedValue !== undefined) return clonePlain(this.#cachedValue)
     const value = decodeValue(this.#bytes)
-    if (++this.#reads === readsUntilDecoded && isPlain(value)) this.#plain = copyOf(value)
+    if (++this.#reads === readsBeforeCaching && isPlain(value)) this.#cachedValue = clonePlain(value)
     return value
   }
 
   initial(): Uint8Array {
-    return this.#encode(this.home.host.definition.state(this.key))
+    return this.#encode(this.shard.host.definition.state(this.key))
   }
 
   /** Migrates state from an older version, and records the result as a change made by `turn`. */
-  async migrate(turn: Turn): Promise<void> {
-    const { version, migrate } = this.home.host.definition
+  async migrate(invocation: Invocation): Promise<void> {
+    const { version, migrate } = this.shard.host.definition
     const from = this.#latest?.version ?? version
     if (from === version) return
     const value = await migrate?.(decodeValue(this.#bytes), from)
     if (value === undefined) throw new TelepathineError('ERR_VALUE', 'migrate must return the state, got undefined')
-    turn.copy = { value }
+    invocation.copy = { value }
   }
 
   /** @throws TelepathineError `ERR_OPTION` if a callback has changed its copy, as that change would be lost */
-  checkStrayCopy({ strayCopy }: Turn): void {
-    if (strayCopy === undefined) return
-    if (!strayCopy.isWritten && this.#isUnchanged(strayCopy.value)) {
+  checkOutOfContextState({ outOfContextState }: Invocation): void {
+    if (outOfContextState === undefined) return
+    if (!outOfContextState.isWritten && this.#isUnchanged(outOfContextState.value)) {
       // This is only a warning, because the code may be a timer that just reads the state.
-      if (!strayCopy.isStale) return
-      const { definition, warn } = this.home.host
+      if (!outOfContextState.isStale) return
+      const { definition, warn } = this.shard.host
       const what =
         `code outside the async context of a method of ${definition.name} ` +
         "read the state without that method's changes"
-      return warn(`${what}; this is correct for a timer, but a callback can undo them`, strayRemedy)
+      return warn(`${what}; this is correct for a timer, but a callback can undo them`, outOfContextRemedy)
     }
     const what = `a callback outside the async context of the running method has changed the state of ${this.label}`
-    throw new TelepathineError('ERR_OPTION', `${what}, so the call fails: ${strayRemedy}`)
+    throw new TelepathineError('ERR_OPTION', `${what}, so the call fails: ${outOfContextRemedy}`)
   }
 
   /**
    * Takes the changes and events of a turn, and begins to store them. Returns the failure if the changes are refused.
    */
-  apply({ copy, initial, isKept = this.#latest?.isKept === true, events }: Turn): Reply | undefined {
-    const { version } = this.home.host.definition
+  apply({ copy, initial, isKept = this.#latest?.isKept === true, events }: Invocation): EntityReply | undefined {
+    const { version } = this.shard.host.definition
     const base = initial ?? this.#bytes
     let bytes: Uint8Array
     try {
-      const isKnown = copy === undefined || (base === this.#bytes && this.#isPlainly(copy.value))
+      const isKnown = copy === undefined || (base === this.#bytes && this.#equalsCached(copy.value))
       bytes = isKnown ? base : this.#encode(copy.value, base)
     } catch (error) {
-      const code = codeOf(error) === 'ERR_TOO_LARGE' ? 'ERR_TOO_LARGE' : 'ERR_VALUE'
+      const code = errorCodeOf(error) === 'ERR_TOO_LARGE' ? 'ERR_TOO_LARGE' : 'ERR_VALUE'
       const what = code === 'ERR_VALUE' ? 'cannot be encoded' : 'exceeds maxStateBytes'
-      return failed(code, `the state of ${this.label} ${what}, and is unchanged: ${messageOf(error)}`)
+      return failed(code, `the state of ${this.label} ${what}, and is unchanged: ${errorMessage(error)}`)
     }
     if (!this.isValid()) return this.lostReply()
     let state = this.#latest
@@ -179,11 +179,11 @@ export class State {
         if (this.#writing === undefined) this.#save(state, undefined)
         else this.#next ??= newCommit()
       } catch (error) {
-        return failed('ERR_OVERLOAD', messageOf(error))
+        return failed('ERR_OVERLOAD', errorMessage(error))
       }
       this.#latest = state
     }
-    if (bytes !== this.#bytes) [this.#bytes, this.#plain, this.#reads] = [bytes, undefined, 0]
+    if (bytes !== this.#bytes) [this.#bytes, this.#cachedValue, this.#reads] = [bytes, undefined, 0]
     if (events !== undefined) for (const event of events) this.publish(event)
     return undefined
   }
@@ -191,7 +191,7 @@ export class State {
   /** Sends an event once the present state is stored. */
   publish(event: Uint8Array): void {
     const commit = this.#next ?? this.#writing
-    if (commit === undefined) return this.home.publish(this.key, event)
+    if (commit === undefined) return this.shard.publish(this.key, event)
     commit.events.push(event)
     commit.bytes += event.length
   }
@@ -200,17 +200,17 @@ export class State {
   whenStored(outcome: Outcome): Outcome | Promise<Outcome> {
     const commit = this.#next ?? this.#writing
     if (commit === undefined) return this.#failure ?? outcome
-    commit.bytes += callBytes + sizeOf(outcome)
+    commit.bytes += callOverheadBytes + outcomeSize(outcome)
     return commit.done.promise.then((failure) => failure ?? outcome)
   }
 
-  lostReply(): Reply {
+  lostReply(): EntityReply {
     return failed('ERR_PEER_LOST', `${this.label} was lost by its host; the call may have been executed`)
   }
 
   /** @throws TelepathineError `ERR_OVERLOAD` */
   #save(state: StoredState | undefined, commit: Commit | undefined): void {
-    const { ownership } = this.home
+    const { ownership } = this.shard
     const saved = ownership.save(this.key, this.#stored, state)
     if (typeof saved === 'number') return this.#saved({ revision: saved, state })
     this.#writing = commit ?? newCommit()
@@ -220,45 +220,45 @@ export class State {
         else this.#fail(this.lostReply())
       },
       (error) =>
-        this.#fail(failed('ERR_QUEUE', `the state of ${this.label} may not have been stored: ${messageOf(error)}`)),
+        this.#fail(failed('ERR_QUEUE', `the state of ${this.label} may not have been stored: ${errorMessage(error)}`)),
     )
   }
 
-  #saved(stored: Loaded): void {
+  #saved(stored: LoadedState): void {
     const [commit, next] = [this.#writing, this.#next]
-    if (this.#stored.state?.isKept === true && stored.state?.isKept !== true) this.home.needsKeeper = true
+    if (this.#stored.state?.isKept === true && stored.state?.isKept !== true) this.shard.needsKeepOpenScan = true
     this.#stored = stored
     if (commit === undefined) return
     this.#writing = this.#next = undefined
-    for (const event of commit.events) this.home.publish(this.key, event)
+    for (const event of commit.events) this.shard.publish(this.key, event)
     commit.done.resolve(undefined)
     if (next !== undefined) this.#save(this.#latest, next)
   }
 
-  #fail(failure: Reply): void {
+  #fail(failure: EntityReply): void {
     this.#failure = failure
     this.#writing?.done.resolve(failure)
     this.#next?.done.resolve(failure)
     this.#writing = this.#next = undefined
-    this.home.needsKeeper = true
-    this.home.endStreams(this.key)
+    this.shard.needsKeepOpenScan = true
+    this.shard.endStreams(this.key)
     this.#instance.lose()
   }
 
   #reason(): TelepathineError {
-    return this.ending === 'lost'
+    return this.closeReason === 'lost'
       ? lostError(this.label)
       : new TelepathineError('ERR_STOPPED', `${this.label} is closing`)
   }
 
-  #isPlainly(value: unknown): boolean {
-    return this.#plain !== undefined && isSame(this.#plain, value)
+  #equalsCached(value: unknown): boolean {
+    return this.#cachedValue !== undefined && equalsPlain(this.#cachedValue, value)
   }
 
   /** Compares with a fresh copy, as decoding and encoding need not give the same bytes. */
   #isUnchanged(value: unknown): boolean {
-    if (this.#isPlainly(value)) return true
-    const fresh = ownBytes(encodeValue(this.read(), Infinity))
+    if (this.#equalsCached(value)) return true
+    const fresh = toOwnedBytes(encodeValue(this.read(), Infinity))
     try {
       return this.#encode(value, fresh) === fresh
     } catch {
@@ -272,8 +272,8 @@ export class State {
    */
   #encode(value: unknown, known?: Uint8Array): Uint8Array {
     // a state that was stored under a higher limit stays readable
-    const bytesMax = Math.max(this.home.host.settings.stateBytesMax, known?.length ?? 0)
-    const bytes = forOneCall(encodeValue(value, bytesMax))
+    const maxBytes = Math.max(this.shard.host.settings.maxStateBytes, known?.length ?? 0)
+    const bytes = asTransientBytes(encodeValue(value, maxBytes))
     return known !== undefined && Buffer.compare(bytes, known) === 0 ? known : new Uint8Array(bytes)
   }
 }
@@ -288,9 +288,9 @@ function newCommit(): Commit {
 
 /** A state as methods and hooks see it. Code belongs to the running turn if it has that turn's async context. */
 class EntityView implements Entity {
-  readonly #state: State
+  readonly #state: EntityState
 
-  constructor(state: State) {
+  constructor(state: EntityState) {
     this.#state = state
   }
 
@@ -300,17 +300,17 @@ class EntityView implements Entity {
 
   get state(): unknown {
     const { running } = this.#state
-    if (running === undefined) return frozen(this.#state.read(), () => this.#outside('change the state'))
+    if (running === undefined) return deepFreeze(this.#state.read(), () => this.#throwOutOfContext('change the state'))
     if (running.initial !== undefined) running.copy ??= { value: decodeValue(running.initial) }
     if (running === currentHandler()) return (running.copy ??= { value: this.#state.read() }).value
-    running.strayCopy ??= new StrayCopy(this.#state.read())
-    if (running.copy !== undefined) running.strayCopy.watch(running.copy.value)
-    return running.strayCopy.value
+    running.outOfContextState ??= new OutOfContextState(this.#state.read())
+    if (running.copy !== undefined) running.outOfContextState.watch(running.copy.value)
+    return running.outOfContextState.value
   }
 
   set state(value: unknown) {
-    const turn = this.#turn() ?? this.#outside('change the state')
-    turn.copy = { value }
+    const invocation = this.#currentInvocation() ?? this.#throwOutOfContext('change the state')
+    invocation.copy = { value }
   }
 
   get signal(): AbortSignal {
@@ -318,49 +318,49 @@ class EntityView implements Entity {
   }
 
   get token(): number {
-    return this.#state.home.ownership.token
+    return this.#state.shard.ownership.token
   }
 
   get call(): EntityCall | undefined {
-    return this.#turn()?.call
+    return this.#currentInvocation()?.call
   }
 
   emit(event: unknown): void {
     // An event is sent as MessagePack bytes, whose header takes up to five more bytes.
-    const bytes = ownBytes(encodeValue(event, Math.min(eventBytesMax, this.#state.home.host.maxPayloadBytes - 5)))
-    const turn = this.#turn()
-    if (turn === undefined) {
+    const bytes = toOwnedBytes(encodeValue(event, Math.min(maxEventBytes, this.#state.shard.host.maxPayloadBytes - 5)))
+    const invocation = this.#currentInvocation()
+    if (invocation === undefined) {
       if (this.#state.isValid()) this.#state.publish(bytes)
       return
     }
-    const total = turn.eventBytes + bytes.length
-    if (total > eventBytesMax) {
-      const message = `the events of one call must have at most ${eventBytesMax} bytes, got ${total}`
+    const total = invocation.eventBytes + bytes.length
+    if (total > maxEventBytes) {
+      const message = `the events of one call must have at most ${maxEventBytes} bytes, got ${total}`
       throw new TelepathineError('ERR_TOO_LARGE', message)
     }
-    turn.eventBytes = total
-    ;(turn.events ??= []).push(bytes)
+    invocation.eventBytes = total
+    ;(invocation.events ??= []).push(bytes)
   }
 
   keepOpen(isKept = true): void {
-    const turn = this.#turn() ?? this.#outside('call keepOpen()')
-    turn.isKept = checkFlag('the argument of keepOpen()', isKept)
+    const invocation = this.#currentInvocation() ?? this.#throwOutOfContext('call keepOpen()')
+    invocation.isKept = checkFlag('the argument of keepOpen()', isKept)
   }
 
   delete(): void {
-    const turn = this.#turn() ?? this.#outside('call delete()')
-    turn.initial = this.#state.initial()
-    turn.copy = undefined
-    turn.isKept = false
+    const invocation = this.#currentInvocation() ?? this.#throwOutOfContext('call delete()')
+    invocation.initial = this.#state.initial()
+    invocation.copy = undefined
+    invocation.isKept = false
   }
 
-  #turn(): Turn | undefined {
+  #currentInvocation(): Invocation | undefined {
     const { running } = this.#state
     return running === currentHandler() ? running : undefined
   }
 
-  #outside(what: string): never {
+  #throwOutOfContext(what: string): never {
     const rule = `only a running method or hook may ${what} of ${this.#state.label}`
-    throw new TelepathineError('ERR_OPTION', `${rule}: ${strayRemedy}`)
+    throw new TelepathineError('ERR_OPTION', `${rule}: ${outOfContextRemedy}`)
   }
 }

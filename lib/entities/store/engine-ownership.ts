@@ -1,10 +1,10 @@
 import { sleep } from '../../common/async/wait.js'
 import type { Clock } from '../../common/time/clock.js'
 import type { EngineValues } from '../../queue/engine.js'
-import { pauseMs } from '../pause.js'
-import { decodeState, encodeOwner, encodeState, encodeText, type groupsOf } from './formats.js'
-import type { Lease } from './lease.js'
-import type { Loaded, Ownership, StoredState, StoreEvents } from './store.js'
+import { getRetryDelayMs } from '../pause.js'
+import { decodeState, encodeOwner, encodeState, encodeString, type getGroupNames } from './formats.js'
+import type { HostLease } from './lease.js'
+import type { LoadedState, Ownership, StoredState, StoreEvents } from './store.js'
 import type { Semaphore } from '../../common/async/semaphore.js'
 
 export interface EngineDeps {
@@ -12,15 +12,15 @@ export interface EngineDeps {
   readonly values: EngineValues
   /** Shared by all types of a peer. */
   readonly writes: Semaphore
-  readonly groups: ReturnType<typeof groupsOf>
+  readonly groups: ReturnType<typeof getGroupNames>
   readonly events: StoreEvents
   /** Receives errors of the engine that no caller gets. */
   readonly failed: (error: unknown) => void
 }
 
-const pageKeys = 100
+const keysPerPage = 100
 
-const noState: Loaded = { revision: 0, state: undefined }
+const noState: LoadedState = { revision: 0, state: undefined }
 
 /**
  * A shard that the engine lists as owned by this host. Once a later owner has loaded a state, this owner can't change
@@ -35,17 +35,17 @@ const noState: Loaded = { revision: 0, state: undefined }
 export class EngineOwnership implements Ownership {
   readonly token: number
   readonly #deps: EngineDeps
-  readonly #lease: Lease
+  readonly #lease: HostLease
   readonly #shard: number
   /** The revision of the value that names the owner. */
   readonly #revision: number
   #isEnded = false
   /** Keys whose last write may still arrive. Bounded by the states of the shard. */
-  readonly #inDoubt = new Set<string>()
+  readonly #uncertainKeys = new Set<string>()
   /** The write of the shard's mark. All keys that are listed before the next `keptKeys` share this write. */
-  #marked: Promise<void> | undefined
+  #shardMarkerWrite: Promise<void> | undefined
 
-  constructor(deps: EngineDeps, lease: Lease, shard: number, token: number, revision: number) {
+  constructor(deps: EngineDeps, lease: HostLease, shard: number, token: number, revision: number) {
     this.token = token
     this.#deps = deps
     this.#lease = lease
@@ -57,15 +57,15 @@ export class EngineOwnership implements Ownership {
     return !this.#isEnded && this.#lease.isValid()
   }
 
-  async load(key: string): Promise<Loaded | undefined> {
+  async load(key: string): Promise<LoadedState | undefined> {
     const { values, groups } = this.#deps
     const found = await values.get(groups.states, key)
     if (found === undefined) {
-      this.#inDoubt.delete(key)
+      this.#uncertainKeys.delete(key)
       return noState
     }
     const { token, state } = decodeState(found.bytes)
-    if (token === this.token && state !== undefined && !this.#inDoubt.has(key))
+    if (token === this.token && state !== undefined && !this.#uncertainKeys.has(key))
       return { revision: found.revision, state }
     if (token > this.token && !(await this.#isOwner())) return undefined
     const revision = await this.#write(key, found.revision, state)
@@ -87,15 +87,15 @@ export class EngineOwnership implements Ownership {
     return (await this.#write(key, found.revision, state)) !== undefined
   }
 
-  async save(key: string, before: Loaded, state: StoredState | undefined): Promise<number | undefined> {
+  async save(key: string, before: LoadedState, state: StoredState | undefined): Promise<number | undefined> {
     const { failed } = this.#deps
     const wasKept = before.state?.isKept === true
     const isKept = state?.isKept === true
-    if (isKept && !wasKept) await this.#list(key)
-    const expected = before.revision === 0 ? await this.#reserve(key) : before.revision
+    if (isKept && !wasKept) await this.#addKeptKey(key)
+    const expected = before.revision === 0 ? await this.#writePlaceholder(key) : before.revision
     if (expected === undefined) return undefined
     const revision = await this.#write(key, expected, state)
-    if (revision !== undefined && wasKept && !isKept) await this.unlist(key).catch(failed)
+    if (revision !== undefined && wasKept && !isKept) await this.removeKeptKey(key).catch(failed)
     return revision
   }
 
@@ -105,21 +105,21 @@ export class EngineOwnership implements Ownership {
    */
   async keptKeys(): Promise<string[]> {
     const { values, groups } = this.#deps
-    const mark = await values.get(groups.keptShards, String(this.#shard))
-    this.#marked = undefined
+    const marker = await values.get(groups.keptShards, String(this.#shard))
+    this.#shardMarkerWrite = undefined
     let keys: string[] = []
-    for (let limit = pageKeys, isFull = true; isFull; limit = 10 * pageKeys) {
+    for (let limit = keysPerPage, isFull = true; isFull; limit = 10 * keysPerPage) {
       const page = await values.keys(groups.kept(this.#shard), keys.at(-1) ?? '', limit)
       keys = keys.concat(page)
       isFull = page.length === limit
     }
-    if (keys.length === 0 && mark !== undefined && (await this.#isOwner()) && this.isValid()) {
-      await values.replace(groups.keptShards, String(this.#shard), mark.revision, undefined)
+    if (keys.length === 0 && marker !== undefined && (await this.#isOwner()) && this.isValid()) {
+      await values.replace(groups.keptShards, String(this.#shard), marker.revision, undefined)
     }
     return keys
   }
 
-  async unlist(key: string): Promise<void> {
+  async removeKeptKey(key: string): Promise<void> {
     const { values, groups } = this.#deps
     const group = groups.kept(this.#shard)
     const found = await values.get(group, key)
@@ -130,7 +130,11 @@ export class EngineOwnership implements Ownership {
     const { clock, values, groups, failed } = this.#deps
     this.#isEnded = true
     const free = encodeOwner({ token: this.token, lease: undefined })
-    for (const beganAt = clock.now(); this.#lease.isValid(); await sleep(clock, pauseMs(clock.now() - beganAt))) {
+    for (
+      const startedAt = clock.now();
+      this.#lease.isValid();
+      await sleep(clock, getRetryDelayMs(clock.now() - startedAt))
+    ) {
       try {
         return await this.#lease.whileValid(values.replace(groups.owners, String(this.#shard), this.#revision, free))
       } catch (error) {
@@ -151,17 +155,17 @@ export class EngineOwnership implements Ownership {
       const bytes = state && encodeState({ token: this.token, state })
       try {
         const revision = await values.replace(groups.states, key, expected, bytes)
-        if (revision !== undefined) this.#inDoubt.delete(key)
+        if (revision !== undefined) this.#uncertainKeys.delete(key)
         return revision
       } catch (error) {
-        this.#inDoubt.add(key)
+        this.#uncertainKeys.add(key)
         throw error
       }
     }, weight)
   }
 
   /** Writes a placeholder. Resolves to its revision; to undefined if the key has a state or another owner. */
-  async #reserve(key: string): Promise<number | undefined> {
+  async #writePlaceholder(key: string): Promise<number | undefined> {
     const { values, groups } = this.#deps
     const placeholder = encodeState({ token: this.token, state: undefined })
     let revision = await values.replace(groups.states, key, 0, placeholder)
@@ -177,20 +181,22 @@ export class EngineOwnership implements Ownership {
     return undefined
   }
 
-  async #list(key: string): Promise<void> {
+  async #addKeptKey(key: string): Promise<void> {
     const { groups } = this.#deps
-    await this.#mark(groups.kept(this.#shard), key)
-    await (this.#marked ??= this.#mark(groups.keptShards, String(this.#shard)).catch((error: unknown) => {
-      this.#marked = undefined
-      throw error
-    }))
+    await this.#writeMarker(groups.kept(this.#shard), key)
+    await (this.#shardMarkerWrite ??= this.#writeMarker(groups.keptShards, String(this.#shard)).catch(
+      (error: unknown) => {
+        this.#shardMarkerWrite = undefined
+        throw error
+      },
+    ))
   }
 
   /** Writes a mark even if it exists. The new revision makes a concurrent removal of the mark fail. */
-  async #mark(group: string, key: string): Promise<void> {
+  async #writeMarker(group: string, key: string): Promise<void> {
     const { values } = this.#deps
     let revision = 0
-    while ((await values.replace(group, key, revision, encodeText())) === undefined) {
+    while ((await values.replace(group, key, revision, encodeString())) === undefined) {
       revision = (await values.get(group, key))?.revision ?? 0
     }
   }
@@ -199,7 +205,7 @@ export class EngineOwnership implements Ownership {
     const { values, groups, events } = this.#deps
     if ((await values.get(groups.owners, String(this.#shard)))?.revision === this.#revision) return true
     this.#isEnded = true
-    events.outdated(this.#shard, this)
+    events.superseded(this.#shard, this)
     return false
   }
 }

@@ -1,12 +1,12 @@
 /** The values that entities store in a queue. Each is a list in MessagePack that begins with its format. */
-import { decodeViews, encodeFields, ownBytes } from '../../common/codec/values.js'
+import { decodeViews, encodeFields, toOwnedBytes } from '../../common/codec/values.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { StoredState } from './store.js'
 
-const format = 1
+const formatVersion = 1
 
 /** The groups of values of one type. */
-export function groupsOf(type: string) {
+export function getGroupNames(type: string) {
   return {
     /** One value for all types, which tells this queue from others. */
     identity: 'entities',
@@ -50,11 +50,11 @@ export interface StateValue {
   readonly state: StoredState | undefined
 }
 
-export function encodeText(text = ''): Uint8Array {
+export function encodeString(text = ''): Uint8Array {
   return encode(text)
 }
 
-export function decodeText(bytes: Uint8Array): string {
+export function decodeString(bytes: Uint8Array): string {
   return decode<[string]>(bytes)[0]
 }
 
@@ -88,13 +88,13 @@ export function decodeState(value: Uint8Array): StateValue {
 }
 
 function encode(...fields: (string | number | boolean | Uint8Array | undefined)[]): Uint8Array {
-  return ownBytes(encodeFields([format, ...fields], Infinity))
+  return toOwnedBytes(encodeFields([formatVersion, ...fields], Infinity))
 }
 
 /** @throws TelepathineError `ERR_VALUE` */
 function decode<Fields extends unknown[]>(bytes: Uint8Array): Fields {
   const fields = decodeViews(bytes)
-  if (Array.isArray(fields) && fields[0] === format) return fields.slice(1) as Fields
+  if (Array.isArray(fields) && fields[0] === formatVersion) return fields.slice(1) as Fields
   throw new TelepathineError(
     'ERR_VALUE',
     'the queue contains a value written by a later release of telepathine: upgrade this peer',

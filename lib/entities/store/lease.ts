@@ -1,13 +1,13 @@
-import { sleep, within } from '../../common/async/wait.js'
+import { sleep, raceTimeout } from '../../common/async/wait.js'
 import type { Clock } from '../../common/time/clock.js'
 import type { EngineValues } from '../../queue/engine.js'
 import { encodeLease, type LeaseValue } from './formats.js'
 
 /** The fraction of a lease's duration that its holder relies on. The rest allows for clock drift. */
-const trustedShare = 0.8
+const trustedFraction = 0.8
 const renewalsPerLease = 5
 
-export interface LeaseDeps {
+export interface HostLeaseDeps {
   readonly clock: Clock
   readonly values: EngineValues
   readonly group: string
@@ -20,9 +20,9 @@ export interface LeaseDeps {
  * The lease is timed on the holder's clock, starting just before the last renewal was sent, so a late response can't
  * extend it. A lease that has ended never becomes valid again, and its ID is never reused.
  */
-export class Lease {
+export class HostLease {
   readonly id: string
-  readonly #deps: LeaseDeps
+  readonly #deps: HostLeaseDeps
   readonly #leaseMs: number
   readonly #value: () => LeaseValue
   readonly #ended = new AbortController()
@@ -30,7 +30,7 @@ export class Lease {
   #validUntil = -Infinity
   #cancelTimer: (() => void) | undefined
 
-  constructor(deps: LeaseDeps, id: string, value: () => LeaseValue) {
+  constructor(deps: HostLeaseDeps, id: string, value: () => LeaseValue) {
     this.id = id
     this.#deps = deps
     this.#leaseMs = value().leaseMs
@@ -42,12 +42,12 @@ export class Lease {
   }
 
   /** Stores the lease. */
-  async begin(): Promise<void> {
+  async acquire(): Promise<void> {
     await this.#write()
   }
 
   /** Renews the lease. Resolves as soon as it has ended. */
-  keep(): Promise<void> {
+  keepRenewing(): Promise<void> {
     const { signal } = this.#ended
     void this.#renew()
     return sleep(this.#deps.clock, Infinity, signal)
@@ -55,7 +55,7 @@ export class Lease {
 
   /** Waits for a call of the engine, at most until the lease ends. */
   async whileValid(call: Promise<unknown>): Promise<void> {
-    await within(this.#deps.clock, Infinity, call, this.#ended.signal)
+    await raceTimeout(this.#deps.clock, Infinity, call, this.#ended.signal)
   }
 
   end(): void {
@@ -80,21 +80,25 @@ export class Lease {
   async #renew(): Promise<void> {
     const { clock, values, group, failed } = this.#deps
     const intervalMs = this.#leaseMs / renewalsPerLease
-    let isInDoubt = false
+    let isOutcomeUnknown = false
     while (this.isValid()) {
       // Renewals of all entity types are aligned to the same moments, so that they share a commit.
-      await sleep(clock, isInDoubt ? intervalMs / 10 : intervalMs - (clock.now() % intervalMs), this.#ended.signal)
+      await sleep(
+        clock,
+        isOutcomeUnknown ? intervalMs / 10 : intervalMs - (clock.now() % intervalMs),
+        this.#ended.signal,
+      )
       if (!this.isValid()) break
       try {
-        if (isInDoubt) {
+        if (isOutcomeUnknown) {
           // only the holder changes the value, so any revision is its own
           const found = await values.get(group, this.id)
           if (found === undefined) break
           this.#revision = found.revision
         }
-        isInDoubt = !(await this.#write())
+        isOutcomeUnknown = !(await this.#write())
       } catch (error) {
-        isInDoubt = true
+        isOutcomeUnknown = true
         failed(error)
       }
     }
@@ -104,7 +108,7 @@ export class Lease {
   async #write(): Promise<boolean> {
     const { clock, values, group } = this.#deps
     const isFirst = this.#revision === 0
-    const validUntil = clock.now() + this.#leaseMs * trustedShare
+    const validUntil = clock.now() + this.#leaseMs * trustedFraction
     const revision = await values.replace(group, this.id, this.#revision, encodeLease(this.#value()))
     if (revision === undefined || this.#ended.signal.aborted || !(isFirst || this.isValid())) return false
     this.#revision = revision

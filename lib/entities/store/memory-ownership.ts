@@ -1,13 +1,13 @@
 import { TelepathineError } from '../../common/errors.js'
-import type { Loaded, Ownership, StoredState } from './store.js'
+import type { LoadedState, Ownership, StoredState } from './store.js'
 
 /** What a state takes in memory besides its key and its bytes. */
 const overheadBytes = 300
 
 /** The bytes of the states of all shards of one host. */
-export interface MemoryUse {
+export interface MemoryUsage {
   bytes: number
-  readonly bytesMax: number
+  readonly maxBytes: number
 }
 
 /** A shard without a queue: the states of its entities, open or closed. */
@@ -16,11 +16,11 @@ export class MemoryOwnership implements Ownership {
   readonly states = new Map<string, StoredState>()
   readonly release: () => Promise<void>
   isEnded = false
-  readonly #use: MemoryUse
+  readonly #usage: MemoryUsage
 
-  constructor(token: number, use: MemoryUse, release: () => Promise<void>) {
+  constructor(token: number, usage: MemoryUsage, release: () => Promise<void>) {
     this.token = token
-    this.#use = use
+    this.#usage = usage
     this.release = release
   }
 
@@ -28,7 +28,7 @@ export class MemoryOwnership implements Ownership {
     return !this.isEnded
   }
 
-  async load(key: string): Promise<Loaded> {
+  async load(key: string): Promise<LoadedState> {
     const state = this.states.get(key)
     return { revision: state === undefined ? 0 : 1, state }
   }
@@ -41,13 +41,13 @@ export class MemoryOwnership implements Ownership {
     return true
   }
 
-  save(key: string, before: Loaded, state: StoredState | undefined): number | Promise<undefined> {
+  save(key: string, before: LoadedState, state: StoredState | undefined): number | Promise<undefined> {
     if (this.isEnded || this.states.has(key) !== (before.revision !== 0)) return Promise.resolve(undefined)
-    const { bytes, bytesMax } = this.#use
+    const { bytes, maxBytes } = this.#usage
     const growth = sizeOf(key, state) - sizeOf(key, this.states.get(key))
-    if (growth > 0 && bytes + growth > bytesMax) {
+    if (growth > 0 && bytes + growth > maxBytes) {
       const remedy = 'delete() some states, raise maxMemoryBytes, or use a queue'
-      throw new TelepathineError('ERR_OVERLOAD', `maxMemoryBytes is ${bytesMax}, got ${bytes + growth}: ${remedy}`)
+      throw new TelepathineError('ERR_OVERLOAD', `maxMemoryBytes is ${maxBytes}, got ${bytes + growth}: ${remedy}`)
     }
     this.set(key, state)
     return state === undefined ? 0 : 1
@@ -55,7 +55,7 @@ export class MemoryOwnership implements Ownership {
 
   /** Ignores the limit, which must not lose the states of another host. */
   set(key: string, state: StoredState | undefined): void {
-    this.#use.bytes += sizeOf(key, state) - sizeOf(key, this.states.get(key))
+    this.#usage.bytes += sizeOf(key, state) - sizeOf(key, this.states.get(key))
     if (state === undefined) this.states.delete(key)
     else this.states.set(key, state)
   }
@@ -69,7 +69,7 @@ export class MemoryOwnership implements Ownership {
   }
 
   /** Memory has no separate list of kept keys, so there is nothing to remove. */
-  async unlist(): Promise<void> {}
+  async removeKeptKey(): Promise<void> {}
 }
 
 function sizeOf(key: string, state: StoredState | undefined): number {

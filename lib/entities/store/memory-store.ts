@@ -4,43 +4,43 @@ import { hash32 } from '../../common/pure/hash.js'
 import type { Clock } from '../../common/time/clock.js'
 import type { Caller } from '../../work/client/caller.js'
 import type { MessageRouter } from '../../work/wire/message-router.js'
-import { pauseMs } from '../pause.js'
+import { getRetryDelayMs } from '../pause.js'
 import { noQueue, type Placement, shardCount, shardOf } from '../placement.js'
-import { Ask, type MovedState, type Request, servicesOf } from '../wire.js'
-import { MemoryOwnership, type MemoryUse } from './memory-ownership.js'
-import type { Store, StoreEvents } from './store.js'
+import { RequestKind, type TransferredState, type EntityRequest, getServiceNames } from '../wire.js'
+import { MemoryOwnership, type MemoryUsage } from './memory-ownership.js'
+import type { EntityStore, StoreEvents } from './store.js'
 import { Semaphore } from '../../common/async/semaphore.js'
 
-const askMs = 5_000
+const requestTimeoutMs = 5_000
 /** How long hosts that start together have to discover each other. */
-const settleMs = 100
+const discoveryMs = 100
 /** A blocked event loop can't discover hosts, so it must also complete this many iterations, `turnMs` apart. */
-const settleTurns = 4
-const turnMs = 4
+const discoveryIterations = 4
+const iterationIntervalMs = 4
 /** How long the last host waits for a successor, which may announce the type only after its `joined()`. */
-const successorMs = 500
+const successorWaitMs = 500
 /** The states of a shard are sent in parts of about this size. */
-const partBytesMax = 256 << 10
+const maxPartBytes = 256 << 10
 /** Most bytes of states in transit. It equals the largest window for pieces, so more would only wait. */
-const sendingBytesMax = 1 << 20
+const maxSendingBytes = 1 << 20
 
-export interface MemoryStoreDeps {
+export interface MemoryEntityStoreDeps {
   readonly router: MessageRouter
   readonly clock: Clock
   readonly caller: Caller
   readonly type: string
   readonly placement: Placement
-  readonly bytesMax: number
+  readonly maxBytes: number
   readonly maxPayloadBytes: number
   readonly events: StoreEvents
 }
 
 /** The last transfer of a shard to this host. */
-interface Arrival {
+interface IncomingTransfer {
   /** The sender and its token. */
   readonly id: string
   /** The states that have arrived so far; undefined once the transfer is complete. */
-  states: MovedState[] | undefined
+  states: TransferredState[] | undefined
 }
 
 /**
@@ -49,48 +49,50 @@ interface Arrival {
  * A host creates an empty shard only if all other hosts lack it, know the same peers and propose this host. They then
  * reject transfers of that shard, so no transfer can slip through between two responses.
  */
-export class MemoryStore implements Store {
-  readonly #deps: MemoryStoreDeps
+export class MemoryEntityStore implements EntityStore {
+  readonly #deps: MemoryEntityStoreDeps
   readonly #service: string
-  readonly #use: MemoryUse
+  readonly #usage: MemoryUsage
   /** The shards of this host, including those that are being sent. */
   readonly #shards = new Map<number, MemoryOwnership>()
-  readonly #arrivals = new Map<number, Arrival>()
+  readonly #incomingTransfers = new Map<number, IncomingTransfer>()
   /** Limits the bytes in flight to each peer. Too many concurrent transfers would all time out, on every retry. */
   readonly #sending = new Map<string, Semaphore>()
-  readonly #settledAt: number
-  readonly #turned = deferred()
-  #turns = 0
+  readonly #discoveryEndsAt: number
+  readonly #iterationsDone = deferred()
+  #iterations = 0
   #token = 0
   #isEnded = false
 
-  constructor(deps: MemoryStoreDeps) {
+  constructor(deps: MemoryEntityStoreDeps) {
     this.#deps = deps
-    this.#service = servicesOf(deps.type).calls
-    this.#settledAt = deps.clock.now() + settleMs
-    this.#use = { bytes: 0, bytesMax: deps.bytesMax }
+    this.#service = getServiceNames(deps.type).calls
+    this.#discoveryEndsAt = deps.clock.now() + discoveryMs
+    this.#usage = { bytes: 0, maxBytes: deps.maxBytes }
   }
 
   start(): void {
     this.#deps.events.ready(noQueue, '')
-    const cancel = every(this.#deps.clock, turnMs, () => {
-      if (++this.#turns < settleTurns) return
+    const cancel = every(this.#deps.clock, iterationIntervalMs, () => {
+      if (++this.#iterations < discoveryIterations) return
       cancel()
-      this.#turned.resolve()
+      this.#iterationsDone.resolve()
     })
   }
 
   async claim(shard: number): Promise<string | undefined> {
     const { port, registry } = this.#deps.router
     // A peer that hasn't joined would assume that it is the only host.
-    if (!port.hasJoined || this.#deps.clock.now() < this.#settledAt) return undefined
-    if (this.#turns < settleTurns && port.peer.livePeers().length > 0) await this.#turned.promise
-    const view = this.#view()
+    if (!port.hasJoined || this.#deps.clock.now() < this.#discoveryEndsAt) return undefined
+    if (this.#iterations < discoveryIterations && port.peer.livePeers().length > 0) await this.#iterationsDone.promise
+    const view = this.#hashMembership()
     const others = registry.endpoints(this.#service).filter(({ peer }) => peer !== port.name)
-    const answers = await Promise.all(others.map(({ peer }) => this.#ask(peer, [Ask.isFree, shard, view])))
-    const objector = others[answers.indexOf(false)]
-    if (objector === undefined && !this.#shards.has(shard) && this.#isProposed(shard)) this.#begin(shard, [])
-    return objector?.peer
+    const responses = await Promise.all(
+      others.map(({ peer }) => this.#request(peer, [RequestKind.isFree, shard, view])),
+    )
+    const rejectingHost = others[responses.indexOf(false)]
+    if (rejectingHost === undefined && !this.#shards.has(shard) && this.#isAssigned(shard)) this.#createShard(shard, [])
+    return rejectingHost?.peer
   }
 
   async keptShards(): Promise<number[]> {
@@ -114,7 +116,7 @@ export class MemoryStore implements Store {
 
   async end(): Promise<void> {
     this.#isEnded = true
-    this.#turned.resolve()
+    this.#iterationsDone.resolve()
     let unsent = 0
     for (const ownership of this.#shards.values()) {
       if (ownership.isEnded) unsent += ownership.states.size
@@ -125,44 +127,55 @@ export class MemoryStore implements Store {
     const { router, type } = this.#deps
     const cause = `${router.port.name} stopped before handing off ${unsent} states of ${type}`
     const remedy = 'pass a higher grace or timeoutMS to stop(), or use a queue'
-    router.port.reporter.report({ code: 'ERR_TIMEOUT', subject: type, cause, remedy, lost: 'states', count: unsent })
+    router.port.reporter.report({
+      code: 'ERR_TIMEOUT',
+      subject: type,
+      cause,
+      remedy,
+      reportLostMessages: 'states',
+      count: unsent,
+    })
   }
 
   /** Answers {@link Ask.isFree}. */
-  isFree(shard: number, asker: string, view: number): boolean {
-    return !this.#shards.has(shard) && view === this.#view() && this.#deps.placement.proposed(shard) === asker
+  isFree(shard: number, requester: string, view: number): boolean {
+    return (
+      !this.#shards.has(shard) &&
+      view === this.#hashMembership() &&
+      this.#deps.placement.getAssignedHost(shard) === requester
+    )
   }
 
   /** Handles {@link Ask.transfer}. The sender retries a transfer if the response was lost. */
-  receive(shard: number, id: string, at: number, total: number, states: readonly MovedState[]): boolean {
-    let arrival = this.#arrivals.get(shard)
-    if (arrival?.id === id && arrival.states === undefined) return true
+  receive(shard: number, id: string, at: number, total: number, states: readonly TransferredState[]): boolean {
+    let transfer = this.#incomingTransfers.get(shard)
+    if (transfer?.id === id && transfer.states === undefined) return true
     const own = this.#shards.get(shard)
-    if (!this.#isProposed(shard) || own?.isEnded === true) return false
-    if (at === 0) this.#arrivals.set(shard, (arrival = { id, states: [] }))
-    if (arrival?.id !== id || arrival.states?.length !== at) return false
-    const all = arrival.states
+    if (!this.#isAssigned(shard) || own?.isEnded === true) return false
+    if (at === 0) this.#incomingTransfers.set(shard, (transfer = { id, states: [] }))
+    if (transfer?.id !== id || transfer.states?.length !== at) return false
+    const all = transfer.states
     for (const state of states) all.push(state)
     if (all.length < total) return true
-    arrival.states = undefined
-    if (own === undefined) this.#begin(shard, all)
-    else for (const key of adopt(own, all)) this.#deps.events.merged(shard, key)
+    transfer.states = undefined
+    if (own === undefined) this.#createShard(shard, all)
+    else for (const key of addMissingStates(own, all)) this.#deps.events.merged(shard, key)
     return true
   }
 
   /** A hash of the peers that may have shards. */
-  #view(): number {
+  #hashMembership(): number {
     return this.#deps.router.registry.endpoints(this.#service).reduce((hash, { peer }) => hash32(peer, hash), 0)
   }
 
-  #isProposed(shard: number): boolean {
-    return !this.#isEnded && this.#deps.placement.proposed(shard) === this.#deps.router.port.name
+  #isAssigned(shard: number): boolean {
+    return !this.#isEnded && this.#deps.placement.getAssignedHost(shard) === this.#deps.router.port.name
   }
 
-  #begin(shard: number, states: readonly MovedState[]): void {
+  #createShard(shard: number, states: readonly TransferredState[]): void {
     this.#token = Math.max(this.#token + 1, Math.floor(this.#deps.clock.wall()))
-    const ownership: MemoryOwnership = new MemoryOwnership(this.#token, this.#use, () => this.#send(shard, ownership))
-    adopt(ownership, states)
+    const ownership: MemoryOwnership = new MemoryOwnership(this.#token, this.#usage, () => this.#send(shard, ownership))
+    addMissingStates(ownership, states)
     this.#shards.set(shard, ownership)
     this.#deps.events.acquired(shard, ownership)
   }
@@ -174,19 +187,31 @@ export class MemoryStore implements Store {
   async #send(shard: number, ownership: MemoryOwnership): Promise<void> {
     const { placement, router, clock, type } = this.#deps
     ownership.isEnded = true
-    const states = [...ownership.states].map(([key, each]): MovedState => [key, each.version, each.isKept, each.bytes])
-    for (const beganAt = clock.now(); states.length > 0 && !this.#isEnded;) {
-      const to = placement.proposed(shard)
+    const states = [...ownership.states].map(([key, each]): TransferredState => [
+      key,
+      each.version,
+      each.isKept,
+      each.bytes,
+    ])
+    for (const startedAt = clock.now(); states.length > 0 && !this.#isEnded;) {
+      const to = placement.getAssignedHost(shard)
       if (to === router.port.name) {
         ownership.clear()
-        return this.#begin(shard, states)
+        return this.#createShard(shard, states)
       }
       if (placement.store === noQueue && to === undefined) {
-        if (clock.now() - beganAt >= successorMs) {
+        if (clock.now() - startedAt >= successorWaitMs) {
           const cause = `${router.port.name} is dropping its states of ${type}, because no other peer hosts that type`
           const remedy = 'start the next host before the last one stops, or use a queue'
           const count = states.length
-          router.port.reporter.report({ code: 'ERR_NO_WORKER', subject: type, cause, remedy, lost: 'states', count })
+          router.port.reporter.report({
+            code: 'ERR_NO_WORKER',
+            subject: type,
+            cause,
+            remedy,
+            reportLostMessages: 'states',
+            count,
+          })
           break
         }
       } else if (placement.store === noQueue && to !== undefined) {
@@ -195,32 +220,40 @@ export class MemoryStore implements Store {
         const cause = `${router.port.name} is dropping its states of ${type}, because they are not copied into a queue`
         const remedy = 'the hosts with a queue have their own states'
         const count = states.length
-        router.port.reporter.report({ code: 'ERR_QUEUE', subject: type, cause, remedy, lost: 'states', count })
+        router.port.reporter.report({
+          code: 'ERR_QUEUE',
+          subject: type,
+          cause,
+          remedy,
+          reportLostMessages: 'states',
+          count,
+        })
         break
       }
-      await sleep(clock, pauseMs(clock.now() - beganAt))
+      await sleep(clock, getRetryDelayMs(clock.now() - startedAt))
     }
     ownership.clear()
     this.#shards.delete(shard)
   }
 
-  #transfer(to: string, shard: number, token: number, states: readonly MovedState[]): Promise<boolean> {
-    const bytesMax = Math.min(partBytesMax, this.#deps.maxPayloadBytes / 2)
+  #transfer(to: string, shard: number, token: number, states: readonly TransferredState[]): Promise<boolean> {
+    const maxBytes = Math.min(maxPartBytes, this.#deps.maxPayloadBytes / 2)
     const sizes = states.map(([key, , , bytes]) => Buffer.byteLength(key) + bytes.length + 16)
     const parts: [at: number, end: number][] = []
     let largest = 0
     for (let at = 0, end = 1; at < states.length; at = end++) {
       let bytes = sizes[at]!
-      for (; end < states.length && bytes + sizes[end]! <= bytesMax; end++) bytes += sizes[end]!
+      for (; end < states.length && bytes + sizes[end]! <= maxBytes; end++) bytes += sizes[end]!
       parts.push([at, end])
       largest = Math.max(largest, bytes)
     }
-    const limit = this.#sending.get(to) ?? new Semaphore({ weightMax: sendingBytesMax })
+    const limit = this.#sending.get(to) ?? new Semaphore({ maxWeight: maxSendingBytes })
     this.#sending.set(to, limit)
     const sent = limit.run(async () => {
-      if (this.#isEnded || this.#deps.placement.proposed(shard) !== to) return false
+      if (this.#isEnded || this.#deps.placement.getAssignedHost(shard) !== to) return false
       for (const [at, end] of parts) {
-        if (!(await this.#ask(to, [Ask.transfer, shard, token, at, states.length, states.slice(at, end)]))) return false
+        if (!(await this.#request(to, [RequestKind.transfer, shard, token, at, states.length, states.slice(at, end)])))
+          return false
       }
       return true
     }, largest)
@@ -229,13 +262,15 @@ export class MemoryStore implements Store {
     })
   }
 
-  #ask(target: string, request: Request): Promise<boolean> {
-    return this.#deps.caller.request<boolean>(this.#service, request, { target, timeout: askMs }).catch(() => false)
+  #request(target: string, request: EntityRequest): Promise<boolean> {
+    return this.#deps.caller
+      .request<boolean>(this.#service, request, { target, timeout: requestTimeoutMs })
+      .catch(() => false)
   }
 }
 
 /** Adds state for keys that have none, and returns those keys. After a partition, the receiver's state wins. */
-function adopt(ownership: MemoryOwnership, states: readonly MovedState[]): string[] {
+function addMissingStates(ownership: MemoryOwnership, states: readonly TransferredState[]): string[] {
   const missing = states.filter(([key]) => !ownership.states.has(key))
   for (const [key, version, isKept, bytes] of missing) {
     ownership.set(key, { version, isKept, bytes: new Uint8Array(bytes) })

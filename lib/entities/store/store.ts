@@ -7,7 +7,7 @@ export interface StoredState {
   readonly bytes: Uint8Array
 }
 
-export interface Loaded {
+export interface LoadedState {
   /** 0 without a state. */
   readonly revision: number
   readonly state: StoredState | undefined
@@ -23,7 +23,7 @@ export interface Ownership {
    *
    * @throws TelepathineError by rejection: `ERR_VALUE` for a state that this release cannot read, `ERR_QUEUE`
    */
-  load(key: string): Promise<Loaded | undefined>
+  load(key: string): Promise<LoadedState | undefined>
   /** Reads a state, and changes nothing. */
   read(key: string): Promise<StoredState | undefined>
   /**
@@ -37,19 +37,19 @@ export interface Ownership {
    *
    * @throws TelepathineError `ERR_OVERLOAD`, and nothing has changed
    */
-  save(key: string, before: Loaded, state: StoredState | undefined): number | Promise<number | undefined>
+  save(key: string, before: LoadedState, state: StoredState | undefined): number | Promise<number | undefined>
   /**
    * The keys that are kept open, and perhaps outdated keys. If there are none, the shard leaves {@link
    * Store.keptShards}.
    */
   keptKeys(): Promise<string[]>
   /** Removes a key from {@link Ownership.keptKeys}. Only in a turn of an entity that is not kept. */
-  unlist(key: string): Promise<void>
+  removeKeptKey(key: string): Promise<void>
   /** Gives the shard up, after its entities have closed. Never rejects. */
   release(): Promise<void>
 }
 
-export interface Store {
+export interface EntityStore {
   /** Begins to report events. */
   start(): void
   /**
@@ -73,7 +73,7 @@ export interface StoreEvents {
   lost(): Promise<void>
   acquired(shard: number, ownership: Ownership): void
   /** An ownership has ended, because another host has the shard. */
-  outdated(shard: number, ownership: Ownership): void
+  superseded(shard: number, ownership: Ownership): void
   /** The state of a key has come from another host, although this one owns its shard. */
   merged(shard: number, key: string): void
 }

@@ -9,48 +9,49 @@ import { type EngineValues, isLeaseGroup } from '../../queue/engine.js'
  * The wait behind earlier calls does not count. Otherwise a slow engine would get retries of calls that it is still
  * working on, and would never catch up.
  */
-export function timelyValues(values: EngineValues, clock: Clock, ms: number): Required<EngineValues> {
-  const [ofLeases, ofOthers] = [limitOf(clock, ms), limitOf(clock, ms)]
-  const limit = <T>(group: string, call: Promise<T>): Promise<T> => (isLeaseGroup(group) ? ofLeases : ofOthers)(call)
+export function withTimeout(values: EngineValues, clock: Clock, ms: number): Required<EngineValues> {
+  const [guardLease, guardOther] = [createTimeoutGuard(clock, ms), createTimeoutGuard(clock, ms)]
+  const guard = <T>(group: string, call: Promise<T>): Promise<T> =>
+    (isLeaseGroup(group) ? guardLease : guardOther)(call)
   return {
-    get: async (group, key) => limit(group, values.get(group, key)),
-    replace: async (group, key, revision, bytes) => limit(group, values.replace(group, key, revision, bytes)),
-    all: async (group) => ofOthers(values.all(group)),
-    keys: async (group, after, count) => ofOthers(values.keys(group, after, count)),
-    place: async () => (values.place === undefined ? '' : ofOthers(values.place())),
+    get: async (group, key) => guard(group, values.get(group, key)),
+    replace: async (group, key, revision, bytes) => guard(group, values.replace(group, key, revision, bytes)),
+    all: async (group) => guardOther(values.all(group)),
+    keys: async (group, after, count) => guardOther(values.keys(group, after, count)),
+    place: async () => (values.place === undefined ? '' : guardOther(values.place())),
   }
 }
 
-function limitOf(clock: Clock, ms: number): <T>(call: Promise<T>) => Promise<T> {
+function createTimeoutGuard(clock: Clock, ms: number): <T>(call: Promise<T>) => Promise<T> {
   /** The unanswered calls by serial, from `oldest` up to `next`. */
-  const unanswered = new Map<number, { readonly sentAt: number; readonly reject: (error: Error) => void }>()
+  const pending = new Map<number, { readonly sentAt: number; readonly reject: (error: Error) => void }>()
   let [oldest, next, oldestSince] = [0, 0, 0]
-  let isWatching = false
+  let isTimerSet = false
 
   const remove = (serial: number): void => {
-    unanswered.delete(serial)
+    pending.delete(serial)
     if (serial === oldest) oldestSince = clock.now()
-    while (oldest < next && !unanswered.has(oldest)) oldest++
+    while (oldest < next && !pending.has(oldest)) oldest++
   }
-  const watch = (): void => {
+  const checkTimeouts = (): void => {
     const now = clock.now()
     if (now - oldestSince >= ms) {
-      for (const [serial, { sentAt, reject }] of unanswered) {
+      for (const [serial, { sentAt, reject }] of pending) {
         if (now - sentAt < ms) break
         remove(serial)
         reject(new TelepathineError('ERR_QUEUE', `the queue did not respond within ${ms} ms`))
       }
-      oldestSince = unanswered.get(oldest)?.sentAt ?? now
+      oldestSince = pending.get(oldest)?.sentAt ?? now
     }
-    isWatching = unanswered.size > 0
-    if (isWatching) clock.after(Math.ceil(oldestSince + ms - now), watch)
+    isTimerSet = pending.size > 0
+    if (isTimerSet) clock.after(Math.ceil(oldestSince + ms - now), checkTimeouts)
   }
   return (call) =>
     new Promise((resolve, reject) => {
       const [serial, sentAt] = [next++, clock.now()]
       if (serial === oldest) oldestSince = sentAt
-      unanswered.set(serial, { sentAt, reject })
-      if (!isWatching) watch()
+      pending.set(serial, { sentAt, reject })
+      if (!isTimerSet) checkTimeouts()
       void call.then(resolve, reject).then(() => remove(serial))
     })
 }

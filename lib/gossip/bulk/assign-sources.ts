@@ -1,13 +1,13 @@
 /** Decides which source to pull each log from. */
 import type { Member } from '../membership/member.js'
 import type { LogPosition } from '../state/resync.js'
-import { listedLogsMax, type Reassembler } from '../wire/pull.js'
+import { maxListedLogs, type Reassembler } from '../wire/pull.js'
 import type { PullWindow } from './window.js'
 
 /** A pull lists one log per this many bytes of its window, to keep the list small compared with the content. */
 const bytesPerLog = 256
 /** Switching sources restarts a large value, so the new source must be this many times faster. */
-const restartGain = 2
+const minSpeedupToSwitch = 2
 
 /** A peer that has offered logs. */
 export interface PullSource {
@@ -23,7 +23,7 @@ export interface OpenPull {
   readonly token: number
   /** The logs that are reserved for this pull, each with its position at the time of the request. */
   readonly logs: Map<Member, LogPosition>
-  readonly heldBytes: number
+  readonly bufferedBytes: number
   /** Whether the source has been silent for too long, so that its logs can be requested from others. */
   isLate: boolean
   /** When the pull becomes late or, if it already is, when it is abandoned. */
@@ -34,7 +34,7 @@ export interface OpenPull {
 export interface WantedLog {
   readonly offers: Map<PullSource, LogPosition>
   /** The highest offered version. Later entries arrive faster through broadcasts and small repairs. */
-  until: number
+  targetVersion: number
   /** The highest version that was offered with many table records, or 0 if there is none. */
   recordsUntil: number
   /** The highest event count that any source has reported. */
@@ -43,14 +43,14 @@ export interface WantedLog {
   hasEnded: boolean
   isRequested: boolean
   /** The source of the latest entries. */
-  latest: PullSource | undefined
+  latestSource: PullSource | undefined
 }
 
 interface Limits {
   /** How many additional pulls may start. */
   readonly pulls: number
   /** Whether to try a source of unknown speed in preference to the fastest one. */
-  readonly mayTry: boolean
+  readonly mayTryNewSource: boolean
 }
 
 /** Distributes the logs that haven't been requested across the idle sources, fastest first. */
@@ -59,44 +59,45 @@ export function assignSources(logs: ReadonlyMap<Member, WantedLog>, limits: Limi
   const countOf = (source: PullSource): number => assigned.get(source)?.length ?? 0
   const hasRoom = (source: PullSource): boolean =>
     assigned.has(source)
-      ? countOf(source) < Math.min(listedLogsMax, source.window.bytes / bytesPerLog)
+      ? countOf(source) < Math.min(maxListedLogs, source.window.bytes / bytesPerLog)
       : source.pull === undefined && assigned.size < limits.pulls
-  const speedOf = ({ window }: PullSource): number => window.speed ?? (limits.mayTry ? Number.MAX_VALUE : 0)
+  const speedOf = ({ window }: PullSource): number => window.speed ?? (limits.mayTryNewSource ? Number.MAX_VALUE : 0)
   const assign = (log: Member, source: PullSource | undefined): void => {
     if (source !== undefined && assigned.get(source)?.push(log) === undefined) assigned.set(source, [log])
   }
-  const holders = new Set<PullSource>()
-  const open: { log: Member; sources: PullSource[]; holder: PullSource | undefined }[] = []
-  for (const [log, { offers, latest, isRequested }] of logs) {
+  const partialSources = new Set<PullSource>()
+  const open: { log: Member; sources: PullSource[]; partialSource: PullSource | undefined }[] = []
+  for (const [log, { offers, latestSource, isRequested }] of logs) {
     // A resync stays with its source, because another one may have collected more tombstones and would restart it.
-    const isBound = latest !== undefined && offers.has(latest) && log.maxVersion < log.gcVersion
-    const sources = isBound ? [latest] : [...offers.keys()]
-    const holder = holderOf(log, sources)
-    if (holder !== undefined) holders.add(holder)
-    if (!isRequested) open.push({ log, sources, holder })
+    const isBound = latestSource !== undefined && offers.has(latestSource) && log.maxVersion < log.gcVersion
+    const sources = isBound ? [latestSource] : [...offers.keys()]
+    const partialSource = findPartialSource(log, sources)
+    if (partialSource !== undefined) partialSources.add(partialSource)
+    if (!isRequested) open.push({ log, sources, partialSource })
   }
-  for (const { log, sources, holder } of open) {
-    if (holder === undefined) continue
+  for (const { log, sources, partialSource } of open) {
+    if (partialSource === undefined) continue
     const isMuchFaster = (source: PullSource): boolean =>
-      !holders.has(source) && speedOf(source) > restartGain * speedOf(holder)
-    assign(log, [...sources.filter(isMuchFaster), holder].find(hasRoom))
+      !partialSources.has(source) && speedOf(source) > minSpeedupToSwitch * speedOf(partialSource)
+    assign(log, [...sources.filter(isMuchFaster), partialSource].find(hasRoom))
   }
   // A source drops its unfinished batch if a pull leaves out that log.
-  const isFree = (source: PullSource): boolean => hasRoom(source) && (assigned.has(source) || !holders.has(source))
-  for (const { log, sources, holder } of open) {
-    if (holder !== undefined) continue
+  const isFree = (source: PullSource): boolean =>
+    hasRoom(source) && (assigned.has(source) || !partialSources.has(source))
+  for (const { log, sources, partialSource } of open) {
+    if (partialSource !== undefined) continue
     assign(log, sources.filter(isFree).sort((a, b) => countOf(a) - countOf(b) || speedOf(b) - speedOf(a))[0])
   }
   return assigned
 }
 
 /** Returns the source that has sent the most bytes of a log's next value. */
-function holderOf(log: Member, sources: Iterable<PullSource>): PullSource | undefined {
-  let holder: PullSource | undefined
+function findPartialSource(log: Member, sources: Iterable<PullSource>): PullSource | undefined {
+  let partialSource: PullSource | undefined
   for (const source of sources) {
     const { unfinished, reassembler } = source
     const isCurrent = unfinished?.log === log && unfinished.version === log.maxVersion
-    if (isCurrent && reassembler.heldBytes > (holder?.reassembler.heldBytes ?? 0)) holder = source
+    if (isCurrent && reassembler.bufferedBytes > (partialSource?.reassembler.bufferedBytes ?? 0)) partialSource = source
   }
-  return holder
+  return partialSource
 }

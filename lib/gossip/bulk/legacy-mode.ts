@@ -1,6 +1,6 @@
 import { supportsPulls, type Member } from '../membership/member.js'
 import type { MemberList } from '../membership/member-list.js'
-import type { Need } from './needs.js'
+import type { MissingRange } from './needs.js'
 
 /**
  * Compatibility with releases up to 1.6.0, which push every large repair. Their pushes would starve pulls on the same
@@ -39,14 +39,14 @@ export class LegacyMode {
   // ---- as a source
 
   /** Whether a partner must receive these logs in a push, even if it supports pulls. */
-  requiresPush(partner: Member | undefined, needs: readonly Need[]): boolean {
+  requiresPush(partner: Member | undefined, needs: readonly MissingRange[]): boolean {
     if (this.isOn) return true
     const pushed = partner && this.#outgoing.get(partner)
     return pushed !== undefined && needs.some(({ member, from }) => from < (pushed.get(member.identity.id) ?? 0))
   }
 
   /** Records a full push. This includes one that the partner requested, since the mode may still be on there. */
-  recordPush(partner: Member, needs: readonly Need[]): void {
+  recordPush(partner: Member, needs: readonly MissingRange[]): void {
     this.#outgoing.set(partner, new Map(needs.map(({ member }) => [member.identity.id, member.maxVersion])))
   }
 

@@ -3,11 +3,11 @@ import type { Member } from '../membership/member.js'
 import { Message } from '../wire/message.js'
 import { writePartHead, type PullHead } from '../wire/pull.js'
 import { Batches, sendOffer, type BulkDeps, type Range, type Recipient } from './batches.js'
-import type { Need } from './needs.js'
-import { windowBytesMax } from './window.js'
+import type { MissingRange } from './needs.js'
+import { maxWindowBytes } from './window.js'
 
 /** Another batch isn't worth starting if less than this remains of the window. */
-const batchBytesMin = 4 << 10
+const minBatchBytes = 4 << 10
 
 /** A batch whose first `sent` bytes have been sent. */
 export interface OpenBatch {
@@ -33,15 +33,21 @@ export class PullResponse {
   #open: OpenBatch | undefined
 
   /** `left` is the unfinished batch from this recipient's previous window, if any. */
-  constructor(deps: BulkDeps, recipient: Recipient, pull: PullHead, needs: readonly Need[], left?: OpenBatch) {
+  constructor(
+    deps: BulkDeps,
+    recipient: Recipient,
+    pull: PullHead,
+    needs: readonly MissingRange[],
+    unfinishedBatch?: OpenBatch,
+  ) {
     this.#deps = deps
     this.#name = recipient.name
     this.#token = pull.token
-    this.#bytesLeft = this.#windowBytes = Math.min(pull.bytes, windowBytesMax)
-    const range = left?.sent === pull.heldBytes ? left.range : undefined
+    this.#bytesLeft = this.#windowBytes = Math.min(pull.bytes, maxWindowBytes)
+    const range = unfinishedBatch?.sent === pull.bufferedBytes ? unfinishedBatch.range : undefined
     const continued = needs.find(({ member, from }) => member === range?.member && from === range.from)
     if (range !== undefined && continued !== undefined) {
-      this.#open = left
+      this.#open = unfinishedBatch
       needs = [{ member: range.member, from: range.to }, ...needs.filter((need) => need !== continued)]
     }
     this.#batches = new Batches(deps, recipient, needs)
@@ -62,7 +68,7 @@ export class PullResponse {
     const open = (this.#open ??= this.#nextBatch(now))
     const bytes = open === undefined ? 0 : this.#sendPartOf(open)
     const isLarge = this.#open !== undefined && this.#open.bytes.length > this.#windowBytes
-    const isFull = this.#bytesLeft < batchBytesMin
+    const isFull = this.#bytesLeft < minBatchBytes
     if (this.#open === undefined ? isFull || this.current === undefined : isFull && isLarge) this.#end(now)
     return bytes
   }
@@ -94,14 +100,14 @@ export class PullResponse {
 
   #sendPart({ offset, hasMore }: { offset: number; hasMore: boolean }, content: readonly Uint8Array[]): void {
     const { outbox } = this.#deps
-    const head = writePartHead(outbox.begin(Message.part), { token: this.#token, offset, hasMore })
+    const head = writePartHead(outbox.startMessage(Message.part), { token: this.#token, offset, hasMore })
     outbox.stream('repair', this.#name, [head, ...content])
   }
 
   #end(now: number): void {
     // The log of an unfinished batch comes first.
     const logs = new Set([...(this.#open === undefined ? [] : [this.#open.range.member]), ...this.#batches.remaining])
-    for (const { space } of logs) space?.keyed.holdTombstones(now)
+    for (const { log } of logs) log?.keyed.holdTombstones(now)
     sendOffer(this.#deps, this.#name, this.#token, [...logs], now)
     this.isDone = true
   }

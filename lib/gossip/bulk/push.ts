@@ -2,9 +2,9 @@ import { thresholds } from '../../common/pure/thresholds.js'
 import { supportsPulls, type Member } from '../membership/member.js'
 import { Message } from '../wire/message.js'
 import { writeEventCounts } from '../wire/pull.js'
-import { Batches, beginDelta, memberOf, sendDelta, sendOffer, type BulkDeps, type Recipient } from './batches.js'
-import type { Need } from './needs.js'
-import { introduce } from './offers.js'
+import { Batches, startDelta, findMember, sendDelta, sendOffer, type BulkDeps, type Recipient } from './batches.js'
+import type { MissingRange } from './needs.js'
+import { sendLogStarts } from './offers.js'
 import { shouldSwitchToOffer, type PushExtent } from './repair-mode.js'
 
 export type PushRecipient = Recipient & { readonly canPull: boolean }
@@ -16,18 +16,18 @@ export type PushRecipient = Recipient & { readonly canPull: boolean }
 export function startPush(
   deps: BulkDeps,
   recipient: PushRecipient,
-  needs: readonly Need[],
+  needs: readonly MissingRange[],
   extent: PushExtent,
   now: number,
 ): Push {
   const { outbox, memberList, legacyMode } = deps
-  const remaining = introduce(deps, recipient.name, needs, now)
-  const isLocal = ({ member }: Need): number => Number(member === memberList.self)
+  const remaining = sendLogStarts(deps, recipient.name, needs, now)
+  const isLocal = ({ member }: MissingRange): number => Number(member === memberList.self)
   if (extent === 'localLog') remaining.sort((a, b) => isLocal(b) - isLocal(a))
   const unknown = needs.filter(({ from }) => from === 0).map(({ member }) => member)
   if (recipient.canPull && supportsPulls(memberList.self) && remaining.length > 0 && unknown.length > 0)
-    outbox.stream('repair', recipient.name, [writeEventCounts(outbox.begin(Message.offer), unknown)])
-  const partner = memberOf(memberList, recipient)
+    outbox.stream('repair', recipient.name, [writeEventCounts(outbox.startMessage(Message.offer), unknown)])
+  const partner = findMember(memberList, recipient)
   if (partner !== undefined && extent === 'all') legacyMode.recordPush(partner, needs)
   return new Push(deps, recipient, remaining, extent)
 }
@@ -40,7 +40,7 @@ class Push {
   readonly #extent: PushExtent
   #hasOffered = false
 
-  constructor(deps: BulkDeps, recipient: Recipient, needs: readonly Need[], extent: PushExtent) {
+  constructor(deps: BulkDeps, recipient: Recipient, needs: readonly MissingRange[], extent: PushExtent) {
     this.#deps = deps
     this.#recipient = recipient
     this.#extent = extent
@@ -59,12 +59,12 @@ class Push {
     const deps = this.#deps
     const { current } = this
     if (current === undefined) return 0
-    if (shouldSwitchToOffer(deps, this.#extent, memberOf(deps.memberList, this.#recipient), current)) {
+    if (shouldSwitchToOffer(deps, this.#extent, findMember(deps.memberList, this.#recipient), current)) {
       sendOffer(deps, this.#recipient.name, 0, this.#batches.remaining, now)
       this.#hasOffered = true
       return 0
     }
-    const range = this.#batches.write(beginDelta(deps), thresholds.transferBatchBytes, 'atLeastOne', now)
+    const range = this.#batches.write(startDelta(deps), thresholds.transferBatchBytes, 'atLeastOne', now)
     return range === undefined ? 0 : sendDelta(deps, this.#recipient.name)
   }
 }

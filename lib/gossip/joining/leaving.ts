@@ -7,30 +7,30 @@ import type { Seeds } from './seeds.js'
 import type { JoinDeps } from './deps.js'
 
 /** The initial retry delay for requests to a peer. It doubles up to `askAgainMsMax`. */
-const askAgainMs = 20
-const askAgainMsMax = 250
+const initialRetryDelayMs = 20
+const maxRetryDelayMs = 250
 /** A peer that is silent for this long is asked over a connection, because a refused dial shows that it has stopped. */
-const silentMs = 100
+const datagramTimeoutMs = 100
 /** How long to wait for a peer that lacks only the leave message. */
-const leaveMs = 1_000
+const leaveAckTimeoutMs = 1_000
 /** The maximum number of addresses to dial when looking for a peer to take over the last copy of the state. */
-const triedMax = 64
+const maxSuccessorDials = 64
 
-interface Question {
+interface ReceiptRequest {
   firstAt: number
   dueAt: number
-  pauseMs: number
-  hasAnswered: boolean
+  retryDelayMs: number
+  hasResponded: boolean
   hasOffered: boolean
   /** Whether the member has been live at any point since this peer started leaving. */
   wasLive: boolean
 }
 
 type Deps = Pick<JoinDeps, 'memberList' | 'requests' | 'tables'> &
-  Readonly<{ exchanges: Exchanges; joining: Joining; seeds: Seeds; former: FormerMembers }>
+  Readonly<{ exchanges: Exchanges; joining: Joining; seeds: Seeds; formerMembers: FormerMembers }>
 
 /** The data that the peer had when it started leaving. */
-interface Holdings {
+interface LocalData {
   /** The version of the application's last write, or 0 if there is none. */
   readonly writtenVersion: number
   readonly hasTables: boolean
@@ -46,20 +46,20 @@ interface Holdings {
  */
 export class Leaving {
   readonly #deps: Deps
-  readonly #holdings: Holdings
+  readonly #localData: LocalData
   readonly #since: number
   readonly #until: number
   /** The members that have not confirmed everything. */
-  readonly #questions = new Map<Member, Question>()
+  readonly #receiptRequests = new Map<Member, ReceiptRequest>()
   /** The addresses that were dialed to hand off the last copy and are still pending, and their response deadline. */
-  #tried: { readonly addresses: Set<string>; readonly until: number } | undefined
+  #successorDials: { readonly addresses: Set<string>; readonly until: number } | undefined
   #nextCheck = -Infinity
   /** The peers that may lack writes; undefined while this peer waits. */
   #unconfirmed: readonly string[] | undefined
 
-  constructor(deps: Deps, holdings: Holdings, now: number, until: number) {
+  constructor(deps: Deps, localData: LocalData, now: number, until: number) {
     this.#deps = deps
-    this.#holdings = holdings
+    this.#localData = localData
     this.#since = now
     this.#until = until
   }
@@ -74,8 +74,8 @@ export class Leaving {
   }
 
   /** Whether a live peer may lack the leave message. */
-  get isUnheard(): boolean {
-    return [...this.#questions.keys()].some(({ isLive }) => isLive)
+  get isLeaveUnconfirmed(): boolean {
+    return [...this.#receiptRequests.keys()].some(({ isLive }) => isLive)
   }
 
   get nextWake(): number {
@@ -83,25 +83,26 @@ export class Leaving {
   }
 
   /** Called when an address is unreachable. */
-  failed(address: string): void {
-    this.#tried?.addresses.delete(address)
+  onDialFailed(address: string): void {
+    this.#successorDials?.addresses.delete(address)
   }
 
   /** Redials when a connection closes: the request may be lost, and only a new dial shows whether a peer is there. */
-  closed(address: string, now: number): void {
-    if (this.#unconfirmed === undefined && this.#tried?.addresses.has(address)) this.#deps.requests.dial(address, now)
+  onConnectionClosed(address: string, now: number): void {
+    if (this.#unconfirmed === undefined && this.#successorDials?.addresses.has(address))
+      this.#deps.requests.dial(address, now)
   }
 
   /** Called when a member sends a receipt for the local log. `address` is where the request was sent. */
-  answered(member: Member, address: string): void {
-    this.#tried?.addresses.delete(member.name)
-    this.#tried?.addresses.delete(address)
-    const question = this.#questions.get(member)
-    if (question !== undefined) question.hasAnswered = true
+  onReceipt(member: Member, address: string): void {
+    this.#successorDials?.addresses.delete(member.name)
+    this.#successorDials?.addresses.delete(address)
+    const request = this.#receiptRequests.get(member)
+    if (request !== undefined) request.hasResponded = true
   }
 
   /** Schedules a check, because a response, a death or a new member may have changed which peers must confirm. */
-  changed(now: number): void {
+  scheduleCheck(now: number): void {
     if (this.#unconfirmed === undefined) this.#nextCheck = Math.min(this.#nextCheck, now)
   }
 
@@ -109,95 +110,108 @@ export class Leaving {
     if (now < this.#nextCheck) return
     const { memberList } = this.#deps
     const { self } = memberList
-    let isKept = this.#holdings.writtenVersion === 0 && !this.#holdings.hasTables
+    let hasSurvivingCopy = this.#localData.writtenVersion === 0 && !this.#localData.hasTables
     for (const member of memberList.members()) {
       if (member === self || !member.introduced) continue
-      isKept ||= member.isLive && !this.#lacksWrites(member)
+      hasSurvivingCopy ||= member.isLive && !this.#isMissingWrites(member)
       if (member.isLive) this.#add(member, now)
     }
     // With no live peers, ask the stopped members too, because one that was declared dead may still be running.
-    if (!isKept && memberList.liveCount === 0) for (const member of memberList.stopped) this.#add(member, now)
-    for (const member of this.#questions.keys()) if (this.#isSettled(member)) this.#questions.delete(member)
-    const politeUntil = this.#since + leaveMs
-    const lacking = [...this.#questions.keys()].filter((each) => this.#lacksWrites(each) && (each.isLive || !isKept))
-    const isAwaited = lacking.some((each) => this.#questions.get(each)?.wasLive === true || now < politeUntil)
-    const isSeeking = !isKept && memberList.liveCount === 0 && this.#seeksSuccessor(now)
-    const isPolite = (this.isUnheard || this.#deps.exchanges.awaitsStrangers) && now < politeUntil
+    if (!hasSurvivingCopy && memberList.liveCount === 0) for (const member of memberList.stopped) this.#add(member, now)
+    for (const member of this.#receiptRequests.keys()) if (this.#isSettled(member)) this.#receiptRequests.delete(member)
+    const leaveAckDeadline = this.#since + leaveAckTimeoutMs
+    const lacking = [...this.#receiptRequests.keys()].filter(
+      (each) => this.#isMissingWrites(each) && (each.isLive || !hasSurvivingCopy),
+    )
+    const isAwaited = lacking.some(
+      (each) => this.#receiptRequests.get(each)?.wasLive === true || now < leaveAckDeadline,
+    )
+    const isSeeking = !hasSurvivingCopy && memberList.liveCount === 0 && this.#seekSuccessor(now)
+    const awaitsLeaveAcks =
+      (this.isLeaveUnconfirmed || this.#deps.exchanges.hasPendingJoiners) && now < leaveAckDeadline
     const awaitsHeir = this.#deps.tables.idHandoff?.awaitsHeir(now) === true
-    if (now >= this.#until || (!isAwaited && !isSeeking && !isPolite && !awaitsHeir)) {
+    if (now >= this.#until || (!isAwaited && !isSeeking && !awaitsLeaveAcks && !awaitsHeir)) {
       this.#unconfirmed = lacking.map(({ name }) => name)
       this.#nextCheck = Infinity
-    } else this.#nextCheck = Math.min(this.#until, this.#ask(now), now < politeUntil ? politeUntil : Infinity)
+    } else
+      this.#nextCheck = Math.min(
+        this.#until,
+        this.#sendRequests(now),
+        now < leaveAckDeadline ? leaveAckDeadline : Infinity,
+      )
   }
 
   /** Dials the known addresses once. Returns whether a peer may still respond. */
-  #seeksSuccessor(now: number): boolean {
-    const { seeds, former, requests, joining } = this.#deps
-    if (this.#tried === undefined) {
-      const addresses = new Set([...former.addresses(), ...seeds.addresses()].slice(0, triedMax))
-      this.#tried = { addresses, until: now + leaveMs }
-      for (const address of this.#tried.addresses) requests.dial(address, now)
+  #seekSuccessor(now: number): boolean {
+    const { seeds, formerMembers, requests, joining } = this.#deps
+    if (this.#successorDials === undefined) {
+      const addresses = new Set([...formerMembers.addresses(), ...seeds.addresses()].slice(0, maxSuccessorDials))
+      this.#successorDials = { addresses, until: now + leaveAckTimeoutMs }
+      for (const address of this.#successorDials.addresses) requests.dial(address, now)
     }
-    return (this.#tried.addresses.size > 0 && now < this.#tried.until) || joining.awaitsSeeds(now)
+    return (this.#successorDials.addresses.size > 0 && now < this.#successorDials.until) || joining.awaitsSeeds(now)
   }
 
   #add(member: Member, now: number): void {
     if (this.#isSettled(member)) return
-    const question = this.#questions.get(member) ?? {
+    const request = this.#receiptRequests.get(member) ?? {
       firstAt: Infinity,
       dueAt: now,
-      pauseMs: askAgainMs,
-      hasAnswered: false,
+      retryDelayMs: initialRetryDelayMs,
+      hasResponded: false,
       hasOffered: false,
       wasLive: false,
     }
-    question.wasLive ||= member.isLive
-    this.#questions.set(member, question)
+    request.wasLive ||= member.isLive
+    this.#receiptRequests.set(member, request)
   }
 
-  #lacksWrites(member: Member): boolean {
+  #isMissingWrites(member: Member): boolean {
     return (
-      member.replication.ackedVersion < this.#holdings.writtenVersion || this.#deps.tables.mayLack(member, 'values')
+      member.replication.ackedVersion < this.#localData.writtenVersion ||
+      this.#deps.tables.mayBeMissing(member, 'values')
     )
   }
 
-  #holdsLog(member: Member): boolean {
+  #hasWholeLog(member: Member): boolean {
     return member.replication.ackedVersion >= this.#deps.memberList.self.maxVersion
   }
 
   /** Whether a member has confirmed everything, or has definitely stopped. */
   #isSettled(member: Member): boolean {
     const { memberList } = this.#deps
-    if (memberList.named(member.name) !== member) return true
-    if (this.#holdsLog(member) && !this.#deps.tables.mayLack(member, 'anything')) return true
+    if (memberList.getByName(member.name) !== member) return true
+    if (this.#hasWholeLog(member) && !this.#deps.tables.mayBeMissing(member, 'anything')) return true
     return member.state === 'left' || (member.state === 'dead' && member.liveness.wasRefused)
   }
 
   /** Sends the requests that are due, and returns when to send the next ones. */
-  #ask(now: number): number {
-    let next = now + askAgainMsMax
-    const isOpen = ({ firstAt, hasAnswered }: Question): boolean => !hasAnswered && firstAt <= now
-    let open = [...this.#questions.values()].filter((each) => isOpen(each) && now < each.firstAt + silentMs).length
-    for (const [member, question] of this.#questions) {
-      if (question.firstAt === Infinity && open++ >= thresholds.askedMax) {
-        crossings.askedMax++
-        next = Math.min(next, now + askAgainMs)
+  #sendRequests(now: number): number {
+    let next = now + maxRetryDelayMs
+    const isOpen = ({ firstAt, hasResponded }: ReceiptRequest): boolean => !hasResponded && firstAt <= now
+    let open = [...this.#receiptRequests.values()].filter(
+      (each) => isOpen(each) && now < each.firstAt + datagramTimeoutMs,
+    ).length
+    for (const [member, request] of this.#receiptRequests) {
+      if (request.firstAt === Infinity && open++ >= thresholds.maxQueriedPeers) {
+        crossings.maxQueriedPeers++
+        next = Math.min(next, now + initialRetryDelayMs)
         continue
       }
-      const offers = this.#holdsLog(member)
-      if (now >= question.dueAt || (offers && !question.hasOffered)) {
-        const overConnection = !question.hasAnswered && now >= question.firstAt + silentMs
-        if (offers) this.#deps.tables.handOver(member, overConnection)
+      const offers = this.#hasWholeLog(member)
+      if (now >= request.dueAt || (offers && !request.hasOffered)) {
+        const overConnection = !request.hasResponded && now >= request.firstAt + datagramTimeoutMs
+        if (offers) this.#deps.tables.handOff(member, overConnection)
         // A receipt also shows that the member is still running while it fetches the tables.
-        if (!offers || question.hasOffered)
-          this.#deps.requests.askForReceipt(member, overConnection ? 'stream' : 'datagram', now)
-        question.hasOffered = offers
-        question.firstAt = Math.min(question.firstAt, now)
-        question.dueAt = now + question.pauseMs
-        question.pauseMs = Math.min(askAgainMsMax, 2 * question.pauseMs)
-        question.hasAnswered = false
+        if (!offers || request.hasOffered)
+          this.#deps.requests.requestReceipt(member, overConnection ? 'stream' : 'datagram', now)
+        request.hasOffered = offers
+        request.firstAt = Math.min(request.firstAt, now)
+        request.dueAt = now + request.retryDelayMs
+        request.retryDelayMs = Math.min(maxRetryDelayMs, 2 * request.retryDelayMs)
+        request.hasResponded = false
       }
-      next = Math.min(next, question.dueAt)
+      next = Math.min(next, request.dueAt)
     }
     return next
   }

@@ -1,7 +1,7 @@
 import { Malformed, type Reader, type Writer } from '../wire/bytes.js'
 import { readEntries, writeEntry, type DigestEntry } from '../wire/digest.js'
 import type { Member } from '../membership/member.js'
-import { isName } from '../identity.js'
+import { isPeerName } from '../identity.js'
 import { readName } from '../wire/message.js'
 
 /**
@@ -18,7 +18,7 @@ export const joinStates = ['complete', 'seeking', 'gathering', 'receiving', 'rej
 export type JoinState = (typeof joinStates)[number]
 
 /** Most sources in a list. */
-export const sourcesMax = 16
+export const maxSources = 16
 
 /** How far a peer has come with joining, and whom a newcomer should ask: its donors, or else its seeds. */
 export interface JoinProgress {
@@ -30,7 +30,7 @@ export interface JoinProgress {
 export interface LogList extends JoinProgress {
   readonly logs: readonly DigestEntry[]
   /** The deep sum of the sender's shared tables; 0 if the tables are empty, or travel in the logs. */
-  readonly tableSum: number
+  readonly tableChecksum: number
 }
 
 /** Writes a list at the end of a message. */
@@ -38,27 +38,26 @@ export function writeLogList(
   writer: Writer,
   members: readonly Member[],
   progress: JoinProgress,
-  tableSum: number,
+  tableChecksum: number,
   now: number,
 ): void {
   writer.varint(members.length)
   // A newcomer waits for each listed version. Without the owner, it can get only what this copy can pass on.
-  for (const member of members)
-    writeEntry(writer, member, now, member.isLive ? undefined : member.space?.gaplessVersion)
-  if (progress.state === 'complete' && tableSum === 0) return
-  const sources = progress.sources.filter(isName).slice(0, sourcesMax)
+  for (const member of members) writeEntry(writer, member, now, member.isLive ? undefined : member.log?.gaplessVersion)
+  if (progress.state === 'complete' && tableChecksum === 0) return
+  const sources = progress.sources.filter(isPeerName).slice(0, maxSources)
   writer.u8(joinStates.indexOf(progress.state))
   writer.varint(sources.length)
   for (const name of sources) writer.text(name)
-  writer.u32(tableSum)
+  writer.u32(tableChecksum)
 }
 
 /** Throws {@link Malformed}. */
 export function readLogList(reader: Reader): LogList {
   const logs = readEntries(reader)
-  if (reader.left === 0) return { logs, state: 'complete', sources: [], tableSum: 0 }
+  if (reader.left === 0) return { logs, state: 'complete', sources: [], tableChecksum: 0 }
   const state = joinStates[reader.u8()] ?? 'gathering'
   const count = reader.varint()
-  if (count > sourcesMax) throw new Malformed('over the limit', 'size')
-  return { logs, state, sources: Array.from({ length: count }, () => readName(reader)), tableSum: reader.u32() }
+  if (count > maxSources) throw new Malformed('over the limit', 'size')
+  return { logs, state, sources: Array.from({ length: count }, () => readName(reader)), tableChecksum: reader.u32() }
 }

@@ -1,10 +1,10 @@
-import { assert, changed } from '../../common/pure/checks.js'
+import { assert, checkAfterChange } from '../../common/pure/checks.js'
 import { hash32 } from '../../common/pure/hash.js'
 import type { Member } from './member.js'
 
-const slotsMin = 16
+const minSlots = 16
 /** Size of the lookup cache. */
-const latelyMax = 64
+const cacheSize = 64
 
 /**
  * Index of the members by name and by id. Two hash tables with open addressing hold positions in one array. That takes
@@ -14,13 +14,13 @@ const latelyMax = 64
 export class MemberIndex {
   changesUntilCheck = 0
   readonly #members: Member[] = []
-  readonly #byName = new Places((member) => member.identity.places[0])
-  readonly #byId = new Places((member) => member.identity.id >>> 0)
+  readonly #byName = new PositionTable((member) => member.identity.positions[0])
+  readonly #byId = new PositionTable((member) => member.identity.id >>> 0)
   /**
    * Cache of the latest lookups by name. Most messages come from a few neighbours, and a lookup in the large tables is
    * likely to miss the CPU cache.
    */
-  readonly #lately: (Member | undefined)[] = Array.from({ length: latelyMax }, () => undefined)
+  readonly #cache: (Member | undefined)[] = Array.from({ length: cacheSize }, () => undefined)
 
   get size(): number {
     return this.#members.length
@@ -30,127 +30,127 @@ export class MemberIndex {
     return this.#members
   }
 
-  named(name: string): Member | undefined {
+  getByName(name: string): Member | undefined {
     const hash = hash32(name, 0)
-    const likely = this.#lately[hash % latelyMax]
-    if (likely !== undefined && likely.identity.name === name) return likely
+    const cached = this.#cache[hash % cacheSize]
+    if (cached !== undefined && cached.identity.name === name) return cached
     const member = this.#lookUp(name, hash)
-    if (member !== undefined) this.#lately[hash % latelyMax] = member
+    if (member !== undefined) this.#cache[hash % cacheSize] = member
     return member
   }
 
   #lookUp(name: string, hash: number): Member | undefined {
     const table = this.#byName
-    for (let slot = table.first(hash); ; slot = table.after(slot)) {
-      const place = table.at(slot)
-      if (place < 0) return undefined
-      if (!table.mayBe(slot, hash)) continue
-      const member = this.#members[place] as Member
+    for (let slot = table.firstSlot(hash); ; slot = table.nextSlot(slot)) {
+      const position = table.at(slot)
+      if (position < 0) return undefined
+      if (!table.mayMatch(slot, hash)) continue
+      const member = this.#members[position] as Member
       if (member.identity.name === name) return member
     }
   }
 
-  withId(id: number): Member | undefined {
+  getById(id: number): Member | undefined {
     const table = this.#byId
-    for (let slot = table.first(id >>> 0); ; slot = table.after(slot)) {
-      const place = table.at(slot)
-      if (place < 0) return undefined
-      if (!table.mayBe(slot, id >>> 0)) continue
-      const member = this.#members[place] as Member
+    for (let slot = table.firstSlot(id >>> 0); ; slot = table.nextSlot(slot)) {
+      const position = table.at(slot)
+      if (position < 0) return undefined
+      if (!table.mayMatch(slot, id >>> 0)) continue
+      const member = this.#members[position] as Member
       if (member.identity.id === id) return member
     }
   }
 
   /** Adds a member. Its name and id must be new. */
   add(member: Member): void {
-    const place = this.#members.push(member) - 1
-    assert(place < placeMask, 'a position fits its slot')
-    this.#byName.add(place, this.#members)
-    this.#byId.add(place, this.#members)
-    changed(this)
+    const position = this.#members.push(member) - 1
+    assert(position < positionMask, 'a position fits its slot')
+    this.#byName.add(position, this.#members)
+    this.#byId.add(position, this.#members)
+    checkAfterChange(this)
   }
 
   /** Removes a member. The last one in the array takes its position. */
   remove(member: Member): void {
-    const place = this.#byName.placeOf(member, this.#members)
-    if (place === undefined) return
-    const lately = this.#lately.indexOf(member)
-    if (lately >= 0) this.#lately[lately] = undefined
+    const position = this.#byName.positionOf(member, this.#members)
+    if (position === undefined) return
+    const cacheSlot = this.#cache.indexOf(member)
+    if (cacheSlot >= 0) this.#cache[cacheSlot] = undefined
     const last = this.#members[this.#members.length - 1] as Member
     for (const table of [this.#byName, this.#byId]) {
       table.remove(member, this.#members)
-      if (last !== member) table.move(last, place, this.#members)
+      if (last !== member) table.move(last, position, this.#members)
     }
-    this.#members[place] = last
+    this.#members[position] = last
     this.#members.pop()
-    changed(this)
+    checkAfterChange(this)
   }
 
   /** See `CheckedTable`. */
   check(): number {
     const isListed = (member: Member | undefined): boolean =>
-      member === undefined || this.#byName.placeOf(member, this.#members) !== undefined
-    assert(this.#lately.every(isListed), 'the cache holds only members')
-    return latelyMax + this.#byName.check(this.#members) + this.#byId.check(this.#members)
+      member === undefined || this.#byName.positionOf(member, this.#members) !== undefined
+    assert(this.#cache.every(isListed), 'the cache holds only members')
+    return cacheSize + this.#byName.check(this.#members) + this.#byId.check(this.#members)
   }
 }
 
 /** Bits of a slot for the position: enough for the largest `maxPeers`. */
-const placeBits = 20
-const placeMask = (1 << placeBits) - 1
+const positionBits = 20
+const positionMask = (1 << positionBits) - 1
 
 /**
  * Hash table of positions in an array of members. A slot holds the position plus 1, or 0 if it is free. Its upper bits
  * come from the hash, so that most mismatches are found without reading the member.
  */
-class Places {
+class PositionTable {
   readonly #hash: (member: Member) => number
-  #slots = new Int32Array(slotsMin)
-  #mask = slotsMin - 1
+  #slots = new Int32Array(minSlots)
+  #mask = minSlots - 1
 
   constructor(hash: (member: Member) => number) {
     this.#hash = hash
   }
 
   /** First slot for a hash. */
-  first(hash: number): number {
+  firstSlot(hash: number): number {
     return hash & this.#mask
   }
 
-  after(slot: number): number {
+  nextSlot(slot: number): number {
     return (slot + 1) & this.#mask
   }
 
   /** Position in a slot; -1: the slot is free, and the search ends. */
   at(slot: number): number {
-    return ((this.#slots[slot] as number) & placeMask) - 1
+    return ((this.#slots[slot] as number) & positionMask) - 1
   }
 
   /** Whether the member in a slot can have this hash. */
-  mayBe(slot: number, hash: number): boolean {
-    return ((this.#slots[slot] as number) ^ hash) >>> placeBits === 0
+  mayMatch(slot: number, hash: number): boolean {
+    return ((this.#slots[slot] as number) ^ hash) >>> positionBits === 0
   }
 
-  placeOf(member: Member, members: readonly Member[]): number | undefined {
+  positionOf(member: Member, members: readonly Member[]): number | undefined {
     const slot = this.#slotOf(member, members)
     return slot === undefined ? undefined : this.at(slot)
   }
 
-  add(place: number, members: readonly Member[]): void {
+  add(position: number, members: readonly Member[]): void {
     if (members.length * 2 > this.#slots.length) this.#grow(members)
-    else this.#put(place, members[place] as Member)
+    else this.#put(position, members[position] as Member)
   }
 
-  move(member: Member, place: number, members: readonly Member[]): void {
+  move(member: Member, position: number, members: readonly Member[]): void {
     const slot = this.#slotOf(member, members)
-    if (slot !== undefined) this.#slots[slot] = ((this.#slots[slot] as number) & ~placeMask) | (place + 1)
+    if (slot !== undefined) this.#slots[slot] = ((this.#slots[slot] as number) & ~positionMask) | (position + 1)
   }
 
   remove(member: Member, members: readonly Member[]): void {
     let hole = this.#slotOf(member, members)
     if (hole === undefined) return
-    for (let slot = this.after(hole); this.at(slot) >= 0; slot = this.after(slot)) {
-      const home = this.first(this.#hash(members[this.at(slot)] as Member))
+    for (let slot = this.nextSlot(hole); this.at(slot) >= 0; slot = this.nextSlot(slot)) {
+      const home = this.firstSlot(this.#hash(members[this.at(slot)] as Member))
       // Moving a member up must not put it before its first slot.
       if (((slot - home) & this.#mask) < ((slot - hole) & this.#mask)) continue
       this.#slots[hole] = this.#slots[slot] as number
@@ -164,28 +164,28 @@ class Places {
     assert(used === members.length && 2 * used <= this.#slots.length, 'each member has one slot, and half are free')
     for (const member of members) {
       const slot = this.#slotOf(member, members)
-      assert(slot !== undefined && this.mayBe(slot, this.#hash(member)), 'each member is found by its hash')
+      assert(slot !== undefined && this.mayMatch(slot, this.#hash(member)), 'each member is found by its hash')
     }
     return this.#slots.length
   }
 
   #slotOf(member: Member, members: readonly Member[]): number | undefined {
-    for (let slot = this.first(this.#hash(member)); this.at(slot) >= 0; slot = this.after(slot)) {
+    for (let slot = this.firstSlot(this.#hash(member)); this.at(slot) >= 0; slot = this.nextSlot(slot)) {
       if (members[this.at(slot)] === member) return slot
     }
     return undefined
   }
 
-  #put(place: number, member: Member): void {
+  #put(position: number, member: Member): void {
     const hash = this.#hash(member)
-    let slot = this.first(hash)
-    while (this.at(slot) >= 0) slot = this.after(slot)
-    this.#slots[slot] = (hash & ~placeMask) | (place + 1)
+    let slot = this.firstSlot(hash)
+    while (this.at(slot) >= 0) slot = this.nextSlot(slot)
+    this.#slots[slot] = (hash & ~positionMask) | (position + 1)
   }
 
   #grow(members: readonly Member[]): void {
     this.#slots = new Int32Array(this.#slots.length * 2)
     this.#mask = this.#slots.length - 1
-    for (const [place, member] of members.entries()) this.#put(place, member)
+    for (const [position, member] of members.entries()) this.#put(position, member)
   }
 }

@@ -45,7 +45,7 @@ export class PhiAccrualDetector {
   /** Time of the latest heartbeat; NaN: there was none. */
   #last = NaN
   /** When the interval began that is being measured, and the heartbeats since then. */
-  #began = NaN
+  #sampleStartedAt = NaN
   #count = 0
   #next = 0
   readonly #intervals: number[] = []
@@ -71,7 +71,7 @@ export class PhiAccrualDetector {
   /** Starts waiting for a heartbeat as if one had arrived at `now`, without recording an interval. */
   expect(now: number): void {
     this.#last = now
-    this.#began = now
+    this.#sampleStartedAt = now
     this.#count = 0
   }
 
@@ -86,11 +86,11 @@ export class PhiAccrualDetector {
     this.#last = now
     this.#count += count
     if (this.#count < countMin) return
-    if (now > this.#began) {
-      this.#intervals[this.#next] = Math.min((now - this.#began) / this.#count, this.#maxIntervalMs)
+    if (now > this.#sampleStartedAt) {
+      this.#intervals[this.#next] = Math.min((now - this.#sampleStartedAt) / this.#count, this.#maxIntervalMs)
       this.#next = (this.#next + 1) % this.#windowSize
     }
-    this.#began = now
+    this.#sampleStartedAt = now
     this.#count = 0
   }
 
@@ -100,7 +100,7 @@ export class PhiAccrualDetector {
    */
   forgive(ms: number, now: number): void {
     this.#last = Math.min(now, this.#last + ms)
-    this.#began = Math.min(now, this.#began + ms)
+    this.#sampleStartedAt = Math.min(now, this.#sampleStartedAt + ms)
   }
 
   /**
@@ -110,14 +110,14 @@ export class PhiAccrualDetector {
   phi(now: number): number {
     if (Number.isNaN(this.#last)) return 0
     const { mean, deviation } = this.#distribution()
-    return phiOfNormal((now - this.#last - mean - this.#acceptablePauseMs) / deviation)
+    return zScoreToPhi((now - this.#last - mean - this.#acceptablePauseMs) / deviation)
   }
 
   /** Returns the time at which phi will reach `threshold` if no more heartbeats arrive. */
   deadline(threshold: number): number {
     if (Number.isNaN(this.#last)) return Infinity
     const { mean, deviation } = this.#distribution()
-    return this.#last + mean + this.#acceptablePauseMs + deviation * normalOfPhi(threshold)
+    return this.#last + mean + this.#acceptablePauseMs + deviation * phiToZScore(threshold)
   }
 
   /** `firstIntervalMs` counts as two samples, so that one early heartbeat changes little. */
@@ -141,7 +141,7 @@ export class PhiAccrualDetector {
  * erfc (Numerical Recipes, 6.2: relative error below 1.2e-7) before the exponential. So it neither underflows nor
  * cancels for large `z`.
  */
-export function phiOfNormal(z: number): number {
+export function zScoreToPhi(z: number): number {
   const x = Math.abs(z) / Math.SQRT2
   const t = 1 / (1 + x / 2)
   let poly = 0.17087277
@@ -156,20 +156,20 @@ const erfcCoefficients = [
 ]
 
 let lastPhi = NaN
-let lastNormal = NaN
+let lastZScore = NaN
 
 /** Inverse of {@link phiOfNormal}, by bisection. The latest result is cached, because thresholds rarely differ. */
-function normalOfPhi(phi: number): number {
-  if (phi === lastPhi) return lastNormal
+function phiToZScore(phi: number): number {
+  if (phi === lastPhi) return lastZScore
   let low = -10
   let high = 10
-  while (phiOfNormal(high) < phi) high *= 2
+  while (zScoreToPhi(high) < phi) high *= 2
   for (let i = 0; i < 60; i++) {
     const middle = (low + high) / 2
-    if (phiOfNormal(middle) < phi) low = middle
+    if (zScoreToPhi(middle) < phi) low = middle
     else high = middle
   }
   lastPhi = phi
-  lastNormal = (low + high) / 2
-  return lastNormal
+  lastZScore = (low + high) / 2
+  return lastZScore
 }

@@ -11,11 +11,11 @@ export interface Arc {
  * agree on neighbours without any messages.
  */
 export class Ring {
-  readonly #which: 0 | 1
+  readonly #ringIndex: 0 | 1
   readonly #members: Member[] = []
 
-  constructor(which: 0 | 1) {
-    this.#which = which
+  constructor(ringIndex: 0 | 1) {
+    this.#ringIndex = ringIndex
   }
 
   get size(): number {
@@ -27,12 +27,12 @@ export class Ring {
   }
 
   add(member: Member): void {
-    const at = this.#find(this.#place(member), member.name)
+    const at = this.#find(this.#positionOf(member), member.name)
     if (this.#members[at] !== member) this.#members.splice(at, 0, member)
   }
 
   remove(member: Member): void {
-    const at = this.#find(this.#place(member), member.name)
+    const at = this.#find(this.#positionOf(member), member.name)
     if (this.#members[at] === member) this.#members.splice(at, 1)
   }
 
@@ -48,17 +48,17 @@ export class Ring {
 
   #walk(member: Member, count: number, step: 1 | -1): Member[] {
     const size = this.#members.length
-    const start = this.#find(this.#place(member), member.name)
-    const met: Member[] = []
+    const start = this.#find(this.#positionOf(member), member.name)
+    const found: Member[] = []
     // A member that is not on the ring would be inserted before the one at its position.
     const inside = this.#members[start] === member
     let at = step === 1 ? start + (inside ? 1 : 0) : start - 1
-    for (let i = 0; i < size && met.length < count; i++, at += step) {
+    for (let i = 0; i < size && found.length < count; i++, at += step) {
       const other = this.#members[((at % size) + size) % size] as Member
       if (other === member) break
-      met.push(other)
+      found.push(other)
     }
-    return met
+    return found
   }
 
   /**
@@ -69,7 +69,7 @@ export class Ring {
   arcs(self: Member, until: number, count: number, reachable: (member: Member) => boolean): Arc[] {
     const members = this.#members
     const size = members.length
-    const from = this.#place(self)
+    const from = this.#positionOf(self)
     const index = this.#find(from, self.name)
     const inside = members[index] === self ? 1 : 0
     const start = index + inside
@@ -80,7 +80,7 @@ export class Ring {
       const first = Math.floor((part * total) / parts)
       const end = Math.floor(((part + 1) * total) / parts)
       const next = members[(start + end) % size] as Member
-      const stop = end === total ? until : this.#place(next)
+      const stop = end === total ? until : this.#positionOf(next)
       let head = members[(start + first) % size] as Member
       for (let i = first; i < end; i++) {
         const candidate = members[(start + i) % size] as Member
@@ -96,32 +96,33 @@ export class Ring {
   /** Cuts members out of an arc, so that no relay sends to them. Returns the arcs between them. */
   without(arc: Arc, excluded: ReadonlySet<Member>, reachable: (member: Member) => boolean): Arc[] {
     const { head, until } = arc
-    const distance = (place: number): number => (place - this.#place(head)) >>> 0
+    const distance = (position: number): number => (position - this.#positionOf(head)) >>> 0
     let first = excluded.has(head) ? head : undefined
     for (const member of excluded)
-      if (distance(this.#place(member)) < distance(first === undefined ? until : this.#place(first))) first = member
+      if (distance(this.#positionOf(member)) < distance(first === undefined ? until : this.#positionOf(first)))
+        first = member
     if (first === undefined) return [arc]
-    const after = until === this.#place(first) ? [] : this.arcs(first, until, 1, reachable)
+    const after = until === this.#positionOf(first) ? [] : this.arcs(first, until, 1, reachable)
     const rest = after.flatMap((each) => this.without(each, excluded, reachable))
-    return first === head ? rest : [{ head, until: this.#place(first) }, ...rest]
+    return first === head ? rest : [{ head, until: this.#positionOf(first) }, ...rest]
   }
 
   /** Index of a position, or where it would be inserted. Names decide between equal positions. */
-  #find(place: number, name: string): number {
+  #find(position: number, name: string): number {
     const members = this.#members
     let low = 0
     let high = members.length
     while (low < high) {
       const middle = (low + high) >> 1
       const member = members[middle] as Member
-      const other = this.#place(member)
-      if (other < place || (other === place && member.name < name)) low = middle + 1
+      const other = this.#positionOf(member)
+      if (other < position || (other === position && member.name < name)) low = middle + 1
       else high = middle
     }
     return low
   }
 
-  #place(member: Member): number {
-    return member.identity.places[this.#which]
+  #positionOf(member: Member): number {
+    return member.identity.positions[this.#ringIndex]
   }
 }

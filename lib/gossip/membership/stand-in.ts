@@ -2,24 +2,24 @@ import type { GossipConfig } from '../config.js'
 import type { Heartbeats } from './heartbeats.js'
 import type { Member } from './member.js'
 import type { MemberList } from './member-list.js'
-import type { Turns } from './turns.js'
+import type { HeartbeatRotation } from './turns.js'
 import type { Watchlist } from './watchlist.js'
 
 /** How far along the ring a peer stands in for silent observers. */
-const reach = 16
+const maxRingDistance = 16
 
 /**
  * Decides when this peer stands in for observers that have gone silent. Correlated failures, such as losing every
  * process on a machine, can leave a peer with too few observers to confirm a suspicion, or with none at all.
  */
-export class StandIn {
+export class BackupObserver {
   readonly #config: GossipConfig
   readonly #memberList: MemberList
-  readonly #turns: Turns
+  readonly #rotation: HeartbeatRotation
   readonly #heartbeats: Heartbeats
   readonly #watchlist: Watchlist
   /** The earliest time for the next connectivity test. */
-  #pausedUntil = -Infinity
+  #nextTestAt = -Infinity
   #awaitsEcho = false
   /** How much later than planned the echo was requested. */
   #lateMs = 0
@@ -27,13 +27,13 @@ export class StandIn {
   constructor(
     config: GossipConfig,
     memberList: MemberList,
-    turns: Turns,
+    rotation: HeartbeatRotation,
     heartbeats: Heartbeats,
     watchlist: Watchlist,
   ) {
     this.#config = config
     this.#memberList = memberList
-    this.#turns = turns
+    this.#rotation = rotation
     this.#heartbeats = heartbeats
     this.#watchlist = watchlist
   }
@@ -41,11 +41,11 @@ export class StandIn {
   /** When the connectivity test is due, which is once two watched members are overdue. */
   get dueAt(): number {
     if (this.#memberList.liveCount <= this.#watchlist.regular.length) return Infinity
-    return Math.max(this.#pausedUntil, this.#twoOverdueAt)
+    return Math.max(this.#nextTestAt, this.#twoOverdueAt)
   }
 
   get #twoOverdueAt(): number {
-    return secondSilentSince(this.#watchlist.regular) + this.#turns.overdueMs
+    return getSecondOldestHeartbeat(this.#watchlist.regular) + this.#rotation.overdueMs
   }
 
   /**
@@ -58,25 +58,26 @@ export class StandIn {
   check(soonest: number, now: number): void {
     if (now < this.dueAt) return
     this.#lateMs = Math.max(0, now - Math.max(this.dueAt, soonest))
-    this.#pausedUntil = now + 2 * this.#config.heartbeatIntervalMs
+    this.#nextTestAt = now + 2 * this.#config.heartbeatIntervalMs
     this.#awaitsEcho = true
     for (const member of this.#heartbeats.observers) this.#heartbeats.ping(member, now)
   }
 
   /** Handles an echo by watching additional members, because the overdue ones may be their only observers. */
-  answered(now: number): void {
+  onEcho(now: number): void {
     const isNeeded = this.#awaitsEcho && now >= this.#twoOverdueAt
     this.#awaitsEcho = false
     if (!isNeeded) return
     const { rings, self } = this.#memberList
-    for (const member of rings[0].preceding(self, reach)) this.#watchlist.watchTemporarily(member, now, this.#lateMs)
+    for (const member of rings[0].preceding(self, maxRingDistance))
+      this.#watchlist.watchTemporarily(member, now, this.#lateMs)
   }
 
   /** Whether this peer is among a suspect's first `count` successors on the ring, not counting other suspects. */
   isNeededFor(suspect: Member, count: number): boolean {
     const { rings, self } = this.#memberList
     return rings[0]
-      .following(suspect, reach)
+      .following(suspect, maxRingDistance)
       .filter(({ state }) => state === 'alive')
       .slice(0, count)
       .includes(self)
@@ -93,7 +94,7 @@ export class StandIn {
 }
 
 /** When the member that has been silent for the second-longest time was last heard from. */
-function secondSilentSince(members: readonly Member[]): number {
+function getSecondOldestHeartbeat(members: readonly Member[]): number {
   let first = Infinity
   let second = Infinity
   for (const { liveness } of members) {

@@ -4,20 +4,20 @@ import type { Member } from './member.js'
 import type { PhiAccrualDetector } from './phi.js'
 
 /** Observers take turns when there are at least this many. */
-const observersMin = 4
+const minObservers = 4
 /** How many heartbeats ahead a silent member's other observers can be, if this peer missed its last turn. */
-const othersBeats = 3
+const maxObserverLeadBeats = 3
 /** How many heartbeats a member's exchange partners can be ahead of a peer that isn't one of its observers. */
-const partnersBeats = 10
+const maxPartnerLeadBeats = 10
 
 /**
  * Lets observers take turns, so that each receives every other heartbeat. This halves the traffic of an idle cluster.
  * All of the adjustments that this requires in the failure detector are in this class.
  */
-export class Turns {
+export class HeartbeatRotation {
   readonly #config: GossipConfig
-  #areTaken = false
-  #current: 0 | 1 = 0
+  #isActive = false
+  #currentGroup: 0 | 1 = 0
 
   constructor(config: GossipConfig) {
     this.#config = config
@@ -27,56 +27,56 @@ export class Turns {
 
   /** Sets the number of observers that could take turns. */
   setObservers(count: number): void {
-    this.#areTaken = count >= observersMin
-    if (!this.#areTaken) this.#current = 0
+    this.#isActive = count >= minObservers
+    if (!this.#isActive) this.#currentGroup = 0
   }
 
   /** Which of the two groups of observers receives the next heartbeat. */
-  get current(): 0 | 1 {
-    return this.#current
+  get currentGroup(): 0 | 1 {
+    return this.#currentGroup
   }
 
   /** The group that the observer at this position belongs to. */
-  of(position: number): 0 | 1 {
-    return this.#areTaken && position % 2 === 1 ? 1 : 0
+  groupOf(position: number): 0 | 1 {
+    return this.#isActive && position % 2 === 1 ? 1 : 0
   }
 
   advance(): void {
-    this.#current = this.of(this.#current + 1)
+    this.#currentGroup = this.groupOf(this.#currentGroup + 1)
   }
 
   // ---- for the observer
 
   /** How long a member can be silent before its heartbeat is considered lost or late. */
   get overdueMs(): number {
-    return this.#config.heartbeatIntervalMs * (this.#areTaken ? 2.2 : 1.2)
+    return this.#config.heartbeatIntervalMs * (this.#isActive ? 2.2 : 1.2)
   }
 
   /** The extra delay before suspecting a member, because observers that take turns also start probing later. */
-  get patienceMs(): number {
-    return this.#areTaken ? this.#config.suspicionMinMs / 4 : 0
+  get suspicionDelayMs(): number {
+    return this.#isActive ? this.#config.minSuspicionMs / 4 : 0
   }
 
   /** How long a member is assumed to have been silent when a temporary watch starts, as after an unanswered request. */
-  get headStartMs(): number {
-    return this.#areTaken ? this.#config.heartbeatIntervalMs : 0
+  get assumedSilenceMs(): number {
+    return this.#isActive ? this.#config.heartbeatIntervalMs : 0
   }
 
   /** Tells a detector that the heartbeat has advanced by `beats`. */
   record(detector: PhiAccrualDetector, beats: number, now: number): void {
-    if (this.#areTaken) detector.heartbeat(now, Math.min(4, beats), 2)
+    if (this.#isActive) detector.heartbeat(now, Math.min(4, beats), 2)
     else detector.heartbeat(now)
   }
 
   /** The highest heartbeat that any peer can have from a silent member. That peer would ignore a suspicion below it. */
   latestBeat(member: Member): number {
-    if (!this.#areTaken) return member.beat
-    return member.beat + (member.liveness.isWatchedTemporarily ? partnersBeats : othersBeats)
+    if (!this.#isActive) return member.beat
+    return member.beat + (member.liveness.isWatchedTemporarily ? maxPartnerLeadBeats : maxObserverLeadBeats)
   }
 
   /** Restarts the timeout if the confirming observer received a later heartbeat, since the silence started after it. */
-  confirmed(suspicion: Readonly<Suspicion>, beat: number, now: number): void {
-    if (!this.#areTaken || beat <= suspicion.latestBeat || beat > suspicion.beat + othersBeats) return
-    suspicion.restart(beat, now - this.patienceMs)
+  onConfirmation(suspicion: Readonly<Suspicion>, beat: number, now: number): void {
+    if (!this.#isActive || beat <= suspicion.latestBeat || beat > suspicion.beat + maxObserverLeadBeats) return
+    suspicion.restart(beat, now - this.suspicionDelayMs)
   }
 }

@@ -1,16 +1,16 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { Malformed, noBytes, Reader, Writer } from '../wire/bytes.js'
-import { type Entry, Kind, kindMax, reservedLength, timedFlag } from '../state/entry.js'
-import { areEqual, AuditPaths, leafMark, MerkleTree } from './merkle.js'
-import { certificateBytesMax, hashBytes, saltBytes, signatureBytesMax } from './signature-provider.js'
+import { type Entry, Kind, maxKind, reservedPrefixLength, timedFlag } from '../state/entry.js'
+import { areEqual, AuditPaths, leafPrefix, MerkleTree } from './merkle.js'
+import { maxCertificateBytes, hashBytes, saltBytes, maxSignatureBytes } from './signature-provider.js'
 import type { SignatureProvider, Signer, Verifier } from './signature-provider.js'
-import { tailLength, tailLengthBytes } from '../state/value-heap.js'
+import { readTrailerLength, trailerLengthBytes } from '../state/value-heap.js'
 
 /** Fields of a signed head before the signature: head, event count, heartbeat, entry count, salt. */
-const preludeBytes = 3 * 6 + 1 + saltBytes
-const signedHeadBytesMax = preludeBytes + signatureBytesMax
+const signedFieldsBytes = 3 * 6 + 1 + saltBytes
+const maxSignedHeadBytes = signedFieldsBytes + maxSignatureBytes
 /** Last bytes of a stored value with a proof: lifetime, kind, number of hashes, length of the tail. */
-const tailEndBytes = 6 + 1 + 1 + tailLengthBytes
+const trailerFooterBytes = 6 + 1 + 1 + trailerLengthBytes
 
 /** What the owner signs, together with a Merkle root: `count` entries up to version `head`, the newest of its log. */
 class SignedHead {
@@ -30,20 +30,20 @@ class SignedHead {
     this.sequence = reader.u48()
     this.beat = reader.u48()
     this.count = reader.u8() + 1
-    if (bytes.length <= preludeBytes || this.count > this.head) throw new Malformed('batch larger than its log')
+    if (bytes.length <= signedFieldsBytes || this.count > this.head) throw new Malformed('batch larger than its log')
   }
 
   get salt(): Uint8Array {
-    return this.bytes.subarray(preludeBytes - saltBytes, preludeBytes)
+    return this.bytes.subarray(signedFieldsBytes - saltBytes, signedFieldsBytes)
   }
 
   get signature(): Uint8Array {
-    return this.bytes.subarray(preludeBytes)
+    return this.bytes.subarray(signedFieldsBytes)
   }
 }
 
 /** What a section of a signed log begins with. */
-export interface SignatureHeading {
+export interface SignatureHeader {
   /** Sent only with the beginning of a log. */
   readonly certificate: Uint8Array | undefined
   readonly signedHead: SignedHead
@@ -75,7 +75,7 @@ export class LogSignature {
   readonly #signer: Signer | undefined
   readonly #beat: () => number
   /** Cluster, name and incarnation. Each signature covers them, so it is worthless for another log. */
-  readonly #binding: Uint8Array
+  readonly #logContext: Uint8Array
   #newest: SignedHead | undefined
   #root: Uint8Array = noBytes
 
@@ -91,7 +91,7 @@ export class LogSignature {
     writer.varint(owner.incarnation)
     this.provider = provider
     this.incarnation = owner.incarnation
-    this.#binding = writer.take()
+    this.#logContext = writer.take()
     this.certificate = certificate
     this.#beat = beat
     if (typeof key === 'function') this.#verify = key
@@ -121,7 +121,7 @@ export class LogSignature {
    */
   accept(signedHead: SignedHead, root: Uint8Array): boolean {
     if (this.#newest !== undefined && areEqual(signedHead.bytes, this.#newest.bytes)) return areEqual(root, this.#root)
-    if (this.#verify?.(this.#signable(signedHead.bytes, root), signedHead.signature) !== true) return false
+    if (this.#verify?.(this.#buildStatement(signedHead.bytes, root), signedHead.signature) !== true) return false
     if (signedHead.head > this.head) {
       this.#newest = signedHead
       this.#root = root.slice()
@@ -140,30 +140,33 @@ export class LogSignature {
 
   /** Signs a batch of own entries. `keep` receives each value with its proof, to be stored. */
   sign(entries: readonly Entry[], sequence: number, keep: (entry: Entry, value: BorrowedBytes) => void): void {
-    const prelude = new Writer(preludeBytes)
-    prelude.u48((entries.at(-1) as Entry).version)
-    prelude.u48(sequence)
-    prelude.u48(this.#beat())
-    prelude.u8(entries.length - 1)
+    const signedFields = new Writer(signedFieldsBytes)
+    signedFields.u48((entries.at(-1) as Entry).version)
+    signedFields.u48(sequence)
+    signedFields.u48(this.#beat())
+    signedFields.u8(entries.length - 1)
     const salt = this.provider.salt()
-    prelude.raw(salt)
-    const head = prelude.take()
-    const leaves = entries.map((entry) => (entry.gone ? replacedLeaf : this.#leafOf(entry, salt)))
+    signedFields.raw(salt)
+    const head = signedFields.take()
+    const leaves = entries.map((entry) => (entry.isSuperseded ? replacedLeaf : this.#leafOf(entry, salt)))
     const tree = new MerkleTree(leaves, this.provider)
-    const signature = (this.#signer as Signer).sign(this.#signable(head, tree.root))
+    const signature = (this.#signer as Signer).sign(this.#buildStatement(head, tree.root))
     const signedHead = new SignedHead(concat([head, signature]))
     this.#newest = signedHead
     this.#root = tree.root
     for (const [index, entry] of entries.entries()) {
-      if (entry.gone) continue
-      const { kind, lifetimeMs, valueEnd } = tailOf(entry)
+      if (entry.isSuperseded) continue
+      const { kind, lifetimeMs, valueEnd } = parseTrailer(entry)
       const value = entry.chunk?.bytes.subarray(entry.offset, valueEnd) as Uint8Array
-      keep(entry, withTail(value, 0, value.length, { kind, lifetimeMs, siblings: tree.siblings(index), signedHead }))
+      keep(
+        entry,
+        appendTrailer(value, 0, value.length, { kind, lifetimeMs, siblings: tree.siblings(index), signedHead }),
+      )
     }
   }
 
   #leafOf(entry: Entry, salt: Uint8Array): Uint8Array {
-    const { kind, lifetimeMs, valueEnd } = tailOf(entry)
+    const { kind, lifetimeMs, valueEnd } = parseTrailer(entry)
     const value = entry.chunk?.bytes.subarray(entry.offset, valueEnd) as Uint8Array
     const { version, sequence, key } = entry
     return this.leaf({ kind, lifetimeMs, version, sequence, key, value }, salt)
@@ -171,7 +174,7 @@ export class LogSignature {
 
   /** Leaf hash of an entry. */
   leaf(fields: SignedFields, salt: Uint8Array): Uint8Array {
-    scratch.u8(leafMark)
+    scratch.u8(leafPrefix)
     scratch.raw(salt)
     scratch.u8(fields.kind)
     scratch.varint(fields.version)
@@ -181,8 +184,8 @@ export class LogSignature {
     return this.provider.hash(scratch.lend(), fields.value)
   }
 
-  #signable(signedHead: Uint8Array, root: Uint8Array): Uint8Array {
-    return concat([this.#binding, signedHead.subarray(0, preludeBytes), root])
+  #buildStatement(signedHead: Uint8Array, root: Uint8Array): Uint8Array {
+    return concat([this.#logContext, signedHead.subarray(0, signedFieldsBytes), root])
   }
 }
 
@@ -216,13 +219,13 @@ export class EntryProofs {
   /** Writes a record exactly as its owner signed it, plus the remaining lifetime. */
   write(writer: Writer, entry: Entry, previous: number, now: number): void {
     const { bytes } = entry.chunk as { bytes: Uint8Array }
-    const { kind, lifetimeMs, valueEnd, siblingsAt, signedHeadAt, end } = tailOf(entry)
+    const { kind, lifetimeMs, valueEnd, siblingsAt, signedHeadAt, end } = parseTrailer(entry)
     const isTimed = (kind & timedFlag) !== 0
     const plain = kind & ~timedFlag
     writer.u8(kind)
     writer.varint(entry.version - previous)
     if (plain <= Kind.event) writer.text(entry.key)
-    else if (plain > kindMax) writer.text(entry.key.slice(reservedLength))
+    else if (plain > maxKind) writer.text(entry.key.slice(reservedPrefixLength))
     if (plain === Kind.event) writer.varint(entry.sequence)
     if (isTimed) {
       const isOver = entry.kind === Kind.tombstone || entry.deadline <= now
@@ -249,7 +252,7 @@ export class EntryProofs {
       throw new Malformed('not signed by the owner of the log', 'security')
     }
     const { kind, lifetimeMs } = fields
-    return withTail(source, start, end, { kind, lifetimeMs, siblings: this.#paths.siblings, signedHead })
+    return appendTrailer(source, start, end, { kind, lifetimeMs, siblings: this.#paths.siblings, signedHead })
   }
 
   /** Skips the proof of an entry. */
@@ -259,7 +262,7 @@ export class EntryProofs {
   }
 
   #readSignedHead(reader: Reader): boolean {
-    const bytes = reader.bytes(signedHeadBytesMax)
+    const bytes = reader.bytes(maxSignedHeadBytes)
     if (bytes.length === 0) return false
     this.#setSignedHead(bytes.slice())
     return true
@@ -281,7 +284,7 @@ export class EntryProofs {
  * A proof shows who wrote an entry to peers that do not have its log. It begins with this credential, which is the same
  * for the whole log: the incarnation and its certificate.
  */
-export function credentialOf({ certificate, incarnation }: LogSignature): Uint8Array {
+export function encodeCredential({ certificate, incarnation }: LogSignature): Uint8Array {
   const writer = new Writer()
   writer.varint(incarnation)
   writer.bytes(certificate)
@@ -291,19 +294,19 @@ export function credentialOf({ certificate, incarnation }: LogSignature): Uint8A
 /** Size of the credential at the beginning of a proof; 0 if there is none. */
 export function credentialLength(proof: Uint8Array): number {
   return (
-    unlessMalformed(() => {
+    tryParse(() => {
       const reader = new Reader(proof)
       reader.counter()
-      reader.bytes(certificateBytesMax)
+      reader.bytes(maxCertificateBytes)
       return reader.at
     }) ?? 0
   )
 }
 
 /** The rest of a proof: what was signed beside key and value, and the path to the signature. */
-export function proofOf(entry: Entry): Uint8Array {
+export function encodeProof(entry: Entry): Uint8Array {
   const { bytes } = entry.chunk as { bytes: Uint8Array }
-  const { kind, lifetimeMs, siblingsAt, signedHeadAt, end } = tailOf(entry)
+  const { kind, lifetimeMs, siblingsAt, signedHeadAt, end } = parseTrailer(entry)
   const writer = new Writer()
   writer.u8(kind)
   writer.varint(entry.version)
@@ -319,24 +322,24 @@ export class ProofChecker {
   #accepted: { readonly signedHead: Uint8Array; readonly root: Uint8Array } | undefined
 
   constructor(provider: SignatureProvider, owner: Omit<LogOwner, 'incarnation'>, credential: Uint8Array) {
-    this.#signature = unlessMalformed(() => {
+    this.#signature = tryParse(() => {
       const reader = new Reader(credential)
       const incarnation = reader.counter()
-      return LogSignature.forPeer(provider, { ...owner, incarnation }, reader.bytes(certificateBytesMax))
+      return LogSignature.forPeer(provider, { ...owner, incarnation }, reader.bytes(maxCertificateBytes))
     })
   }
 
   /** Whether the rest of a proof shows that the owner wrote this key and value. Never throws. */
-  holds(proof: Uint8Array, key: string, value: Uint8Array): boolean {
+  verify(proof: Uint8Array, key: string, value: Uint8Array): boolean {
     const signature = this.#signature
     if (signature === undefined) return false
-    return unlessMalformed(() => this.#check(signature, new Reader(proof), key, value)) === true
+    return tryParse(() => this.#check(signature, new Reader(proof), key, value)) === true
   }
 
   #check(signature: LogSignature, reader: Reader, key: string, value: Uint8Array): boolean {
     const signed = { kind: reader.u8(), version: reader.counter(), lifetimeMs: reader.counter() }
     const fields = { ...signed, sequence: 0, key, value }
-    const signedHead = new SignedHead(reader.bytes(signedHeadBytesMax).slice())
+    const signedHead = new SignedHead(reader.bytes(maxSignedHeadBytes).slice())
     const index = fields.version - (signedHead.head - signedHead.count) - 1
     if (index < 0 || index >= signedHead.count) return false
     const paths = new AuditPaths(signedHead.count)
@@ -349,7 +352,7 @@ export class ProofChecker {
   }
 }
 
-function unlessMalformed<T>(read: () => T): T | undefined {
+function tryParse<T>(read: () => T): T | undefined {
   try {
     return read()
   } catch (error) {
@@ -359,21 +362,21 @@ function unlessMalformed<T>(read: () => T): T | undefined {
 }
 
 /** Reads the heading of a section. Throws {@link Malformed}. */
-export function readHeading(reader: Reader, isFirst: boolean): SignatureHeading {
-  const certificate = isFirst ? reader.bytes(certificateBytesMax) : undefined
-  const signedHead = new SignedHead(reader.bytes(signedHeadBytesMax).slice())
+export function readSignatureHeader(reader: Reader, isFirst: boolean): SignatureHeader {
+  const certificate = isFirst ? reader.bytes(maxCertificateBytes) : undefined
+  const signedHead = new SignedHead(reader.bytes(maxSignedHeadBytes).slice())
   const at = reader.skip(hashBytes)
   return { certificate, signedHead, root: reader.source.subarray(at, at + hashBytes) }
 }
 
 /** An own value in the stored format, before it is signed. */
-export function withoutProof(value: BorrowedBytes, kind: Kind, lifetimeMs: number): BorrowedBytes {
+export function encodeUnsigned(value: BorrowedBytes, kind: Kind, lifetimeMs: number): BorrowedBytes {
   const isTimed = kind !== Kind.tombstone && lifetimeMs !== Infinity
   const tail = isTimed ? { kind: kind | timedFlag, lifetimeMs: Math.ceil(lifetimeMs) } : { kind, lifetimeMs: 0 }
-  return withTail(value, 0, value.length, { ...tail, siblings: [], signedHead: undefined })
+  return appendTrailer(value, 0, value.length, { ...tail, siblings: [], signedHead: undefined })
 }
 
-interface Tail {
+interface ProofTrailer {
   readonly kind: number
   readonly lifetimeMs: number
   readonly siblings: readonly Uint8Array[]
@@ -384,7 +387,7 @@ interface Tail {
  * A value in the stored format: the value, its audit path, the signed head, and the signed fields that {@link Entry}
  * lacks. The result is valid until the next call.
  */
-function withTail(source: BorrowedBytes, start: number, end: number, tail: Tail): BorrowedBytes {
+function appendTrailer(source: BorrowedBytes, start: number, end: number, tail: ProofTrailer): BorrowedBytes {
   const { kind, lifetimeMs, siblings, signedHead } = tail
   scratch.raw(source, start, end)
   for (const sibling of siblings) scratch.raw(sibling)
@@ -392,14 +395,14 @@ function withTail(source: BorrowedBytes, start: number, end: number, tail: Tail)
   scratch.u48(lifetimeMs)
   scratch.u8(kind)
   scratch.u8(siblings.length)
-  const length = scratch.length - (end - start) + tailLengthBytes
+  const length = scratch.length - (end - start) + trailerLengthBytes
   scratch.u8(length >> 8)
   scratch.u8(length & 0xff)
   return scratch.lend()
 }
 
 /** Offsets of the parts of a stored value. */
-function tailOf(entry: Entry): {
+function parseTrailer(entry: Entry): {
   readonly kind: number
   readonly lifetimeMs: number
   readonly valueEnd: number
@@ -408,8 +411,8 @@ function tailOf(entry: Entry): {
   readonly end: number
 } {
   const { bytes } = entry.chunk as { bytes: Uint8Array }
-  const valueEnd = entry.offset + entry.length - tailLength(bytes, entry.offset + entry.length)
-  const end = entry.offset + entry.length - tailEndBytes
+  const valueEnd = entry.offset + entry.length - readTrailerLength(bytes, entry.offset + entry.length)
+  const end = entry.offset + entry.length - trailerFooterBytes
   const reader = new Reader(bytes, end)
   const lifetimeMs = reader.u48()
   const kind = reader.u8()

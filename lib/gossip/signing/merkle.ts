@@ -7,11 +7,11 @@ interface Hasher {
 }
 
 /** Prefixes of hashed data. They keep leaves and inner nodes apart. */
-export const leafMark = 0
-const nodeMark = 1
+export const leafPrefix = 0
+const nodePrefix = 1
 
 /** Number of levels above the leaves. */
-export function depthOf(count: number): number {
+export function treeDepth(count: number): number {
   return 32 - Math.clz32(count - 1)
 }
 
@@ -38,7 +38,7 @@ export class MerkleTree {
       const above: Uint8Array[] = []
       for (let i = 0; i < level.length; i += 2) {
         const [left, right] = [level[i] as Uint8Array, level[i + 1]]
-        above.push(right === undefined ? left : join(left, right, hasher))
+        above.push(right === undefined ? left : hashPair(left, right, hasher))
       }
       this.#levels.push((level = above))
     }
@@ -82,7 +82,7 @@ export class AuditPaths {
 
   /** Number of hashes sent for a leaf. */
   hashesSent(index: number): number {
-    return siblingsBelow(this.isFresh ? depthOf(this.count) : this.#meeting(index) - 1, index, this.count)
+    return siblingsBelow(this.isFresh ? treeDepth(this.count) : this.#getJoinLevel(index) - 1, index, this.count)
   }
 
   /**
@@ -106,47 +106,48 @@ export class AuditPaths {
    */
   read(reader: Reader, index: number, leaf: Uint8Array, hasher: Hasher): boolean {
     const isFirst = this.isFresh
-    const meeting = isFirst ? depthOf(this.count) : this.#meeting(index)
-    const neighbour = isFirst ? undefined : this.#nodes[meeting - 1]
+    const joinLevel = isFirst ? treeDepth(this.count) : this.#getJoinLevel(index)
+    const neighbor = isFirst ? undefined : this.#nodes[joinLevel - 1]
     let node = leaf
-    for (let level = 0; level < meeting; level++) {
+    for (let level = 0; level < joinLevel; level++) {
       this.#nodes[level] = node
       let sibling: Uint8Array | undefined
-      if (neighbour !== undefined && level === meeting - 1) sibling = neighbour
+      if (neighbor !== undefined && level === joinLevel - 1) sibling = neighbor
       else if (hasSibling(level, index, this.count)) {
         const at = reader.skip(hashBytes)
         sibling = reader.source.slice(at, at + hashBytes)
       }
       this.#siblings[level] = sibling
-      if (sibling !== undefined) node = (index >> level) & 1 ? join(sibling, node, hasher) : join(node, sibling, hasher)
+      if (sibling !== undefined)
+        node = (index >> level) & 1 ? hashPair(sibling, node, hasher) : hashPair(node, sibling, hasher)
     }
     this.#last = index
-    if (!isFirst) return areEqual(node, this.#nodes[meeting] as Uint8Array)
-    this.#nodes[meeting] = node
+    if (!isFirst) return areEqual(node, this.#nodes[joinLevel] as Uint8Array)
+    this.#nodes[joinLevel] = node
     return true
   }
 
   /** The computed root. */
   get root(): Uint8Array {
-    return this.#nodes[depthOf(this.count)] as Uint8Array
+    return this.#nodes[treeDepth(this.count)] as Uint8Array
   }
 
   /** Audit path of the last leaf, lowest hash first. */
   get siblings(): Uint8Array[] {
-    const depth = depthOf(this.count)
+    const depth = treeDepth(this.count)
     return this.#siblings.slice(0, depth).filter((sibling) => sibling !== undefined)
   }
 
   /** Level at which the path of a leaf joins the path of the previous one. */
-  #meeting(index: number): number {
-    return depthOf((this.#last ^ index) + 1)
+  #getJoinLevel(index: number): number {
+    return treeDepth((this.#last ^ index) + 1)
   }
 }
 
 const pair = new Uint8Array(1 + 2 * hashBytes)
 
-function join(left: Uint8Array, right: Uint8Array, hasher: Hasher): Uint8Array {
-  pair[0] = nodeMark
+function hashPair(left: Uint8Array, right: Uint8Array, hasher: Hasher): Uint8Array {
+  pair[0] = nodePrefix
   pair.set(left, 1)
   pair.set(right, 1 + hashBytes)
   return hasher.hash(pair, noBytes)

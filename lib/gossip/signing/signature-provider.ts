@@ -35,5 +35,5 @@ export type Verifier = (statement: Uint8Array, signature: Uint8Array) => boolean
 
 export const hashBytes = 16
 export const saltBytes = 16
-export const certificateBytesMax = 8 << 10
-export const signatureBytesMax = 1 << 10
+export const maxCertificateBytes = 8 << 10
+export const maxSignatureBytes = 1 << 10

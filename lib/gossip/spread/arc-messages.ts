@@ -7,7 +7,7 @@ import type { Outbox } from './outbox.js'
 /** The size of the ring number and the end of the arc, which sit between the header and the sections. */
 const arcBytes = 5
 /** Replaces the ring number if the receiver must not relay the message. */
-export const directMark = 2
+export const directMarker = 2
 
 /** Encodes broadcast messages, and addresses them to arcs. Finish and send each message before starting the next. */
 export class ArcMessages {
@@ -22,8 +22,8 @@ export class ArcMessages {
   }
 
   /** Writes the header, and reserves space for the arc. */
-  begin(): Writer {
-    const writer = this.#outbox.begin(Message.news, this.#writer)
+  start(): Writer {
+    const writer = this.#outbox.startMessage(Message.news, this.#writer)
     this.#headerBytes = writer.length
     for (let i = 0; i < arcBytes; i++) writer.u8(0)
     return writer
@@ -35,7 +35,7 @@ export class ArcMessages {
   }
 
   markDirect(message: Uint8Array): void {
-    message[this.#headerBytes] = directMark
+    message[this.#headerBytes] = directMarker
   }
 
   setArc(message: Uint8Array, ring: 0 | 1, until: number): void {
@@ -56,7 +56,7 @@ export class ArcMessages {
 
   /** Sends the sections of an earlier broadcast under a new header, skipping overloaded connections. */
   relay(body: Uint8Array, ring: 0 | 1, arcs: readonly Arc[]): void {
-    const writer = this.#outbox.begin(Message.news, this.#writer)
+    const writer = this.#outbox.startMessage(Message.news, this.#writer)
     writer.u8(ring)
     const base = writer.take()
     for (const { head, until } of arcs) {

@@ -9,9 +9,9 @@ import type { Broadcast } from './broadcast.js'
 import type { Outbox } from './outbox.js'
 
 /** The most that is resent. By default, Linux buffers no more than this per connection. */
-const resentBytesMax = 4 << 20
+const maxResentBytes = 4 << 20
 /** Datagrams are assumed to arrive up to this total size. More could overflow a slow receiver's buffer. */
-const trustedBytesMax = 8 << 10
+const maxTrustedBytes = 8 << 10
 
 /** How the application's last writes survive the exit of its process. */
 export type ExitPlan =
@@ -56,20 +56,23 @@ export class ExitFlush {
     const connected = rings[0].following(self, Infinity).filter(({ name }) => isConnected(name))
     const heads = connected.slice(0, config.arcs)
     if (heads.length === 0) return { kind: 'unconnected' }
-    const arcs = heads.map((head, i) => ({ head, until: (heads[i + 1] ?? self).identity.places[0] }))
+    const arcs = heads.map((head, i) => ({ head, until: (heads[i + 1] ?? self).identity.positions[0] }))
     const ackedBy = ({ replication }: Member): number => Math.min(replication.ackedVersion, sentVersion)
     const { bytes, hasSkipped } = this.#sendPending(Math.min(...heads.map(ackedBy)), sentVersion, arcs, now)
 
     const acked = Math.max(...heads.map(ackedBy))
     const areInDatagrams = broadcast.sentByDatagram.from <= acked && broadcast.sentByDatagram.to >= writeVersion
-    const doDatagramsReach = heads.some((head) => outbox.datagramsReach(head))
-    if (areInDatagrams && doDatagramsReach && !hasSkipped && bytes <= trustedBytesMax) return { kind: 'covered' }
+    const doDatagramsReach = heads.some((head) => outbox.isReachableByUDP(head))
+    if (areInDatagrams && doDatagramsReach && !hasSkipped && bytes <= maxTrustedBytes) return { kind: 'covered' }
     if (connected.some(({ replication }) => replication.ackedVersion >= writeVersion)) return { kind: 'covered' }
 
     let readers = heads
     // A slow receiver drops datagrams, so only connections can be trusted with the skipped entries.
     if (hasSkipped)
-      readers = lastDatagramVersion > acked ? [] : broadcast.carriersAfter(acked).filter((each) => heads.includes(each))
+      readers =
+        lastDatagramVersion > acked
+          ? []
+          : broadcast.getHeadsWithAllBatches(acked).filter((each) => heads.includes(each))
     // Resent entries go last, so that they can't crowd out the new ones.
     if (readers.length === 0 && this.#resend(acked, arcs, now))
       readers = heads.filter((head) => ackedBy(head) === acked)
@@ -107,7 +110,7 @@ export class ExitFlush {
     for (let from = version, bytes = 0; from < memberList.self.maxVersion;) {
       const { to, message } = this.#batchAfter(from, now)
       bytes += message.length
-      if (to === from || bytes > resentBytesMax) return false
+      if (to === from || bytes > maxResentBytes) return false
       arcMessages.send(message, 0, arcs, 'stream')
       from = to
     }
@@ -116,7 +119,7 @@ export class ExitFlush {
 
   #batchAfter(version: number, now: number): { to: number; message: Uint8Array } {
     const { memberList, sections, arcMessages } = this.#deps
-    const writer = arcMessages.begin()
+    const writer = arcMessages.start()
     const to = sections.write(writer, memberList.self, version, thresholds.broadcastBatchBytes, 'atLeastOne', now)
     return { to, message: arcMessages.finish(writer) }
   }

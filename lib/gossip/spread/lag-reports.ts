@@ -4,7 +4,7 @@ import type { MemberList } from '../membership/member-list.js'
 import type { DigestEntry } from '../wire/digest.js'
 import { Message } from '../wire/message.js'
 import { writeOffer } from '../wire/pull.js'
-import { behindMs } from './flow.js'
+import { lagThresholdMs } from './flow.js'
 import type { Outbox } from './outbox.js'
 
 /**
@@ -16,7 +16,7 @@ export class LagReports {
   readonly #legacyMode: LegacyMode
   readonly #outbox: Outbox
   /** Per log: a version that a partner had before this peer did, and when that was noticed or last reported. */
-  readonly #leads = new WeakMap<Member, { readonly version: number; at: number }>()
+  readonly #missingVersions = new WeakMap<Member, { readonly version: number; at: number }>()
 
   constructor(memberList: MemberList, legacyMode: LegacyMode, outbox: Outbox) {
     this.#memberList = memberList
@@ -25,18 +25,19 @@ export class LagReports {
   }
 
   /** Called when a partner reports its version of a log. */
-  note({ id, max }: DigestEntry, now: number): void {
-    const owner = this.#memberList.isSmall ? undefined : this.#memberList.withId(id)
+  recordPartnerVersion({ id, max }: DigestEntry, now: number): void {
+    const owner = this.#memberList.isSmall ? undefined : this.#memberList.getById(id)
     if (owner === undefined || max <= owner.maxVersion) return
-    if ((this.#leads.get(owner)?.version ?? 0) <= owner.maxVersion) this.#leads.set(owner, { version: max, at: now })
+    if ((this.#missingVersions.get(owner)?.version ?? 0) <= owner.maxVersion)
+      this.#missingVersions.set(owner, { version: max, at: now })
   }
 
   /** Called when a broadcast of a member's log arrives. */
-  heard(owner: Member, now: number): void {
-    const lead = this.#memberList.isSmall ? undefined : this.#leads.get(owner)
-    if (lead === undefined || lead.version <= owner.maxVersion || now < lead.at + behindMs) return
-    lead.at = now
+  onBroadcast(owner: Member, now: number): void {
+    const missing = this.#memberList.isSmall ? undefined : this.#missingVersions.get(owner)
+    if (missing === undefined || missing.version <= owner.maxVersion || now < missing.at + lagThresholdMs) return
+    missing.at = now
     if (!owner.isLive || !this.#legacyMode.allowsPulls(owner)) return
-    this.#outbox.send('repair', owner, [writeOffer(this.#outbox.begin(Message.offer), 0, [owner], now)])
+    this.#outbox.send('repair', owner, [writeOffer(this.#outbox.startMessage(Message.offer), 0, [owner], now)])
   }
 }

@@ -2,10 +2,10 @@ import type { Member } from '../membership/member.js'
 import type { MemberList } from '../membership/member-list.js'
 import type { DigestEntry } from '../wire/digest.js'
 
-const leadsMax = 256
+const maxLeads = 256
 
 /** A partner has more of a live peer's log than this peer. */
-export interface Lead {
+export interface PartnerLead {
   readonly partner: string
   readonly owner: string
   /** The id of the log. */
@@ -15,9 +15,9 @@ export interface Lead {
 }
 
 /** Remembers one lead of each partner, so that the diagnosis can find a copy that stands still. */
-export class Leads {
+export class PartnerProgress {
   readonly #memberList: MemberList
-  readonly #byPartner = new Map<string, Lead>()
+  readonly #byPartner = new Map<string, PartnerLead>()
 
   constructor(memberList: MemberList) {
     this.#memberList = memberList
@@ -28,23 +28,25 @@ export class Leads {
   }
 
   /** A partner has reported how much it holds of a log. */
-  note({ name: partner }: Member, { id, max }: DigestEntry): void {
-    const owner = this.#memberList.withId(id)
+  record({ name: partner }: Member, { id, max }: DigestEntry): void {
+    const owner = this.#memberList.getById(id)
     // Only the owner is sure to hold all entries: other peers leave out those over their limits.
     if (owner === undefined || max <= owner.maxVersion || !owner.isLive || owner === this.#memberList.self) return
     const known = this.#byPartner.get(partner)
-    if (known === undefined ? this.#byPartner.size >= leadsMax : this.#stands(known)) return
+    if (known === undefined ? this.#byPartner.size >= maxLeads : this.#isUnresolved(known)) return
     this.#byPartner.set(partner, { partner, owner: owner.name, id, version: owner.maxVersion })
   }
 
   /** Returns the leads whose copies have not changed since, and forgets the others. */
-  standing(): Lead[] {
-    for (const [partner, lead] of this.#byPartner) if (!this.#stands(lead)) this.#byPartner.delete(partner)
+  getUnresolved(): PartnerLead[] {
+    for (const [partner, lead] of this.#byPartner) if (!this.#isUnresolved(lead)) this.#byPartner.delete(partner)
     return [...this.#byPartner.values()]
   }
 
-  #stands({ partner, id, version }: Lead): boolean {
-    const owner = this.#memberList.withId(id)
-    return owner?.isLive === true && owner.maxVersion === version && this.#memberList.named(partner)?.isLive === true
+  #isUnresolved({ partner, id, version }: PartnerLead): boolean {
+    const owner = this.#memberList.getById(id)
+    return (
+      owner?.isLive === true && owner.maxVersion === version && this.#memberList.getByName(partner)?.isLive === true
+    )
   }
 }

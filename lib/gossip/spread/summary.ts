@@ -21,18 +21,18 @@ export class Summary {
   #next = 0
 
   /** Called when a member's version or liveness has changed, or whether it is shared. */
-  touch(member: Member): void {
+  invalidate(member: Member): void {
     this.#stale.add(member)
     this.#isStale = true
   }
 
   /** The summary, 0 .. 2^48 - 1. `counts` decides which members are included. */
-  value(counts: (member: Member, now: number) => boolean, now = 0): number {
+  value(isIncluded: (member: Member, now: number) => boolean, now = 0): number {
     if (!this.#isStale) return this.#value
     for (const member of this.#stale) {
-      this.#count(member, member.summed, -1)
-      member.summed = counts(member, now) ? member.maxVersion * 2 + (member.isLive ? 1 : 0) : 0
-      this.#count(member, member.summed, 1)
+      this.#applyHash(member, member.summaryState, -1)
+      member.summaryState = isIncluded(member, now) ? member.maxVersion * 2 + (member.isLive ? 1 : 0) : 0
+      this.#applyHash(member, member.summaryState, 1)
     }
     this.#stale.clear()
     this.#isStale = false
@@ -42,29 +42,29 @@ export class Summary {
   }
 
   /** Whether this peer had this summary lately. */
-  passed(value: number): boolean {
+  wasRecent(value: number): boolean {
     return this.#history.includes(value)
   }
 
-  #count(member: Member, summed: number, sign: 1 | -1): void {
-    if (summed === 0) return
+  #applyHash(member: Member, summaryState: number, sign: 1 | -1): void {
+    if (summaryState === 0) return
     const { id } = member.identity
-    const low = mix32((id >>> 0) ^ mix32(summed >>> 0) ^ Math.floor(summed / 0x1_0000_0000))
+    const low = mix32((id >>> 0) ^ mix32(summaryState >>> 0) ^ Math.floor(summaryState / 0x1_0000_0000))
     const high = mix32(low ^ Math.floor(id / 0x1_0000_0000)) & 0xffff
     this.#low = (this.#low + sign * low) >>> 0
     this.#high = (this.#high + sign * high) & 0xffff
   }
 
   #remember(): void {
-    const { summariesMax } = thresholds
-    if (this.#value === this.#history[(this.#next + summariesMax - 1) % summariesMax]) return
-    if (this.#next < this.#history.length) crossings.summariesMax++
+    const { maxSummaries } = thresholds
+    if (this.#value === this.#history[(this.#next + maxSummaries - 1) % maxSummaries]) return
+    if (this.#next < this.#history.length) crossings.maxSummaries++
     this.#history[this.#next] = this.#value
-    this.#next = (this.#next + 1) % summariesMax
+    this.#next = (this.#next + 1) % maxSummaries
   }
 }
 
 /** The version of a member's log that the latest summary counts. */
-export function summedVersion({ summed }: Member): number {
-  return Math.floor(summed / 2)
+export function getSummarizedVersion({ summaryState }: Member): number {
+  return Math.floor(summaryState / 2)
 }

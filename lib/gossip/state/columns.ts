@@ -8,7 +8,7 @@ import { crossings, thresholds } from '../../common/pure/thresholds.js'
  * Each entry of a table takes dozens of reads and writes of cells. So `at` and `set` call nothing, which lets V8 inline
  * them, and each type of array has its own pair: shared methods would turn each integer into a float.
  */
-abstract class Pages<Cells extends Uint32Array | Float64Array> {
+abstract class PagedArray<Cells extends Uint32Array | Float64Array> {
   /** Small columns have pages too. Otherwise V8 would recompile all callers when a column gets its second page. */
   protected readonly pages: Cells[]
   protected readonly bits = thresholds.pageBits
@@ -29,10 +29,10 @@ abstract class Pages<Cells extends Uint32Array | Float64Array> {
     assert(index >= 0, 'the index of a cell is not negative')
     const { pages } = this
     while (pages.length <= pageOf(index)) pages.push(this.newPage(0))
-    const former = pages[pageOf(index)] as Cells
-    const page = this.newPage(Math.min(pageLength(), Math.max(index + 1, 2 * former.length)))
-    page.set(former)
-    page[placeOf(index)] = value
+    const oldPage = pages[pageOf(index)] as Cells
+    const page = this.newPage(Math.min(pageLength(), Math.max(index + 1, 2 * oldPage.length)))
+    page.set(oldPage)
+    page[offsetInPage(index)] = value
     pages[pageOf(index)] = page
     if (pageOf(index) > 0) crossings.pageBits++
   }
@@ -41,8 +41,8 @@ abstract class Pages<Cells extends Uint32Array | Float64Array> {
   truncate(length: number): void {
     const page = this.pages[pageOf(length)]
     this.pages.splice(pageOf(length) + 1)
-    if (page !== undefined && placeOf(length) < page.length)
-      this.pages[pageOf(length)] = page.slice(0, placeOf(length)) as Cells
+    if (page !== undefined && offsetInPage(length) < page.length)
+      this.pages[pageOf(length)] = page.slice(0, offsetInPage(length)) as Cells
   }
 
   /** Copies the cells of a row to another one. */
@@ -55,20 +55,20 @@ abstract class Pages<Cells extends Uint32Array | Float64Array> {
  * A column of integers from 0 to 2^32 - 1, without an end: it grows when a cell beyond its memory is set, and all other
  * cells are 0. A typed array would ignore such a write in silence.
  */
-export class Column extends Pages<Uint32Array> {
+export class Column extends PagedArray<Uint32Array> {
   at(index: number): number {
-    const number = index >>> this.bits
-    if (number >= this.pages.length) return 0
-    const page = this.pages[number] as Uint32Array
-    const place = index & this.mask
-    return place < page.length ? (page[place] as number) : 0
+    const pageIndex = index >>> this.bits
+    if (pageIndex >= this.pages.length) return 0
+    const page = this.pages[pageIndex] as Uint32Array
+    const offset = index & this.mask
+    return offset < page.length ? (page[offset] as number) : 0
   }
 
   set(index: number, value: number): void {
-    const number = index >>> this.bits
-    const page = number < this.pages.length ? (this.pages[number] as Uint32Array) : undefined
-    const place = index & this.mask
-    if (index >= 0 && page !== undefined && place < page.length) page[place] = value
+    const pageIndex = index >>> this.bits
+    const page = pageIndex < this.pages.length ? (this.pages[pageIndex] as Uint32Array) : undefined
+    const offset = index & this.mask
+    if (index >= 0 && page !== undefined && offset < page.length) page[offset] = value
     else this.grow(index, value)
   }
 
@@ -78,8 +78,8 @@ export class Column extends Pages<Uint32Array> {
       const page = this.pages[first >>> this.bits]
       if (page === undefined) break
       const last = Math.min(end - first, page.length)
-      for (let place = Math.max(0, start - first); place < last; place++)
-        if (page[place] === value) return first + place
+      for (let offset = Math.max(0, start - first); offset < last; offset++)
+        if (page[offset] === value) return first + offset
     }
     return -1
   }
@@ -94,20 +94,20 @@ export class Column extends Pages<Uint32Array> {
 }
 
 /** A {@link Column} of any numbers. */
-export class FloatColumn extends Pages<Float64Array> {
+export class FloatColumn extends PagedArray<Float64Array> {
   at(index: number): number {
-    const number = index >>> this.bits
-    if (number >= this.pages.length) return 0
-    const page = this.pages[number] as Float64Array
-    const place = index & this.mask
-    return place < page.length ? (page[place] as number) : 0
+    const pageIndex = index >>> this.bits
+    if (pageIndex >= this.pages.length) return 0
+    const page = this.pages[pageIndex] as Float64Array
+    const offset = index & this.mask
+    return offset < page.length ? (page[offset] as number) : 0
   }
 
   set(index: number, value: number): void {
-    const number = index >>> this.bits
-    const page = number < this.pages.length ? (this.pages[number] as Float64Array) : undefined
-    const place = index & this.mask
-    if (index >= 0 && page !== undefined && place < page.length) page[place] = value
+    const pageIndex = index >>> this.bits
+    const page = pageIndex < this.pages.length ? (this.pages[pageIndex] as Float64Array) : undefined
+    const offset = index & this.mask
+    if (index >= 0 && page !== undefined && offset < page.length) page[offset] = value
     else this.grow(index, value)
   }
 
@@ -127,6 +127,6 @@ export function pageOf(index: number): number {
 }
 
 /** The place of a cell within its page. */
-export function placeOf(index: number): number {
+export function offsetInPage(index: number): number {
   return index & ((1 << thresholds.pageBits) - 1)
 }

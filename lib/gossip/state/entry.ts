@@ -19,7 +19,7 @@ export const Kind = {
 export type Kind = (typeof Kind)[keyof typeof Kind]
 
 /** The highest kind that this release knows. Entries of newer kinds are stored under a {@link reservedKey}. */
-export const kindMax = Kind.leave
+export const maxKind = Kind.leave
 
 /** Added to the kind on the wire if the entry has a TTL. */
 export const timedFlag = 0x80
@@ -32,14 +32,14 @@ export const omittedSet = 0x7d
 export const omittedEvent = 0x7e
 
 /** Decodes the kind from the first byte of a record. */
-export function kindOfHead(head: number): number {
+export function decodeKind(head: number): number {
   const kind = head & ~timedFlag
   return kind === omittedSet ? Kind.set : kind === omittedEvent ? Kind.event : kind
 }
 
 const reservedPrefix = '\0\u0001'
 /** Length of the prefix that {@link reservedKey} adds. */
-export const reservedLength = reservedPrefix.length + 1
+export const reservedPrefixLength = reservedPrefix.length + 1
 
 /**
  * Returns the key under which an entry of a newer kind is stored, so that peers that don't know the kind can store,
@@ -62,7 +62,7 @@ export function isForNewcomers(version: number, sequence: number): boolean {
  * Whether a key belongs to a shared table, that is, starts with a NUL and a capital letter. A log keeps such a record
  * only until it has propagated; see `lib/gossip/tables/retention.ts`.
  */
-export function isShared(key: string): boolean {
+export function isTableKey(key: string): boolean {
   // The length check comes first: after one read past the end of a key, V8 would use a slow `charCodeAt` here.
   if (key.length < 2 || key.charCodeAt(0) !== 0) return false
   const letter = key.charCodeAt(1)
@@ -74,7 +74,7 @@ export function isShared(key: string): boolean {
  * unlike keys that contain user data: escaped per-peer keys, shared tables and presence.
  */
 export function isInternalKey(key: string): boolean {
-  return key === '' || (key.charCodeAt(0) === 0 && !isShared(key) && key[1] !== '\0' && key[1] !== 'p')
+  return key === '' || (key.charCodeAt(0) === 0 && !isTableKey(key) && key[1] !== '\0' && key[1] !== 'p')
 }
 
 export function isPresence(key: string): boolean {
@@ -98,7 +98,7 @@ export class Entry {
   version: number
   kind: Kind
   /** Whether the entry was replaced before it was signed. */
-  gone = false
+  isSuperseded = false
   /** The sequence number among the owner's events, or 0 if this isn't an event. */
   sequence = 0
   /** Location of the encoded value; see `value-heap.ts`. */

@@ -1,23 +1,23 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { copyBytes } from '../wire/bytes.js'
-import { assert, changed } from '../../common/pure/checks.js'
+import { assert, checkAfterChange } from '../../common/pure/checks.js'
 import { Column, FloatColumn } from './columns.js'
 import { entryOverheadBytes } from '../config.js'
 import { Entry, type Kind, type ValueChunk } from './entry.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
-import { newChunk } from './value-heap.js'
+import { createChunk } from './value-heap.js'
 
 /** Columns of {@link EventBlock.numbers} and {@link EventBlock.places}, and how many there are of each. */
 const column = { version: 0, deadline: 1, sequence: 2, kind: 0, offset: 1, length: 2 } as const
 const columns = 3
 /** The kind of a dropped event. */
-const dropped = 0xff
+const droppedKind = 0xff
 
-const blockBytesMin = 128
+const minBlockBytes = 128
 /** A block is copied if its events count for less than this part of its memory, so that `maxEventBytes` bounds that. */
-const sparseShare = 3 / 4
+const minBlockUtilization = 3 / 4
 /** A block is also copied if less than this share of its events is in force. */
-const inForceShare = 1 / 4
+const minLiveFraction = 1 / 4
 
 /** Consecutive events. */
 interface EventBlock {
@@ -25,11 +25,11 @@ interface EventBlock {
   /** Version, deadline and sequence number of each event. */
   readonly numbers: FloatColumn
   /** Kind of each event, and where its value is. */
-  readonly places: Column
+  readonly locations: Column
   /** The values. `live` is the size of the values in force. */
   chunk: ValueChunk
   /** Whether the memory of the values is a received message. */
-  readonly isMessage: boolean
+  readonly usesMessageBuffer: boolean
   /** Index of the first event that may be in force. */
   head: number
   /** Number of events in force. */
@@ -61,11 +61,11 @@ export class EventLog {
   /** Appends an event. Copies its value, and points the entry to the copy. */
   append(entry: Entry, value: BorrowedBytes, start: number, end: number): void {
     this.#copy(entry, value, start, end)
-    changed(this)
+    checkAfterChange(this)
   }
 
   #copy(entry: Entry, value: BorrowedBytes, start: number, end: number): void {
-    const block = this.#blockFor(end - start)
+    const block = this.#getWritableBlock(end - start)
     const offset = block.chunk.used
     copyBytes(value, start, end, block.chunk.bytes, offset)
     block.chunk.used += end - start
@@ -74,20 +74,20 @@ export class EventLog {
 
   /** Like `append`, for a value in a received message. The log can keep the memory of the message instead of a copy. */
   appendReceived(entry: Entry, message: Uint8Array, start: number, end: number): void {
-    if (message.length < thresholds.sharedBytesMin || this.#signed) return this.append(entry, message, start, end)
+    if (message.length < thresholds.minSharedBytes || this.#signed) return this.append(entry, message, start, end)
     let block = this.#blocks[this.#blocks.length - 1]
     if (block?.chunk.bytes !== message) {
-      crossings.sharedBytesMin++
-      block = this.#begin(message, 'message')
+      crossings.minSharedBytes++
+      block = this.#startBlock(message, 'message')
     }
     this.#add(block, entry, start, end - start)
-    changed(this)
+    checkAfterChange(this)
   }
 
   /** All events of a message were appended. If they are a small part of it, they move to the block before it. */
   endMessage(): void {
     const block = this.#blocks[this.#blocks.length - 1]
-    if (block?.isMessage !== true || !isSparse(block)) return
+    if (block?.usesMessageBuffer !== true || !isSparse(block)) return
     this.#blocks.pop()
     for (let i = block.head; i < block.keys.length; i++) {
       const entry = entryAt(block, i)
@@ -97,12 +97,12 @@ export class EventLog {
       this.#valueBytes -= length
       this.#copy(entry, block.chunk.bytes, offset, offset + length)
     }
-    changed(this)
+    checkAfterChange(this)
   }
 
   /** Drops the oldest events up to `version`, until all count at most `bytesMax` or only the newest is left. */
-  dropOldest(bytesMax: number, version = Infinity): void {
-    while (this.bytes > bytesMax) {
+  dropOldest(maxBytes: number, version = Infinity): void {
+    while (this.bytes > maxBytes) {
       const block = this.#blocks[0] as EventBlock
       if (block.count === 1 && this.#blocks.length === 1) return
       if (block.numbers.at(block.head * columns + column.version) > version) return
@@ -119,11 +119,11 @@ export class EventLog {
       if (block.dueAt <= now) {
         this.#expireIn(block, now)
         if (block.count === 0) this.#blocks.splice(i, 1)
-        else if (i < this.#blocks.length - 1) this.#tidy(i)
+        else if (i < this.#blocks.length - 1) this.#compactIfSparse(i)
       }
       if (block.count > 0) next = Math.min(next, block.dueAt)
     }
-    changed(this)
+    checkAfterChange(this)
     return next
   }
 
@@ -132,12 +132,12 @@ export class EventLog {
     const { block, index } = this.#find(version - 1)
     const at = index * columns
     if (block === undefined || block.numbers.at(at + column.version) !== version) return
-    if (block.places.at(at + column.kind) === dropped) return
-    const growth = value.length - block.places.at(at + column.length)
+    if (block.locations.at(at + column.kind) === droppedKind) return
+    const growth = value.length - block.locations.at(at + column.length)
     reserve(block, value.length)
     const { chunk } = block
-    block.places.set(at + column.offset, chunk.used)
-    block.places.set(at + column.length, value.length)
+    block.locations.set(at + column.offset, chunk.used)
+    block.locations.set(at + column.length, value.length)
     chunk.bytes.set(value, chunk.used)
     chunk.used += value.length
     chunk.live += growth
@@ -162,12 +162,12 @@ export class EventLog {
   }
 
   /** All entries of the kinds from `least` to `most`. */
-  ofKinds(least: Kind, most: Kind): Entry[] {
+  ofKinds(minKind: Kind, maxKind: Kind): Entry[] {
     const found: Entry[] = []
     for (const block of this.#blocks) {
       for (let i = block.head; i < block.keys.length; i++) {
-        const kind = block.places.at(i * columns + column.kind)
-        if (kind >= least && kind <= most) found.push(entryAt(block, i) as Entry)
+        const kind = block.locations.at(i * columns + column.kind)
+        if (kind >= minKind && kind <= maxKind) found.push(entryAt(block, i) as Entry)
       }
     }
     return found
@@ -177,15 +177,15 @@ export class EventLog {
   check(): number {
     const total = { events: 0, bytes: 0, valueBytes: 0 }
     let previous = 0
-    for (const { keys, numbers, places, chunk, head, count, dueAt } of this.#blocks) {
+    for (const { keys, numbers, locations, chunk, head, count, dueAt } of this.#blocks) {
       let found = 0
       let live = 0
       for (let i = 0, at = 0; i < keys.length; i++, at += columns) {
         assert(numbers.at(at + column.version) > previous, 'the versions of events rise')
         previous = numbers.at(at + column.version)
-        if (places.at(at + column.kind) === dropped) continue
-        const length = places.at(at + column.length)
-        assert(places.at(at + column.offset) + length <= chunk.bytes.length, 'an event lies within its block')
+        if (locations.at(at + column.kind) === droppedKind) continue
+        const length = locations.at(at + column.length)
+        assert(locations.at(at + column.offset) + length <= chunk.bytes.length, 'an event lies within its block')
         assert(i >= head && numbers.at(at + column.deadline) >= dueAt, 'a block knows its first and its next event')
         found++
         live += length
@@ -203,46 +203,55 @@ export class EventLog {
     append(block, entry, offset, length)
     this.#valueBytes += length
     this.bytes += entryOverheadBytes + entry.key.length + length
-    point(entry, block.chunk, offset, length)
+    pointToValue(entry, block.chunk, offset, length)
   }
 
   /** The newest block, with room for a value, or a new one. */
-  #blockFor(length: number): EventBlock {
+  #getWritableBlock(length: number): EventBlock {
     const block = this.#blocks[this.#blocks.length - 1]
-    const { blockEventsMax, blockBytesMax } = thresholds
-    if (block !== undefined && !block.isMessage) {
-      if (block.keys.length >= blockEventsMax) crossings.blockEventsMax++
-      else if (block.chunk.used + length > blockBytesMax) crossings.blockBytesMax++
+    const { maxBlockEvents, maxBlockBytes } = thresholds
+    if (block !== undefined && !block.usesMessageBuffer) {
+      if (block.keys.length >= maxBlockEvents) crossings.maxBlockEvents++
+      else if (block.chunk.used + length > maxBlockBytes) crossings.maxBlockBytes++
       else {
         reserve(block, length)
         return block
       }
     }
-    const size = Math.min(blockBytesMax, Math.max(blockBytesMin, this.#valueBytes))
-    return this.#begin(new Uint8Array(Math.max(length, size)), 'own')
+    const size = Math.min(maxBlockBytes, Math.max(minBlockBytes, this.#valueBytes))
+    return this.#startBlock(new Uint8Array(Math.max(length, size)), 'own')
   }
 
-  #begin(bytes: Uint8Array, memory: 'message' | 'own'): EventBlock {
+  #startBlock(bytes: Uint8Array, memory: 'message' | 'own'): EventBlock {
     // Blocks of one log mostly have as many events.
     const count = this.#blocks[this.#blocks.length - 1]?.keys.length ?? 1
     const block = this.#newBlock(bytes, memory, count)
     // The previous block was not checked while it was the newest.
-    if (this.#blocks.push(block) > 1) this.#tidy(this.#blocks.length - 2)
+    if (this.#blocks.push(block) > 1) this.#compactIfSparse(this.#blocks.length - 2)
     return block
   }
 
-  #newBlock(bytes: Uint8Array, memory: 'message' | 'own', room: number): EventBlock {
-    const chunk = newChunk(bytes, this.#signed)
-    const numbers = new FloatColumn(room * columns)
-    const places = new Column(room * columns)
-    return { keys: [], numbers, places, chunk, isMessage: memory === 'message', head: 0, count: 0, dueAt: Infinity }
+  #newBlock(bytes: Uint8Array, memory: 'message' | 'own', capacity: number): EventBlock {
+    const chunk = createChunk(bytes, this.#signed)
+    const numbers = new FloatColumn(capacity * columns)
+    const locations = new Column(capacity * columns)
+    return {
+      keys: [],
+      numbers,
+      locations,
+      chunk,
+      usesMessageBuffer: memory === 'message',
+      head: 0,
+      count: 0,
+      dueAt: Infinity,
+    }
   }
 
   #expireIn(block: EventBlock, now: number): void {
-    const { numbers, places, keys } = block
+    const { numbers, locations, keys } = block
     let dueAt = Infinity
     for (let i = block.head; i < keys.length; i++) {
-      if (places.at(i * columns + column.kind) === dropped) continue
+      if (locations.at(i * columns + column.kind) === droppedKind) continue
       const deadline = numbers.at(i * columns + column.deadline)
       if (deadline <= now) this.#drop(block, i)
       else if (deadline < dueAt) dueAt = deadline
@@ -251,21 +260,21 @@ export class EventLog {
   }
 
   #drop(block: EventBlock, index: number): void {
-    const { places, keys, chunk } = block
-    const length = places.at(index * columns + column.length)
-    places.set(index * columns + column.kind, dropped)
+    const { locations, keys, chunk } = block
+    const length = locations.at(index * columns + column.length)
+    locations.set(index * columns + column.kind, droppedKind)
     this.bytes -= entryOverheadBytes + (keys[index] as string).length + length
     this.#valueBytes -= length
     chunk.live -= length
     block.count--
-    while (block.head < keys.length && places.at(block.head * columns + column.kind) === dropped) block.head++
+    while (block.head < keys.length && locations.at(block.head * columns + column.kind) === droppedKind) block.head++
   }
 
   /** Copies the events in force to memory of their size, if they are a small part of their block. */
-  #tidy(at: number): void {
+  #compactIfSparse(at: number): void {
     const block = this.#blocks[at] as EventBlock
     const { chunk, keys } = block
-    if (!isSparse(block) && block.count >= keys.length * inForceShare) return
+    if (!isSparse(block) && block.count >= keys.length * minLiveFraction) return
     const copy = this.#newBlock(new Uint8Array(chunk.live), 'own', block.count)
     for (let i = block.head; i < keys.length; i++) {
       const entry = entryAt(block, i)
@@ -300,19 +309,19 @@ export class EventLog {
 /** Whether a block takes much more memory than its events count for. */
 function isSparse({ chunk, count }: EventBlock): boolean {
   const counted = chunk.live + count * entryOverheadBytes
-  return counted < chunk.buffer.byteLength * sparseShare && chunk.bytes.length > blockBytesMin
+  return counted < chunk.buffer.byteLength * minBlockUtilization && chunk.bytes.length > minBlockBytes
 }
 
 /** Appends an event whose value is in the memory of the block. */
 function append(block: EventBlock, entry: Entry, offset: number, length: number): void {
   const at = block.keys.push(entry.key) * columns - columns
-  const { numbers, places } = block
+  const { numbers, locations } = block
   numbers.set(at + column.version, entry.version)
-  places.set(at + column.kind, entry.kind)
+  locations.set(at + column.kind, entry.kind)
   numbers.set(at + column.deadline, entry.deadline)
   numbers.set(at + column.sequence, entry.sequence)
-  places.set(at + column.offset, offset)
-  places.set(at + column.length, length)
+  locations.set(at + column.offset, offset)
+  locations.set(at + column.length, length)
   block.chunk.live += length
   block.count++
   if (entry.deadline < block.dueAt) block.dueAt = entry.deadline
@@ -325,23 +334,23 @@ function reserve(block: EventBlock, length: number): void {
   if (needed <= chunk.bytes.length) return
   const bytes = new Uint8Array(Math.max(needed, chunk.bytes.length * 2))
   bytes.set(chunk.bytes.subarray(0, chunk.used))
-  block.chunk = Object.assign(newChunk(bytes, chunk.signed), { used: chunk.used, live: chunk.live })
+  block.chunk = Object.assign(createChunk(bytes, chunk.signed), { used: chunk.used, live: chunk.live })
 }
 
 /** An event as an entry; undefined if it was dropped. */
 function entryAt(block: EventBlock, index: number): Entry | undefined {
-  const { numbers, places, keys, chunk } = block
+  const { numbers, locations, keys, chunk } = block
   const at = index * columns
-  const kind = places.at(at + column.kind)
-  if (kind === dropped) return undefined
+  const kind = locations.at(at + column.kind)
+  if (kind === droppedKind) return undefined
   const version = numbers.at(at + column.version)
   const entry = new Entry(kind as Kind, keys[index] as string, version, numbers.at(at + column.deadline))
   entry.sequence = numbers.at(at + column.sequence)
-  point(entry, chunk, places.at(at + column.offset), places.at(at + column.length))
+  pointToValue(entry, chunk, locations.at(at + column.offset), locations.at(at + column.length))
   return entry
 }
 
-function point(entry: Entry, chunk: ValueChunk, offset: number, length: number): void {
+function pointToValue(entry: Entry, chunk: ValueChunk, offset: number, length: number): void {
   entry.chunk = length === 0 ? undefined : chunk
   entry.offset = offset
   entry.length = length

@@ -1,4 +1,4 @@
-import { changed } from '../../common/pure/checks.js'
+import { checkAfterChange } from '../../common/pure/checks.js'
 import { chargedSteps, Slices } from '../../common/pure/slices.js'
 import { thresholds } from '../../common/pure/thresholds.js'
 import { type Bucketed, TimeBuckets } from '../../common/pure/time-buckets.js'
@@ -45,14 +45,14 @@ export class Expiry {
   add(owner: TimerOwner, deadline: number, row = 0): Timer {
     const timer = new LinkedTimer(owner, deadline, row)
     this.#timers.add(timer, deadline)
-    changed(this)
+    checkAfterChange(this)
     return timer
   }
 
   /** Does nothing with a timer that was due or cancelled. */
   cancel(timer: Timer): void {
     this.#timers.remove(timer as LinkedTimer)
-    changed(this)
+    checkAfterChange(this)
   }
 
   /** When the next bucket is due, or Infinity. */
@@ -62,9 +62,9 @@ export class Expiry {
 
   /** Passes the timers that are due to their owners, at most a slice. {@link Expiry.nextDue} shows if some are left. */
   run(now: number): void {
-    const stepsMax = thresholds.sliceSteps + (this.#extraSteps ?? 0)
+    const maxSteps = thresholds.sliceSteps + (this.#extraSteps ?? 0)
     const before = chargedSteps()
-    for (let steps = 0; steps + chargedSteps() - before < stepsMax && this.nextDue <= now; steps++) {
+    for (let steps = 0; steps + chargedSteps() - before < maxSteps && this.nextDue <= now; steps++) {
       const timer = this.#timers.first as LinkedTimer
       this.cancel(timer)
       timer.owner.expire(timer, now)
@@ -73,9 +73,9 @@ export class Expiry {
   }
 
   /** See `Slices.enlarge`. It applies to the timers too. */
-  enlarge(steps: number): void {
+  addStepBudget(steps: number): void {
     if (this.#extraSteps !== undefined) this.#extraSteps += steps
-    this.slices.enlarge(steps)
+    this.slices.extendNextSlice(steps)
   }
 
   /** See `CheckedTable`. */

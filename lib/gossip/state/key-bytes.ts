@@ -1,5 +1,5 @@
 import { copyBytes, noBytes } from '../wire/bytes.js'
-import { pageLength, pageOf, placeOf } from './columns.js'
+import { pageLength, pageOf, offsetInPage } from './columns.js'
 
 /**
  * The bytes of the keys of an index, in pages like a `Column`. A key lies whole in the page in which it starts, from
@@ -10,18 +10,18 @@ export class KeyBytes {
 
   /** The page of the key that starts here. */
   page(start: number): Uint8Array {
-    const number = pageOf(start)
-    return (number < this.#pages.length ? this.#pages[number] : undefined) ?? noBytes
+    const pageIndex = pageOf(start)
+    return (pageIndex < this.#pages.length ? this.#pages[pageIndex] : undefined) ?? noBytes
   }
 
   /** The same, with room for a key of this length. */
-  room(start: number, length: number): Uint8Array {
+  reserve(start: number, length: number): Uint8Array {
     const page = this.page(start)
-    return placeOf(start) + length <= page.length ? page : this.#grow(page, start, length)
+    return offsetInPage(start) + length <= page.length ? page : this.#grow(page, start, length)
   }
 
   #grow(page: Uint8Array, start: number, length: number): Uint8Array {
-    const end = placeOf(start) + length
+    const end = offsetInPage(start) + length
     const full = pageLength()
     // A little more than a page spares most pages a copy for their last key.
     const larger = new Uint8Array(2 * (start + length) < full ? 2 * end : Math.max(full + (full >>> 8), 2 * end - full))
@@ -31,13 +31,13 @@ export class KeyBytes {
 
   /** Moves a key to an earlier start. */
   move(from: number, to: number, length: number): void {
-    const target = this.room(to, length)
-    copyBytes(this.page(from), placeOf(from), placeOf(from) + length, target, placeOf(to))
+    const target = this.reserve(to, length)
+    copyBytes(this.page(from), offsetInPage(from), offsetInPage(from) + length, target, offsetInPage(to))
   }
 
   /** Frees the memory behind the last key, which ends at `end`. */
   truncate(end: number): void {
     this.#pages.splice(pageOf(end) + 1)
-    this.#pages[pageOf(end)] = this.page(end).slice(0, placeOf(end))
+    this.#pages[pageOf(end)] = this.page(end).slice(0, offsetInPage(end))
   }
 }

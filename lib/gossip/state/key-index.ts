@@ -2,26 +2,26 @@ import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { decodeText, writeText, type Writer } from '../wire/bytes.js'
 import { assert } from '../../common/pure/checks.js'
 import { chargeKey, endsStep, type Slices, type Steps } from '../../common/pure/slices.js'
-import { Column, placeOf } from './columns.js'
-import { keyBytesMax } from '../config.js'
+import { Column, offsetInPage } from './columns.js'
+import { maxWireKeyBytes } from '../config.js'
 import type { Entry } from './entry.js'
 import { KeyBytes } from './key-bytes.js'
-import { Numbering, rowsOf, type NumberedRows, type RowNumbers } from './numbering.js'
+import { RowRemap, iterateRows, type NumberedRows, type RowMapping } from './numbering.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
-const slotsMin = 16
+const minSlots = 16
 /** About the memory of a row without its key, here and in the owner's columns. */
-const rowBytes = 32
+const rowOverheadBytes = 32
 /** Stands in for the hash of a deleted row. No key has this hash. */
-const deleted = 0
+const deletedHash = 0
 
 /** Writing so many adjacent slots costs less than rehashing one row. */
 const slotsPerRow = 16
 
 /** With this share of deleted memory a compaction cannot wait for slices: a turn can delete without end. */
-const urgentShare = 15 / 16
+const urgentWasteRatio = 15 / 16
 /** Each deletion then takes so many of its steps. */
-const urgentSteps = 4
+const urgentStepsPerDelete = 4
 
 /** Has columns by the rows of an index, and follows its compactions. */
 export interface RowOwner {
@@ -55,13 +55,13 @@ export class KeyIndex implements NumberedRows {
    * A row plus 1, or 0 if the slot is free. About half are in use at most. The bits that no row needs come from the
    * hash, so that most mismatches are found without reading the row.
    */
-  #slots = new Uint32Array(slotsMin)
+  #slots = new Uint32Array(minSlots)
   /**
    * The slots that a rehash fills, how many of them it has prepared, and the row that it has reached. Searches use the
    * old slots until the rehash ends.
    */
   #rehash: { readonly slots: Uint32Array<ArrayBuffer>; prepared: number; reached: number } | undefined
-  #numbering = new Numbering()
+  #remap = new RowRemap()
   /** The compaction that runs, or waits in the slices. */
   #compaction: Steps | undefined
   // Caches the latest lookup, because most callers read a key and then change it.
@@ -85,7 +85,7 @@ export class KeyIndex implements NumberedRows {
 
   #lookUp(key: string): number {
     // Longer keys are never stored, so a lookup of one must not enlarge the memory.
-    if (key.length > keyBytesMax) return -1
+    if (key.length > maxWireKeyBytes) return -1
     this.#encode(key)
     return (this.#keyRow = this.#probeLatest())
   }
@@ -111,25 +111,26 @@ export class KeyIndex implements NumberedRows {
   /** Writes a key behind the others, and computes its hash. */
   #encode(key: string): void {
     const start = this.#cells.at(2 * this.#rowCount)
-    const bytes = this.#bytes.room(start, 3 * key.length)
-    const place = placeOf(start)
-    let end = place
+    const bytes = this.#bytes.reserve(start, 3 * key.length)
+    const offset = offsetInPage(start)
+    let end = offset
     let hash = this.#seed
     let i = 0
     for (; i < key.length; i++) {
       const code = key.charCodeAt(i)
       if (code >= 0x80) break
       bytes[end++] = code
-      hash = mixed(hash, code)
+      hash = mixByte(hash, code)
     }
     if (i < key.length) {
-      for (const last = writeText(key.slice(i), bytes, end); end < last; end++) hash = mixed(hash, bytes[end] as number)
+      for (const last = writeText(key.slice(i), bytes, end); end < last; end++)
+        hash = mixByte(hash, bytes[end] as number)
     }
-    chargeKey(end - place)
+    chargeKey(end - offset)
     this.#key = key
     this.#keyStart = start
-    this.#keyEnd = start + end - place
-    this.#keyHash = finished(hash)
+    this.#keyEnd = start + end - offset
+    this.#keyHash = finalizeHash(hash)
   }
 
   #hasKey(row: number, start: number, end: number): boolean {
@@ -137,9 +138,9 @@ export class KeyIndex implements NumberedRows {
     if (this.#cells.at(2 * row + 2) - ownStart !== end - start) return false
     const own = this.#bytes.page(ownStart)
     const bytes = this.#bytes.page(start)
-    const ownPlace = placeOf(ownStart)
-    const place = placeOf(start)
-    for (let i = 0; i < end - start; i++) if (bytes[place + i] !== own[ownPlace + i]) return false
+    const storedOffset = offsetInPage(ownStart)
+    const offset = offsetInPage(start)
+    for (let i = 0; i < end - start; i++) if (bytes[offset + i] !== own[storedOffset + i]) return false
     return true
   }
 
@@ -147,7 +148,8 @@ export class KeyIndex implements NumberedRows {
   add(key: string): number {
     const found = this.find(key)
     if (found >= 0) return found
-    if (key.length > keyBytesMax) throw new RangeError(`key must have at most ${keyBytesMax} bytes, got ${key.length}`)
+    if (key.length > maxWireKeyBytes)
+      throw new RangeError(`key must have at most ${maxWireKeyBytes} bytes, got ${key.length}`)
     return (this.#keyRow = this.#append())
   }
 
@@ -158,19 +160,19 @@ export class KeyIndex implements NumberedRows {
   }
 
   #findBytes(source: BorrowedBytes, start: number, end: number): number {
-    const behind = this.#cells.at(2 * this.#rowCount)
-    const bytes = this.#bytes.room(behind, end - start)
-    let at = placeOf(behind)
+    const keyStart = this.#cells.at(2 * this.#rowCount)
+    const bytes = this.#bytes.reserve(keyStart, end - start)
+    let at = offsetInPage(keyStart)
     let hash = this.#seed
     for (let i = start; i < end; i++) {
       const byte = source[i] as number
       bytes[at++] = byte
-      hash = mixed(hash, byte)
+      hash = mixByte(hash, byte)
     }
     this.#key = undefined
-    this.#keyStart = behind
-    this.#keyEnd = behind + end - start
-    this.#keyHash = finished(hash)
+    this.#keyStart = keyStart
+    this.#keyEnd = keyStart + end - start
+    this.#keyHash = finalizeHash(hash)
     return this.#probeLatest()
   }
 
@@ -179,10 +181,10 @@ export class KeyIndex implements NumberedRows {
     const row = this.#rowCount++
     this.#cells.set(2 * row + 1, this.#keyHash)
     this.#cells.set(2 * row + 2, this.#keyEnd)
-    assert(this.#liesInItsPage(this.#keyStart, this.#keyEnd), 'a key lies within the memory of its index')
+    assert(this.#fitsInPage(this.#keyStart, this.#keyEnd), 'a key lies within the memory of its index')
     this.size++
-    this.#link(row, this.#keyHash)
-    if (this.#rehash === undefined && 2 * this.#rowCount > this.#slots.length) this.#beginRehash()
+    this.#insertSlot(row, this.#keyHash)
+    if (this.#rehash === undefined && 2 * this.#rowCount > this.#slots.length) this.#startRehash()
     if (this.#rehash !== undefined) this.#continueRehash()
     return row
   }
@@ -194,22 +196,23 @@ export class KeyIndex implements NumberedRows {
   delete(row: number): void {
     assert(this.has(row), 'a row is deleted once')
     const cells = this.#cells
-    cells.set(2 * row + 1, deleted)
+    cells.set(2 * row + 1, deletedHash)
     this.#key = undefined
     this.size--
-    this.#deletedBytes += rowBytes + cells.at(2 * row + 2) - cells.at(2 * row)
-    if (this.#compaction === undefined && this.#isWasteful(1 / 2))
+    this.#deletedBytes += rowOverheadBytes + cells.at(2 * row + 2) - cells.at(2 * row)
+    if (this.#compaction === undefined && this.#exceedsWasteRatio(1 / 2))
       this.#slices.add((this.#compaction = this.#compact()))
-    if (this.#isWasteful(urgentShare)) for (let i = 0; i < urgentSteps; i++) this.#compaction?.next()
+    if (this.#exceedsWasteRatio(urgentWasteRatio))
+      for (let i = 0; i < urgentStepsPerDelete; i++) this.#compaction?.next()
   }
 
-  #isWasteful(share: number): boolean {
-    return this.#deletedBytes > Math.max(thresholds.deletedBytesMin, share * this.#bytesBelow(this.#rowCount))
+  #exceedsWasteRatio(ratio: number): boolean {
+    return this.#deletedBytes > Math.max(thresholds.minDeletedBytes, ratio * this.#bytesBelow(this.#rowCount))
   }
 
   /** Memory of the first rows with their keys. */
   #bytesBelow(row: number): number {
-    return rowBytes * row + this.#cells.at(2 * row)
+    return rowOverheadBytes * row + this.#cells.at(2 * row)
   }
 
   /** Number of rows, deleted ones included. */
@@ -219,24 +222,24 @@ export class KeyIndex implements NumberedRows {
 
   /** Whether a row has a key. */
   has(row: number): boolean {
-    return row < this.#rowCount && this.#cells.at(2 * row + 1) !== deleted
+    return row < this.#rowCount && this.#cells.at(2 * row + 1) !== deletedHash
   }
 
   keyAt(row: number): string {
     const start = this.#cells.at(2 * row)
     const length = this.#cells.at(2 * row + 2) - start
-    const place = placeOf(start)
+    const offset = offsetInPage(start)
     chargeKey(length)
-    return decodeText(this.#bytes.page(start), place, place + length)
+    return decodeText(this.#bytes.page(start), offset, offset + length)
   }
 
   /** Points an entry to the key of a row. */
-  point(entry: Entry, row: number): void {
+  pointToKey(entry: Entry, row: number): void {
     const start = this.#cells.at(2 * row)
     const length = this.#cells.at(2 * row + 2) - start
     chargeKey(length)
     entry.keyPage = this.#bytes.page(start)
-    entry.keyStart = placeOf(start)
+    entry.keyStart = offsetInPage(start)
     entry.keyEnd = entry.keyStart + length
   }
 
@@ -247,21 +250,21 @@ export class KeyIndex implements NumberedRows {
   /** Writes a key as a text. */
   writeKey(row: number, writer: Writer): void {
     const start = this.#cells.at(2 * row)
-    writer.bytes(this.#bytes.page(start), placeOf(start), placeOf(start) + this.keyBytesAt(row))
+    writer.bytes(this.#bytes.page(start), offsetInPage(start), offsetInPage(start) + this.keyBytesAt(row))
   }
 
-  #liesInItsPage(start: number, end: number): boolean {
+  #fitsInPage(start: number, end: number): boolean {
     const length = end - start
-    return length === 0 || (length > 0 && placeOf(start) + length <= this.#bytes.page(start).length)
+    return length === 0 || (length > 0 && offsetInPage(start) + length <= this.#bytes.page(start).length)
   }
 
   /** All rows in order; see {@link rowsOf}. */
-  rows(options?: { withLater: boolean }): IterableIterator<number> {
-    return rowsOf({ index: this }, options)
+  rows(options?: { includeAdded: boolean }): IterableIterator<number> {
+    return iterateRows({ index: this }, options)
   }
 
-  get numbering(): RowNumbers {
-    return this.#numbering
+  get remap(): RowMapping {
+    return this.#remap
   }
 
   get firstRow(): number {
@@ -273,11 +276,11 @@ export class KeyIndex implements NumberedRows {
   }
 
   /** Ends the index. Its iterations go on in another one, which has got all its keys in their order. */
-  continueIn(next: RowNumbers): void {
+  redirectIterators(next: RowMapping): void {
     assert(!this.isCompacting, 'an index ends between its compactions')
-    const numbering = this.#numbering
-    for (; numbering.reached < this.#rowCount; numbering.reached++) if (this.has(numbering.reached)) numbering.keep()
-    numbering.next = next
+    const remap = this.#remap
+    for (; remap.reached < this.#rowCount; remap.reached++) if (this.has(remap.reached)) remap.keep()
+    remap.next = next
   }
 
   /** Whether a row has a key that begins with a text of ASCII characters. Decodes nothing. */
@@ -287,31 +290,31 @@ export class KeyIndex implements NumberedRows {
     const start = this.#cells.at(2 * row)
     const bytes = this.#bytes.page(start)
     let same = 0
-    while (same < prefix.length && bytes[placeOf(start) + same] === prefix.charCodeAt(same)) same++
+    while (same < prefix.length && bytes[offsetInPage(start) + same] === prefix.charCodeAt(same)) same++
     return same === prefix.length && same <= this.keyBytesAt(row)
   }
 
   /** Moves the rows down over the deleted ones. Between two steps the index is whole, with a gap of deleted rows. */
   *#compact(): Steps {
     do {
-      crossings.deletedBytesMin++
-      const numbering = this.#numbering
-      while (numbering.reached < this.#rowCount) {
+      crossings.minDeletedBytes++
+      const remap = this.#remap
+      while (remap.reached < this.#rowCount) {
         // A rehash cannot follow rows that move.
         if (this.#continueRehash()) {
           yield
           continue
         }
-        const row = numbering.reached
+        const row = remap.reached
         const isKept = this.has(row)
-        if (isKept) this.#move(row, numbering.keep())
-        numbering.reached++
+        if (isKept) this.#move(row, remap.keep())
+        remap.reached++
         if (isKept || endsStep(row)) yield
       }
-      this.#truncate(numbering.count)
-      this.#numbering = numbering.next = new Numbering()
+      this.#truncate(remap.count)
+      this.#remap = remap.next = new RowRemap()
       while (this.#continueRehash()) yield
-    } while (this.#isWasteful(1 / 2))
+    } while (this.#exceedsWasteRatio(1 / 2))
     this.#compaction = undefined
   }
 
@@ -323,7 +326,7 @@ export class KeyIndex implements NumberedRows {
     const length = this.keyBytesAt(from)
     chargeKey(length)
     this.#bytes.move(cells.at(2 * from), at, length)
-    cells.set(2 * from + 1, deleted)
+    cells.set(2 * from + 1, deletedHash)
     cells.set(2 * to + 1, hash)
     cells.set(2 * to + 2, at + length)
     // The slot of the deleted row stays until the rehash. It misleads no search, which compares the key.
@@ -343,12 +346,12 @@ export class KeyIndex implements NumberedRows {
     this.#bytes.truncate(this.#cells.at(2 * count))
     this.#cells.truncate(2 * count + 1)
     this.#key = undefined
-    this.#beginRehash()
+    this.#startRehash()
     this.#owner.truncateRows(count)
   }
 
-  #beginRehash(): void {
-    let length = slotsMin
+  #startRehash(): void {
+    let length = minSlots
     while (length < 2 * this.#rowCount) length *= 2
     this.#rehash = { slots: new Uint32Array(length), prepared: 0, reached: 0 }
   }
@@ -360,15 +363,15 @@ export class KeyIndex implements NumberedRows {
     const { slots } = rehash
     // The system provides each page of memory at its first use. Rows scatter, so a few would claim all pages at once.
     if (rehash.prepared < slots.length) {
-      slots.fill(0, rehash.prepared, (rehash.prepared += slotsPerRow * thresholds.upkeepRows))
+      slots.fill(0, rehash.prepared, (rehash.prepared += slotsPerRow * thresholds.maintenanceRows))
       if (rehash.prepared < slots.length) return true
     }
     const mask = slots.length - 1
-    const end = Math.min(this.#rowCount, rehash.reached + thresholds.upkeepRows)
+    const end = Math.min(this.#rowCount, rehash.reached + thresholds.maintenanceRows)
     // Unlike `#link`, this reads no other row, which would miss the cache.
     for (let row = rehash.reached; row < end; row++) {
       const hash = this.#cells.at(2 * row + 1)
-      if (hash === deleted) continue
+      if (hash === deletedHash) continue
       let slot = hash & mask
       while (slots[slot] !== 0) slot = (slot + 1) & mask
       slots[slot] = (hash & ~mask) | (row + 1)
@@ -381,14 +384,14 @@ export class KeyIndex implements NumberedRows {
   }
 
   /** Puts a row into the first slot that is free or holds a deleted row. */
-  #link(row: number, hash: number): void {
+  #insertSlot(row: number, hash: number): void {
     const slots = this.#slots
     const cells = this.#cells
     const mask = slots.length - 1
     const hasDeleted = this.size < this.#rowCount
     let slot = hash & mask
     for (; slots[slot] !== 0; slot = (slot + 1) & mask) {
-      if (hasDeleted && cells.at(2 * ((slots[slot] as number) & mask) - 1) === deleted) break
+      if (hasDeleted && cells.at(2 * ((slots[slot] as number) & mask) - 1) === deletedHash) break
     }
     slots[slot] = (hash & ~mask) | (row + 1)
   }
@@ -401,17 +404,17 @@ export class KeyIndex implements NumberedRows {
     for (let row = 0; row < this.#rowCount; row++) {
       const start = this.#cells.at(2 * row)
       const end = this.#cells.at(2 * row + 2)
-      const isInGap = row >= this.#numbering.count && row < this.#numbering.reached
-      assert(isInGap ? !this.has(row) : this.#liesInItsPage(start, end), 'the keys of an index lie end to end')
+      const isInGap = row >= this.#remap.count && row < this.#remap.reached
+      assert(isInGap ? !this.has(row) : this.#fitsInPage(start, end), 'the keys of an index lie end to end')
       if (!this.has(row)) {
-        deletedBytes += rowBytes + end - start
+        deletedBytes += rowOverheadBytes + end - start
         continue
       }
       size++
       let hash = this.#seed
       const bytes = this.#bytes.page(start)
-      for (let i = 0; i < end - start; i++) hash = mixed(hash, bytes[placeOf(start) + i] as number)
-      assert(this.#probe(start, end, finished(hash)) === row, 'each key is found in its row')
+      for (let i = 0; i < end - start; i++) hash = mixByte(hash, bytes[offsetInPage(start) + i] as number)
+      assert(this.#probe(start, end, finalizeHash(hash)) === row, 'each key is found in its row')
     }
     assert(size === this.size && deletedBytes === this.#deletedBytes, 'the totals of an index match its rows')
     return this.#rowCount
@@ -419,13 +422,13 @@ export class KeyIndex implements NumberedRows {
 }
 
 /** Adds a byte to a hash. */
-function mixed(hash: number, byte: number): number {
+function mixByte(hash: number, byte: number): number {
   const product = Math.imul(hash ^ byte, 0x85ebca6b)
   // Without the shift, the low bits would depend only on those of the seed.
   return product ^ (product >>> 15)
 }
 
 /** The final hash: 30 bits, and never `deleted`. */
-function finished(hash: number): number {
+function finalizeHash(hash: number): number {
   return Math.imul(hash, 0x2c1b3c6d) >>> 2 || 1
 }

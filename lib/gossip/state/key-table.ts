@@ -1,7 +1,7 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
-import { assert, changed } from '../../common/pure/checks.js'
+import { assert, checkAfterChange } from '../../common/pure/checks.js'
 import { endsStep, type Steps } from '../../common/pure/slices.js'
-import { isOpening } from '../wire/records.js'
+import { isOpeningKey } from '../wire/records.js'
 import { Column } from './columns.js'
 import { Entry, Kind } from './entry.js'
 import type { Expiry, Timer, TimerOwner } from './expiry.js'
@@ -48,11 +48,11 @@ export class KeyTable implements RowOwner {
 
   /** Points a stored entry to the bytes of its key. */
   pointToKey(entry: Entry): void {
-    this.#index.point(entry, this.#rowOf(entry.key))
+    this.#index.pointToKey(entry, this.#rowOf(entry.key))
   }
 
   /** The entry that a timer belongs to; undefined for the timer of another table. */
-  of(timer: Timer): Entry | undefined {
+  getByTimer(timer: Timer): Entry | undefined {
     return this.#timers.at(timer.row) === timer ? this.#at(timer.row) : undefined
   }
 
@@ -68,13 +68,13 @@ export class KeyTable implements RowOwner {
 
   /** Yields each key with a value, and undefined for each other entry. Omits the keys that are added meanwhile. */
   *walkKeys(now: number): Iterable<string | undefined> {
-    for (const row of this.#index.rows({ withLater: false })) yield this.#listedKey(row, now)
+    for (const row of this.#index.rows({ includeAdded: false })) yield this.#listedKey(row, now)
   }
 
   #listedKey(row: number, now: number): string | undefined {
     if ((this.#states.at(row) & 1) !== Kind.set || (this.#timers.at(row)?.deadline ?? Infinity) <= now) return undefined
     const key = this.#index.keyAt(row)
-    return isOpening(key) ? undefined : key
+    return isOpeningKey(key) ? undefined : key
   }
 
   /**
@@ -89,7 +89,7 @@ export class KeyTable implements RowOwner {
       if (row < 0) return undefined
       if (keyAs === 'text') return this.#at(row)
       const entry = this.#at(row, '')
-      this.#index.point(entry, row)
+      this.#index.pointToKey(entry, row)
       return entry
     }
   }
@@ -104,7 +104,7 @@ export class KeyTable implements RowOwner {
     const state = this.#states.at(row)
     const version = this.#log.versionAt(state >>> 1)
     const entry = new Entry((state & 1) as Kind, key, version, this.#timers.at(row)?.deadline ?? Infinity)
-    this.#heap.point(entry, row)
+    this.#heap.pointToValue(entry, row)
     return entry
   }
 
@@ -118,8 +118,8 @@ export class KeyTable implements RowOwner {
     this.#states.set(row, 2 * this.#log.append(row, entry.version) + entry.kind)
     if (entry.deadline !== Infinity) this.#timers.put(this.#expiry.add(this.#owner, entry.deadline, row))
     this.#heap.put(row, source, start, end)
-    this.#heap.point(entry, row)
-    changed(this)
+    this.#heap.pointToValue(entry, row)
+    checkAfterChange(this)
   }
 
   /** Replaces the value of a stored entry, which keeps its version. Points the entry to the copy. */
@@ -127,8 +127,8 @@ export class KeyTable implements RowOwner {
     const row = this.#rowOf(entry.key)
     this.#heap.release(row)
     this.#heap.put(row, value, 0, value.length)
-    this.#heap.point(entry, row)
-    changed(this)
+    this.#heap.pointToValue(entry, row)
+    checkAfterChange(this)
   }
 
   /** Turns a stored entry into a tombstone. */
@@ -139,7 +139,7 @@ export class KeyTable implements RowOwner {
   }
 
   /** Gives the entry of a timer that was due a new deadline. */
-  postpone({ row }: Timer, deadline: number): void {
+  reschedule({ row }: Timer, deadline: number): void {
     this.#timers.put(this.#expiry.add(this.#owner, deadline, row))
   }
 
@@ -148,7 +148,7 @@ export class KeyTable implements RowOwner {
     const row = this.#rowOf(key)
     this.#release(row)
     this.#index.delete(row)
-    changed(this)
+    checkAfterChange(this)
   }
 
   #rowOf(key: string): number {
@@ -164,7 +164,7 @@ export class KeyTable implements RowOwner {
 
   /** Cancels all timers. Until that is done they can come due. The table may only be read afterwards. */
   close(): void {
-    if (this.#timers.mayHaveSome) this.#expiry.slices.add(this.#cancelTimers())
+    if (this.#timers.mayHaveTimers) this.#expiry.slices.add(this.#cancelTimers())
   }
 
   *#cancelTimers(): Steps {

@@ -1,18 +1,18 @@
 import { Column } from './columns.js'
 
 /** How an iteration finds its place again after rows have moved. */
-export interface RowNumbers {
+export interface RowMapping {
   /** The next numbers, set when all rows have moved. */
-  readonly next: RowNumbers | undefined
+  readonly next: RowMapping | undefined
   /** The former number of a row, while there are no next numbers. */
-  formerOf(row: number): number
+  toOldRow(row: number): number
   /** The first row with at least this former number. */
-  rowFrom(former: number): number
+  toNewRow(oldRow: number): number
 }
 
 /** Keys in their order. `numbering` and `rowCount` count from `firstRow`. */
 export interface NumberedRows {
-  readonly numbering: RowNumbers
+  readonly remap: RowMapping
   readonly firstRow: number
   /** Number of rows, deleted ones included. */
   readonly rowCount: number
@@ -21,20 +21,20 @@ export interface NumberedRows {
 
 /**
  * All rows in order. As with a Map, keys may be added and deleted meanwhile. The owner may also replace its index.
- * Without `withLater`, it leaves out the keys that are added meanwhile.
+ * Without `includeAdded`, it leaves out the keys that are added meanwhile.
  */
-export function* rowsOf(owner: { readonly index: NumberedRows }, { withLater = true } = {}): Generator<number> {
+export function* iterateRows(owner: { readonly index: NumberedRows }, { includeAdded = true } = {}): Generator<number> {
   // `end` and `next` are former numbers.
-  let { numbering, rowCount: end } = owner.index
+  let { remap, rowCount: end } = owner.index
   for (let next = 0; ; next++) {
-    for (; numbering.next !== undefined; numbering = numbering.next) {
-      next = numbering.rowFrom(next)
-      end = numbering.rowFrom(end)
+    for (; remap.next !== undefined; remap = remap.next) {
+      next = remap.toNewRow(next)
+      end = remap.toNewRow(end)
     }
     const { index } = owner
-    const row = numbering.rowFrom(next)
-    next = numbering.formerOf(row)
-    if (next >= (withLater ? index.rowCount : end)) return
+    const row = remap.toNewRow(next)
+    next = remap.toOldRow(row)
+    if (next >= (includeAdded ? index.rowCount : end)) return
     if (index.has(index.firstRow + row)) yield index.firstRow + row
   }
 }
@@ -43,34 +43,34 @@ export function* rowsOf(owner: { readonly index: NumberedRows }, { withLater = t
  * The numbers of the rows of a `KeyIndex`, up to the end of its next compaction. A compaction moves the rows down one
  * by one. An iteration remembers a **former** number, from before the compaction, and finds its place again by it.
  */
-export class Numbering implements RowNumbers {
+export class RowRemap implements RowMapping {
   /** The compaction has passed the former numbers below this one. */
   reached = 0
   /** The number of rows that the compaction has kept. They are now the first rows. */
   count = 0
   /** The next numbering, set when the compaction has ended. */
-  next: RowNumbers | undefined
+  next: RowMapping | undefined
   /** The former number of each kept row. */
-  #formers: Column | undefined
+  #oldRows: Column | undefined
 
   /** Keeps the row that the compaction has reached, and returns its new number. */
   keep(): number {
-    this.#formers ??= new Column(8)
-    this.#formers.set(this.count, this.reached)
+    this.#oldRows ??= new Column(8)
+    this.#oldRows.set(this.count, this.reached)
     return this.count++
   }
 
-  formerOf(row: number): number {
-    return row < this.count ? (this.#formers as Column).at(row) : row
+  toOldRow(row: number): number {
+    return row < this.count ? (this.#oldRows as Column).at(row) : row
   }
 
-  rowFrom(former: number): number {
+  toNewRow(oldRow: number): number {
     const isRunning = this.next === undefined
-    if (isRunning && former >= this.reached) return former
+    if (isRunning && oldRow >= this.reached) return oldRow
     let row = 0
     for (let high = this.count; row < high;) {
       const middle = (row + high) >>> 1
-      if (this.formerOf(middle) < former) row = middle + 1
+      if (this.toOldRow(middle) < oldRow) row = middle + 1
       else high = middle
     }
     return isRunning && row === this.count ? this.reached : row

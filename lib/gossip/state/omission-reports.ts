@@ -26,16 +26,16 @@ export class OmissionReports {
   }
 
   /** Called when this peer has omitted an entry. */
-  leftOut(owner: string, { key, head, isEvent }: Omission, cause: OmissionCause, now: number): void {
+  onOmitted(owner: string, { key, head, isEvent }: Omission, cause: OmissionCause, now: number): void {
     if (!isEvent) this.#effects.notify({ kind: 'omitted', key, head })
-    const member = this.#memberList.named(owner)
+    const member = this.#memberList.getByName(owner)
     const reportedAt = member?.replication.omissionReportedAt?.[cause] ?? -Infinity
     if (member === undefined || now < reportedAt + reportEveryMs) return
     ReplicationState.markOmissionReported(member, cause, now)
     const limit = cause === 'source' ? 0 : this.#config[cause]
     this.#effects.notify({ kind: 'incomplete', owner, by: this.#memberList.self.name, cause, limit })
     if (cause === 'source' || !member.isLive || member.capabilities?.additions.has('omissions') !== true) return
-    const writer = this.#outbox.begin(Message.omission)
+    const writer = this.#outbox.startMessage(Message.omission)
     writer.u8(omissionCauses.indexOf(cause))
     writer.varint(limit)
     this.#outbox.stream('repair', owner, [writer.take()])

@@ -19,7 +19,7 @@ export type OmissionCause = (typeof omissionCauses)[number] | 'source'
 export interface Receiver {
   readonly limits: EntryLimits
   /** Whether the owner is gone, so that the receiver may never get a missing entry. It then takes the rest. */
-  readonly takesAny: boolean
+  readonly acceptsAnyOmission: boolean
 }
 
 /** How much of a value stays known when it is left out: enough for its stamp. */
@@ -37,7 +37,7 @@ export interface Omission {
 }
 
 /** `source` holds `length` bytes of a value that has `valueBytes`. */
-export function omissionOf(
+export function createOmission(
   entry: Entry,
   source: BorrowedBytes,
   start: number,
@@ -50,7 +50,7 @@ export function omissionOf(
 }
 
 /** The limit that an entry exceeds, if any. */
-export function exceededLimit(key: string, valueBytes: number, limits: EntryLimits): OmissionCause | undefined {
+export function findExceededLimit(key: string, valueBytes: number, limits: EntryLimits): OmissionCause | undefined {
   if (valueBytes > limits.maxValueBytes) return 'maxValueBytes'
   return key.length * 3 > limits.maxKeyBytes && textLength(key) > limits.maxKeyBytes ? 'maxKeyBytes' : undefined
 }
@@ -61,64 +61,64 @@ export function exceededLimit(key: string, valueBytes: number, limits: EntryLimi
  * the entry out as well.
  */
 export class Omissions {
-  /** Entries that are too large, by version. At most `omissionsMax`. */
-  readonly #listed = new Map<number, Omission>()
+  /** Entries that are too large, by version. At most `maxOmissions`. */
+  readonly #tracked = new Map<number, Omission>()
   /** By version, the keys that are missing only because a relay had left them out. A returning owner can send them. */
   readonly inherited = new Map<number, string>()
   /** First version that was left out and is not listed. */
-  firstUnlisted = Infinity
+  firstUntrackedVersion = Infinity
   /** Size of the copy's values when it last had no room for an entry; -Infinity: it always had. */
   fullAtBytes = -Infinity
 
   /** An entry exceeds the limit for its key or value, here or at a relay. */
   add(version: number, omission: Omission, cause: OmissionCause): void {
-    if (cause === 'source' && !omission.isEvent && this.inherited.size < thresholds.omissionsMax)
+    if (cause === 'source' && !omission.isEvent && this.inherited.size < thresholds.maxOmissions)
       this.inherited.set(version, omission.key)
-    if (this.#listed.size < thresholds.omissionsMax) return void this.#listed.set(version, omission)
-    crossings.omissionsMax++
-    this.#unlist(version)
+    if (this.#tracked.size < thresholds.maxOmissions) return void this.#tracked.set(version, omission)
+    crossings.maxOmissions++
+    this.#markUntracked(version)
   }
 
   /** Forgets the events that have ended. */
   expire(now: number): void {
-    for (const [version, { isEvent, deadline }] of this.#listed) {
-      if (isEvent && deadline <= now) this.#listed.delete(version)
+    for (const [version, { isEvent, deadline }] of this.#tracked) {
+      if (isEvent && deadline <= now) this.#tracked.delete(version)
     }
   }
 
   /** There was no room for an entry beside values of this size. */
   dropped(version: number, valueBytes: number): void {
     this.fullAtBytes = valueBytes
-    this.#unlist(version)
+    this.#markUntracked(version)
   }
 
   /** A later entry has replaced the one with this version. */
   replaced(version: number): void {
     this.inherited.delete(version)
-    this.#listed.delete(version)
+    this.#tracked.delete(version)
   }
 
   /** The tombstone that stood for the entry with this version is gone. */
   collected(version: number, now: number): void {
-    if ((this.#listed.get(version)?.deadline ?? now) > now) this.#unlist(version)
-    this.#listed.delete(version)
+    if ((this.#tracked.get(version)?.deadline ?? now) > now) this.#markUntracked(version)
+    this.#tracked.delete(version)
   }
 
-  #unlist(version: number): void {
-    this.firstUnlisted = Math.min(this.firstUnlisted, version)
+  #markUntracked(version: number): void {
+    this.firstUntrackedVersion = Math.min(this.firstUntrackedVersion, version)
   }
 
   get(version: number): Omission | undefined {
-    return this.#listed.get(version)
+    return this.#tracked.get(version)
   }
 
   /** The last version up to which a delta that begins after `from` is complete for a receiver. */
   completeUntil(from: number, receiver: Receiver | undefined): number {
-    let first = this.firstUnlisted
-    for (const [version, { key, valueBytes }] of this.#listed) {
+    let first = this.firstUntrackedVersion
+    for (const [version, { key, valueBytes }] of this.#tracked) {
       if (version <= from || version >= first) continue
-      if (receiver?.takesAny === true) continue
-      if (receiver === undefined || exceededLimit(key, valueBytes, receiver.limits) === undefined) first = version
+      if (receiver?.acceptsAnyOmission === true) continue
+      if (receiver === undefined || findExceededLimit(key, valueBytes, receiver.limits) === undefined) first = version
     }
     return Math.max(from, first - 1)
   }

@@ -1,26 +1,26 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import type { Steps } from '../../common/pure/slices.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
-import { isOpening, type LogOpening } from '../wire/records.js'
-import { Entry, isForNewcomers, isShared, Kind } from './entry.js'
-import { formerKey } from './heard-events.js'
-import { KeySpace } from './keyspace.js'
-import { copyOfValue, valueOf } from './value-heap.js'
+import { isOpeningKey, type LogOpening } from '../wire/records.js'
+import { Entry, isForNewcomers, isTableKey, Kind } from './entry.js'
+import { formerIncarnationsKey } from './heard-events.js'
+import { KeyLog } from './keyspace.js'
+import { copyValue, viewValue } from './value-heap.js'
 
 /** The events that a new incarnation keeps, and the number of the latest one. */
-interface FormerEvents {
+interface CarriedOverEvents {
   readonly kept: readonly { readonly entry: Entry; readonly value: Uint8Array }[]
   readonly eventSequence: number
 }
 
 /** The log of this peer, the only one that it writes: it numbers the entries, and signs them. */
-export class OwnKeySpace extends KeySpace {
-  /** The entries since the last signature. At most `signedBatchMax`. */
+export class LocalKeyLog extends KeyLog {
+  /** The entries since the last signature. At most `maxSignedBatch`. */
   #unsigned: Entry[] = []
   /** The steps of the latest restart. */
   #renumbering: Steps | undefined
   /** While those last: the keys that were written meanwhile, the latest last. */
-  #lateKeys: Set<string> | undefined
+  #keysWrittenDuringRestart: Set<string> | undefined
 
   /**
    * Appends an entry. The caller has checked the limits. `forNewcomers`: whether an event is also for peers that join
@@ -28,8 +28,8 @@ export class OwnKeySpace extends KeySpace {
    */
   write(kind: Kind, key: string, value: BorrowedBytes, deadline: number, now: number, forNewcomers = true): Entry {
     this.keyed.collectExcess(now)
-    this.#lateKeys?.delete(key)
-    this.#lateKeys?.add(key)
+    this.#keysWrittenDuringRestart?.delete(key)
+    this.#keysWrittenDuringRestart?.add(key)
     if (kind === Kind.event && isForNewcomers(this.maxVersion, this.eventSequence) !== forNewcomers) this.#skipVersion()
     return this.append(kind, key, value, deadline, now)
   }
@@ -54,8 +54,8 @@ export class OwnKeySpace extends KeySpace {
   }
 
   #signLater(entry: Entry): void {
-    if (this.signature === undefined || this.#unsigned.push(entry) < thresholds.signedBatchMax) return
-    crossings.signedBatchMax++
+    if (this.signature === undefined || this.#unsigned.push(entry) < thresholds.maxSignedBatch) return
+    crossings.maxSignedBatch++
     this.sign()
   }
 
@@ -66,14 +66,14 @@ export class OwnKeySpace extends KeySpace {
     for (const entry of entries) {
       if (entry.kind > Kind.tombstone) continue
       const held = this.keyed.get(entry.key)
-      entry.gone = held?.version !== entry.version
+      entry.isSuperseded = held?.version !== entry.version
       // A value may have expired since.
       entry.kind = held?.kind ?? entry.kind
     }
     this.signature?.sign(entries, this.eventSequence, (entry, value) => {
       if (entry.kind > Kind.tombstone) return this.events?.replaceValue(entry.version, value)
       this.keyed.replaceValue(entry, value)
-      if (entry.kind === Kind.set && isShared(entry.key)) this.listener.shared(this, entry)
+      if (entry.kind === Kind.set && isTableKey(entry.key)) this.listener.tableRecord(this, entry)
     })
   }
 
@@ -83,34 +83,35 @@ export class OwnKeySpace extends KeySpace {
    *
    * Keys can be read and written between the returned steps. The log must not be sent, nor get events, before the last.
    */
-  restart(opening: LogOpening, former: Uint8Array | undefined, now: number): Steps {
-    const events = former === undefined ? [] : (this.events?.ofKinds(Kind.event, Kind.event) ?? [])
-    const kept = events.map((entry) => ({ entry, value: copyOfValue(entry) }))
-    const eventSequence = former === undefined ? 0 : this.eventSequence
+  restart(opening: LogOpening, formerIncarnations: Uint8Array | undefined, now: number): Steps {
+    const events = formerIncarnations === undefined ? [] : (this.events?.ofKinds(Kind.event, Kind.event) ?? [])
+    const kept = events.map((entry) => ({ entry, value: copyValue(entry) }))
+    const eventSequence = formerIncarnations === undefined ? 0 : this.eventSequence
     this.#renumbering?.return()
-    this.#lateKeys = undefined
+    this.#keysWrittenDuringRestart = undefined
     this.#unsigned = []
     this.unconfirmAll()
     this.maxVersion = 0
     this.eventSequence = 0
     this.writeOpening(opening, now)
-    if (former !== undefined && eventSequence > 0) this.write(Kind.set, formerKey, former, Infinity, now)
-    this.#lateKeys = new Set()
-    return (this.#renumbering = this.#renumber(this.#lateKeys, { kept, eventSequence }, now))
+    if (formerIncarnations !== undefined && eventSequence > 0)
+      this.write(Kind.set, formerIncarnationsKey, formerIncarnations, Infinity, now)
+    this.#keysWrittenDuringRestart = new Set()
+    return (this.#renumbering = this.#renumber(this.#keysWrittenDuringRestart, { kept, eventSequence }, now))
   }
 
-  *#renumber(lateKeys: Set<string>, events: FormerEvents, now: number): Steps {
+  *#renumber(writtenKeys: Set<string>, events: CarriedOverEvents, now: number): Steps {
     for (const entry of this.keyed.unconfirmed()) {
       this.#rewrite(entry, now)
       yield
     }
     // Other peers must get the keys in the order of their writes.
-    for (const key of lateKeys) {
+    for (const key of writtenKeys) {
       const entry = this.keyed.get(key)
       if (entry !== undefined) this.#rewrite(entry, now)
       yield
     }
-    this.#lateKeys = undefined
+    this.#keysWrittenDuringRestart = undefined
     this.gcVersion = 0
     for (const { entry, value } of events.kept) {
       this.eventSequence = entry.sequence - 1
@@ -121,12 +122,12 @@ export class OwnKeySpace extends KeySpace {
 
   #rewrite(entry: Entry, now: number): void {
     const { kind, key, deadline } = entry
-    if (kind !== Kind.set || isOpening(key) || key === formerKey) this.keyed.delete(entry)
-    else this.store(entry, kind, key, valueOf(entry), deadline, now)
+    if (kind !== Kind.set || isOpeningKey(key) || key === formerIncarnationsKey) this.keyed.delete(entry)
+    else this.store(entry, kind, key, viewValue(entry), deadline, now)
   }
 
   /** The own log has been sent up to this version; Infinity: there is no peer to send it to. */
-  sent(version: number): void {
+  markSent(version: number): void {
     this.sentVersion = version
     this.events?.dropOldest(this.limits.maxEventBytes, version)
   }
@@ -134,7 +135,7 @@ export class OwnKeySpace extends KeySpace {
   override clear(): void {
     super.clear()
     this.#renumbering?.return()
-    this.#lateKeys = undefined
+    this.#keysWrittenDuringRestart = undefined
     this.#unsigned = []
   }
 }

@@ -2,18 +2,18 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { textLength } from '../wire/bytes.js'
 import { capabilitiesKey } from '../capabilities.js'
-import { entryOverheadBytes, libraryBytes, type GossipConfig } from '../config.js'
+import { entryOverheadBytes, reservedKeyHeadroomBytes, type GossipConfig } from '../config.js'
 import { isInternalKey } from './entry.js'
 import { TelepathineError } from '../../common/errors.js'
 import { sizeOfKeyValue } from './keyed-entries.js'
-import type { KeySpace } from './keyspace.js'
+import type { KeyLog } from './keyspace.js'
 
 /**
  * Replicas on older releases silently drop anything beyond twice their `maxStateBytes`, counting tombstones and table
  * records. These multiples of `maxStateBytes` cap the log size for any entry, and for copies of other peers' writes.
  */
-const releasedShare = 1.9
-const copiesShare = 1.5
+const legacyLogSizeFactor = 1.9
+const copyLogSizeFactor = 1.5
 
 export function checkSizes({ maxKeyBytes, maxValueBytes }: GossipConfig, key: string, value: BorrowedBytes): void {
   if (key.length * 3 > maxKeyBytes && textLength(key) > maxKeyBytes) {
@@ -27,40 +27,40 @@ export function checkSizes({ maxKeyBytes, maxValueBytes }: GossipConfig, key: st
 /** Checks a write against `maxStateBytes`. `countsTombstones` is called only when the log is near that limit. */
 export function checkRoom(
   { maxStateBytes }: GossipConfig,
-  own: KeySpace,
+  log: KeyLog,
   key: string,
   value: BorrowedBytes,
   countsTombstones: () => boolean,
 ): void {
   const added = sizeOfKeyValue(key, value)
-  if (own.keyed.stateBytes + added <= maxStateBytes) return
-  const growth = added - own.sizeOf(key)
-  const tombstoneBytes = own.keyed.tombstoneBytes > 0 && countsTombstones() ? own.keyed.tombstoneBytes : 0
+  if (log.keyed.stateBytes + added <= maxStateBytes) return
+  const growth = added - log.sizeOf(key)
+  const tombstoneBytes = log.keyed.tombstoneBytes > 0 && countsTombstones() ? log.keyed.tombstoneBytes : 0
   // The announced capabilities do not count towards the user's limit.
-  const size = own.valueBytes + tombstoneBytes + growth - own.sizeOf(capabilitiesKey)
-  if (growth <= 0 || size <= maxStateBytes + (isInternalKey(key) ? libraryBytes : 0)) return
+  const size = log.valueBytes + tombstoneBytes + growth - log.sizeOf(capabilitiesKey)
+  if (growth <= 0 || size <= maxStateBytes + (isInternalKey(key) ? reservedKeyHeadroomBytes : 0)) return
   throw tooLarge(`this peer's keys and values would take ${size} bytes; maxStateBytes is ${maxStateBytes}`)
 }
 
 /** Checks that a peer running release 1.1.0 could still store the log after this write. */
-export function checkRoomOfRelease(
+export function checkLegacyRoom(
   { maxStateBytes }: GossipConfig,
-  own: KeySpace,
+  log: KeyLog,
   key: string,
   value: BorrowedBytes,
   now: number,
 ): void {
-  const growth = value.length - (own.get(key, now)?.length ?? -entryOverheadBytes - key.length)
-  const size = own.keyed.stateBytes + growth
-  if (growth <= 0 || size <= releasedShare * maxStateBytes) return
+  const growth = value.length - (log.get(key, now)?.length ?? -entryOverheadBytes - key.length)
+  const size = log.keyed.stateBytes + growth
+  if (growth <= 0 || size <= legacyLogSizeFactor * maxStateBytes) return
   const limit = `peers of release 1.1.0 hold less than twice maxStateBytes, which is ${maxStateBytes}`
   throw tooLarge(`this peer's keys and shared entries would take ${size} bytes; ${limit}`)
 }
 
 /** Whether a copy of a table record fits in the local log and leaves room for the user's writes. Doesn't throw. */
-export function fitsAsCopy(config: GossipConfig, own: KeySpace, key: string, record: Uint8Array): boolean {
+export function fitsAsCopy(config: GossipConfig, log: KeyLog, key: string, record: Uint8Array): boolean {
   if (record.length > config.maxValueBytes || textLength(key) > config.maxKeyBytes) return false
-  return own.keyed.stateBytes + sizeOfKeyValue(key, record) <= copiesShare * config.maxStateBytes
+  return log.keyed.stateBytes + sizeOfKeyValue(key, record) <= copyLogSizeFactor * config.maxStateBytes
 }
 
 function tooLarge(message: string): TelepathineError {

@@ -42,7 +42,7 @@ export class Resync {
   #versionBefore = 0
 
   /** `version`: the copy has no gap up to it. */
-  begin(version: number, old: { readonly hasEntries: boolean; readonly bytes: number }): void {
+  start(version: number, old: { readonly hasEntries: boolean; readonly bytes: number }): void {
     this.isRunning = true
     this.hasOldEntries = old.hasEntries
     this.extraBytes = old.bytes

@@ -17,7 +17,7 @@ interface Cursor {
  * positions on, so no call takes long. Meanwhile the log has a gap between the moved entries and the rest.
  */
 export class RowLog {
-  readonly #moved: (row: number, position: number) => void
+  readonly #onMove: (row: number, position: number) => void
   readonly #versions = new FloatColumn(8)
   readonly #rows = new Column(8)
   #length = 0
@@ -31,8 +31,8 @@ export class RowLog {
   #gapEnd = 0
 
   /** `moved` is called when the entry of a row gets another position. */
-  constructor(moved: (row: number, position: number) => void) {
-    this.#moved = moved
+  constructor(onMove: (row: number, position: number) => void) {
+    this.#onMove = onMove
   }
 
   versionAt(position: number): number {
@@ -44,12 +44,12 @@ export class RowLog {
     let { position } = this.#start
     for (let high = this.#length; position < high;) {
       const middle = (position + high) >>> 1
-      if (this.#versions.at(this.#behindGap(middle)) <= version) position = middle + 1
+      if (this.#versions.at(this.#skipGap(middle)) <= version) position = middle + 1
       else high = middle
     }
     return () => {
       while (position < this.#length) {
-        position = this.#behindGap(position)
+        position = this.#skipGap(position)
         const row = this.#rows.at(position++)
         if (row !== noRow) return row
       }
@@ -62,7 +62,7 @@ export class RowLog {
     const cursor = { position: 0 }
     this.#cursors.push(cursor)
     try {
-      while ((cursor.position = this.#behindGap(cursor.position)) < this.#start.position) {
+      while ((cursor.position = this.#skipGap(cursor.position)) < this.#start.position) {
         const row = this.#rows.at(cursor.position++)
         if (row !== noRow) yield row
       }
@@ -71,7 +71,7 @@ export class RowLog {
     }
   }
 
-  #behindGap(position: number): number {
+  #skipGap(position: number): number {
     return position >= this.#gapStart && position < this.#gapEnd ? this.#gapEnd : position
   }
 
@@ -94,10 +94,10 @@ export class RowLog {
     this.#rows.set(position, noRow)
     this.#size--
     if (this.#gapEnd === 0) {
-      if (this.#length <= 2 * (this.#size + 1) + thresholds.replacedMin) return
-      crossings.replacedMin++
+      if (this.#length <= 2 * (this.#size + 1) + thresholds.minReplacedEntries) return
+      crossings.minReplacedEntries++
     }
-    this.#sweep(Math.min(this.#length, this.#gapEnd + thresholds.upkeepRows))
+    this.#sweep(Math.min(this.#length, this.#gapEnd + thresholds.maintenanceRows))
   }
 
   /** Takes the sweep on to a position. */
@@ -108,9 +108,9 @@ export class RowLog {
       if (row === noRow) continue
       this.#versions.set(this.#gapStart, this.#versions.at(this.#gapEnd))
       this.#rows.set(this.#gapStart, row)
-      this.#moved(row, this.#gapStart++)
+      this.#onMove(row, this.#gapStart++)
     }
-    if (end < this.#length) return void crossings.upkeepRows++
+    if (end < this.#length) return void crossings.maintenanceRows++
     this.#moveCursors()
     this.#length = this.#gapStart
     this.#gapStart = this.#gapEnd = 0
@@ -135,7 +135,7 @@ export class RowLog {
     const start = this.#start.position
     let count = 0
     let previous = 0
-    for (let position = this.#behindGap(0); position < this.#length; position = this.#behindGap(position + 1)) {
+    for (let position = this.#skipGap(0); position < this.#length; position = this.#skipGap(position + 1)) {
       const version = this.#versions.at(position)
       assert(position < start || version > previous, 'the versions of a log rise')
       if (position >= start) previous = version

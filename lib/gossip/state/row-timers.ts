@@ -1,4 +1,4 @@
-import { pageOf, placeOf } from './columns.js'
+import { pageOf, offsetInPage } from './columns.js'
 import type { Timer } from './expiry.js'
 
 /** The timers of the rows that have a deadline, in pages like a `Column`. */
@@ -6,23 +6,23 @@ export class RowTimers {
   readonly #pages: ((Timer | undefined)[] | undefined)[] = []
 
   /** If false, no row has a timer. */
-  get mayHaveSome(): boolean {
+  get mayHaveTimers(): boolean {
     return this.#pages.length > 0
   }
 
   at(row: number): Timer | undefined {
-    return this.#pages.length === 0 ? undefined : this.#pages[pageOf(row)]?.[placeOf(row)]
+    return this.#pages.length === 0 ? undefined : this.#pages[pageOf(row)]?.[offsetInPage(row)]
   }
 
   /** Stores a timer in its row. */
   put(timer: Timer): void {
-    ;(this.#pages[pageOf(timer.row)] ??= [])[placeOf(timer.row)] = timer
+    ;(this.#pages[pageOf(timer.row)] ??= [])[offsetInPage(timer.row)] = timer
   }
 
   /** Removes and returns the timer of a row. */
   take(row: number): Timer | undefined {
     const timer = this.at(row)
-    if (timer !== undefined) (this.#pages[pageOf(row)] as (Timer | undefined)[])[placeOf(row)] = undefined
+    if (timer !== undefined) (this.#pages[pageOf(row)] as (Timer | undefined)[])[offsetInPage(row)] = undefined
     return timer
   }
 
@@ -38,6 +38,6 @@ export class RowTimers {
   truncate(count: number): void {
     this.#pages.splice(pageOf(count) + 1)
     const last = this.#pages[pageOf(count)]
-    if (last !== undefined) this.#pages[pageOf(count)] = last.slice(0, placeOf(count))
+    if (last !== undefined) this.#pages[pageOf(count)] = last.slice(0, offsetInPage(count))
   }
 }

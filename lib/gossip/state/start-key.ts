@@ -3,7 +3,7 @@
  * and has a fixed length. Lifetimes travel as remaining time, from which a reader computes the peer's age, less the
  * transit time. A peer writes the key only when something depends on it.
  */
-export const startKey = '\0vstart'
+export const startTimeKey = '\0vstart'
 
 /** About 35 years. */
-export const startLifetimeMs = 2 ** 40
+export const startTimeTtlMs = 2 ** 40

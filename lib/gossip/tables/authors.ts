@@ -11,7 +11,7 @@ export class Author {
   readonly sender: string
   /** Its place among the {@link Authors}; 0 while no entry is its. */
   number = 0
-  entries = 0
+  refCount = 0
   #checker: ProofChecker | undefined
 
   constructor(name: string, sender = name, credential?: Uint8Array) {
@@ -26,10 +26,16 @@ export class Author {
   }
 
   /** Whether the rest of a proof shows that this peer wrote a key and value. */
-  wrote(provider: SignatureProvider, cluster: string, proof: Uint8Array, key: string, value: Uint8Array): boolean {
+  verifyWrite(
+    provider: SignatureProvider,
+    cluster: string,
+    proof: Uint8Array,
+    key: string,
+    value: Uint8Array,
+  ): boolean {
     if (this.credential === undefined) return false
     this.#checker ??= new ProofChecker(provider, { cluster, name: this.name }, this.credential)
-    return this.#checker.holds(proof, key, value)
+    return this.#checker.verify(proof, key, value)
   }
 }
 
@@ -39,7 +45,7 @@ export class Authors {
   readonly #byId = new Map<string, Author>()
   readonly #free: number[] = []
   /** Authors that are equal to a numbered one. */
-  readonly #equals = new WeakMap<Author, Author>()
+  readonly #duplicates = new WeakMap<Author, Author>()
 
   get size(): number {
     return this.#byId.size
@@ -51,9 +57,9 @@ export class Authors {
 
   /** Counts one more entry of an author, and returns its number. */
   retain(given: Author): number {
-    let author = given.number > 0 ? given : (this.#equals.get(given) ?? given)
+    let author = given.number > 0 ? given : (this.#duplicates.get(given) ?? given)
     if (author.number === 0) author = this.#add(given)
-    author.entries++
+    author.refCount++
     return author.number
   }
 
@@ -61,7 +67,7 @@ export class Authors {
     const { id } = given
     const equal = this.#byId.get(id)
     if (equal !== undefined) {
-      this.#equals.set(given, equal)
+      this.#duplicates.set(given, equal)
       return equal
     }
     given.number = this.#free.pop() ?? this.#byNumber.length
@@ -72,7 +78,7 @@ export class Authors {
 
   release(number: number): void {
     const author = this.at(number)
-    if (--author.entries > 0) return
+    if (--author.refCount > 0) return
     this.#byNumber[number] = undefined
     this.#byId.delete(author.id)
     this.#free.push(number)

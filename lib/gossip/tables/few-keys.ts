@@ -6,19 +6,19 @@
  * store moves all tables to a new pool.
  */
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
-import { sumBytes, sumStart } from '../../common/pure/hash.js'
+import { updateChecksum, initialChecksum } from '../../common/pure/hash.js'
 import { chargeKey } from '../../common/pure/slices.js'
 import { thresholds } from '../../common/pure/thresholds.js'
-import { keyBytesMax } from '../config.js'
+import { maxWireKeyBytes } from '../config.js'
 import { Column } from '../state/columns.js'
 import { Entry, Kind } from '../state/entry.js'
-import type { NumberedRows, RowNumbers } from '../state/numbering.js'
+import type { NumberedRows, RowMapping } from '../state/numbering.js'
 import { ValueHeap } from '../state/value-heap.js'
 import { decodeText, noBytes, writeText, type Writer } from '../wire/bytes.js'
 import { RowColumns } from './row-columns.js'
 
 /** Stands in for the hash of a deleted row. No key has this hash. */
-const deleted = 0
+const deletedHash = 0
 
 /** The rows of all small tables, with their keys. */
 export class RowPool extends RowColumns {
@@ -31,13 +31,13 @@ export class RowPool extends RowColumns {
   changesUntilCheck = 0
 
   /** Whether a new pool would take less than a third of the rows. */
-  get isWasteful(): boolean {
-    return this.rowCount > 3 * this.size + thresholds.abandonedRowsMin
+  get isFragmented(): boolean {
+    return this.rowCount > 3 * this.size + thresholds.minAbandonedRows
   }
 
   /** Whether a row has a key, or had one when its table moved away. */
   has(row: number): boolean {
-    return this.hashes.at(row) !== deleted
+    return this.hashes.at(row) !== deletedHash
   }
 
   /** See `CheckedTable`. */
@@ -47,12 +47,12 @@ export class RowPool extends RowColumns {
 }
 
 /** The keys of a small table, in the order in which they were added. It stands in for a `KeyIndex`. */
-export class FewKeys implements NumberedRows, RowNumbers {
+export class SmallTableKeys implements NumberedRows, RowMapping {
   /** Number of keys. */
   size = 0
   /** Number of rows, deleted ones included. */
   rowCount = 0
-  next: RowNumbers | undefined
+  next: RowMapping | undefined
   readonly firstRow: number
   readonly #pool: RowPool
   #capacity: number
@@ -66,15 +66,15 @@ export class FewKeys implements NumberedRows, RowNumbers {
 
   /** The row of a key, or -1. */
   find(key: string): number {
-    return key.length > keyBytesMax ? -1 : this.#find(encoded, 0, encode(key), encodedHash)
+    return key.length > maxWireKeyBytes ? -1 : this.#find(encoded, 0, encode(key), encodedHash)
   }
 
   #find(source: BorrowedBytes, start: number, end: number, hash: number): number {
     const { hashes } = this.#pool
     const last = this.firstRow + this.rowCount
     for (let row = hashes.indexOf(hash, this.firstRow, last); row >= 0; row = hashes.indexOf(hash, row + 1, last)) {
-      const bytes = this.#point(row)
-      const { offset, length } = pointer
+      const bytes = this.#pointToKey(row)
+      const { offset, length } = scratchEntry
       let same = 0
       while (same < length && bytes[offset + same] === source[start + same]) same++
       if (same === length && length === end - start) return row
@@ -95,7 +95,7 @@ export class FewKeys implements NumberedRows, RowNumbers {
     const row = this.firstRow + this.rowCount
     if (this.rowCount === this.#capacity) {
       // The last range of the pool grows in place.
-      if (row !== pool.rowCount || this.rowCount >= thresholds.fewKeysMax) return -1
+      if (row !== pool.rowCount || this.rowCount >= thresholds.maxSmallTableKeys) return -1
       this.#capacity++
       pool.rowCount++
     }
@@ -109,7 +109,7 @@ export class FewKeys implements NumberedRows, RowNumbers {
 
   delete(row: number): void {
     this.#pool.keys.release(row)
-    this.#pool.hashes.set(row, deleted)
+    this.#pool.hashes.set(row, deletedHash)
     this.size--
     this.#pool.size--
   }
@@ -119,59 +119,59 @@ export class FewKeys implements NumberedRows, RowNumbers {
   }
 
   keyAt(row: number): string {
-    const bytes = this.#point(row)
-    chargeKey(pointer.length)
-    return decodeText(bytes, pointer.offset, pointer.offset + pointer.length)
+    const bytes = this.#pointToKey(row)
+    chargeKey(scratchEntry.length)
+    return decodeText(bytes, scratchEntry.offset, scratchEntry.offset + scratchEntry.length)
   }
 
   keyBytesAt(row: number): number {
-    this.#point(row)
-    return pointer.length
+    this.#pointToKey(row)
+    return scratchEntry.length
   }
 
   /** Writes a key as a text. */
   writeKey(row: number, writer: Writer): void {
-    const bytes = this.#point(row)
-    const start = pointer.length === 0 ? 0 : pointer.offset
-    writer.bytes(bytes, start, start + pointer.length)
+    const bytes = this.#pointToKey(row)
+    const start = scratchEntry.length === 0 ? 0 : scratchEntry.offset
+    writer.bytes(bytes, start, start + scratchEntry.length)
   }
 
-  #point(row: number): Uint8Array {
-    this.#pool.keys.point(pointer, row)
-    return pointer.chunk?.bytes ?? noBytes
+  #pointToKey(row: number): Uint8Array {
+    this.#pool.keys.pointToValue(scratchEntry, row)
+    return scratchEntry.chunk?.bytes ?? noBytes
   }
 
   // ---- iterations. Rows keep their numbers until the table moves, so the range is its own numbering.
 
-  get numbering(): RowNumbers {
+  get remap(): RowMapping {
     return this
   }
 
   /** See `KeyIndex.continueIn`. */
-  continueIn(next: RowNumbers): void {
+  redirectIterators(next: RowMapping): void {
     for (let i = 0; i < this.rowCount; i++) this.#pool.keys.release(this.firstRow + i)
     this.#pool.size -= this.size
     this.next = next
   }
 
-  formerOf(row: number): number {
+  toOldRow(row: number): number {
     return row
   }
 
-  rowFrom(former: number): number {
-    if (this.next === undefined) return former
+  toNewRow(oldRow: number): number {
+    if (this.next === undefined) return oldRow
     let kept = 0
-    for (let i = 0; i < former; i++) if (this.has(this.firstRow + i)) kept++
+    for (let i = 0; i < oldRow; i++) if (this.has(this.firstRow + i)) kept++
     return kept
   }
 }
 
 function hashOf(source: BorrowedBytes, start: number, end: number): number {
-  return sumBytes(sumStart, source, start, end) >>> 2 || 1
+  return updateChecksum(initialChecksum, source, start, end) >>> 2 || 1
 }
 
 // The latest key that was looked up, because most callers read a key and then change it.
-const encoded = new Uint8Array(3 * keyBytesMax)
+const encoded = new Uint8Array(3 * maxWireKeyBytes)
 let encodedKey = ''
 let encodedEnd = 0
 let encodedHash = hashOf(encoded, 0, 0)
@@ -186,4 +186,4 @@ function encode(key: string): number {
 }
 
 /** One reusable entry that points to a stored key. */
-const pointer = new Entry(Kind.set, '', 0, 0)
+const scratchEntry = new Entry(Kind.set, '', 0, 0)

@@ -1,7 +1,7 @@
 import { Column } from '../state/columns.js'
 import { Malformed, type Reader } from '../wire/bytes.js'
 import type { Steps } from '../../common/pure/slices.js'
-import { mix } from './sums.js'
+import { mixSigned } from './sums.js'
 
 /** Size of a pair: the hash of a key, and the fingerprint of its entry. */
 const pairBytes = 8
@@ -53,7 +53,7 @@ export class Fingerprints {
   /** The first cell of a pair's slot, or of the free slot for it. */
   #find(keyHash: number, fingerprint: number): number {
     const cells = this.#cells
-    let at = mix(mix(keyHash ^ this.#seed) + fingerprint) & this.#mask
+    let at = mixSigned(mixSigned(keyHash ^ this.#seed) + fingerprint) & this.#mask
     while (!this.#isFree(at) && ((cells.at(at) | 0) !== keyHash || (cells.at(at + 1) | 0) !== fingerprint)) {
       at = (at + 2) & this.#mask
     }

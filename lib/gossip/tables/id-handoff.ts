@@ -2,11 +2,11 @@ import type { Random } from '../../common/pure/random.js'
 import type { Member } from '../membership/member.js'
 import type { MemberList } from '../membership/member-list.js'
 import type { Outbox } from '../spread/outbox.js'
-import { valueOf } from '../state/value-heap.js'
+import { viewValue } from '../state/value-heap.js'
 import type { Reader } from '../wire/bytes.js'
-import type { Fetching } from './fetching.js'
-import { beginStep, Step } from './steps.js'
-import type { Sums } from './sums.js'
+import type { TableRepairReceiver } from './fetching.js'
+import { startStep, Step } from './steps.js'
+import type { Checksums } from './sums.js'
 import { readIds, writeIds, type IdRequest, type WriterIds } from './writer-ids.js'
 
 /** The key that a peer has in its log while it holds spare IDs. Its value is their number, in two bytes. */
@@ -20,11 +20,11 @@ const ackTimeoutMs = 1_000
 /** The dependencies of {@link IdHandoff}. */
 export interface IdHandoffDeps {
   readonly ids: WriterIds
-  readonly sums: Sums
+  readonly checksums: Checksums
   readonly memberList: MemberList
   readonly outbox: Outbox
   readonly random: Random
-  readonly fetching: Pick<Fetching, 'want' | 'isBusy'>
+  readonly repairReceiver: Pick<TableRepairReceiver, 'enqueue' | 'isBusy'>
   /** Sets `sparesKey` in the local log, or deletes it if the value is undefined. */
   advertiseSpares(value: Uint8Array | undefined, now: number): void
   /** Postpones dropping the connection to a member that has left. */
@@ -71,7 +71,7 @@ export class IdHandoff {
   // ---- joining
 
   /** The last step of joining, which chooses the writer ID. Returns whether the peer must keep waiting. */
-  seek(now: number): boolean {
+  acquireId(now: number): boolean {
     if (this.#isLeaving) return false
     const { ids } = this.#deps
     const { until, asked } = (this.#search ??= { until: now + requestTimeoutMs, asked: new Set() })
@@ -85,7 +85,7 @@ export class IdHandoff {
   /** Returns whether a request can still succeed. Restarts its repair if that was abandoned. */
   #continueRequest(): boolean {
     if (this.#request?.holder.isLive !== true) return false
-    if (this.#request.id !== undefined && !this.#deps.fetching.isBusy) this.#fetchTables(this.#request)
+    if (this.#request.id !== undefined && !this.#deps.repairReceiver.isBusy) this.#fetchTables(this.#request)
     return true
   }
 
@@ -93,28 +93,28 @@ export class IdHandoff {
     const { memberList, outbox, random } = this.#deps
     const holders = memberList
       .members()
-      .filter((member) => member !== memberList.self && !asked.has(member) && sparesOf(member, now) > 0)
+      .filter((member) => member !== memberList.self && !asked.has(member) && getSpareCount(member, now) > 0)
     if (holders.length === 0) return false
     const holder = holders[random.below(holders.length)] as Member
     asked.add(holder)
     this.#request = { holder }
-    outbox.stream('repair', holder.name, [beginStep(outbox, Step.wantsId, 0).take()])
+    outbox.stream('repair', holder.name, [startStep(outbox, Step.wantsId, 0).take()])
     return true
   }
 
-  #onResponse(request: IdRequest, id: string | undefined, sum: number, now: number): void {
+  #onResponse(request: IdRequest, id: string | undefined, checksum: number, now: number): void {
     if (id === undefined) return this.#settleRequest(now)
     request.id = id
-    if (sum === this.#deps.sums.deep) this.fetched(request, now)
+    if (checksum === this.#deps.checksums.deep) this.onTablesFetched(request, now)
     else this.#fetchTables(request)
   }
 
   #fetchTables(idRequest: IdRequest): void {
-    this.#deps.fetching.want(idRequest.holder.name, { isDeep: true, isOffered: true, idRequest })
+    this.#deps.repairReceiver.enqueue(idRequest.holder.name, { isDeep: true, isOffered: true, idRequest })
   }
 
   /** Called when this peer has all entries that a holder had when it sent the requested ID. */
-  fetched(request: IdRequest, now: number): void {
+  onTablesFetched(request: IdRequest, now: number): void {
     if (request !== this.#request || request.id === undefined) return
     this.#deps.ids.inherit(request.id)
     this.#settleRequest(now)
@@ -136,15 +136,16 @@ export class IdHandoff {
   /** Handles `ids`. Throws `Malformed`. */
   onIds(sender: Member, reader: Reader, now: number): void {
     const { ids, outbox } = this.#deps
-    const sum = reader.u32()
+    const checksum = reader.u32()
     const received = readIds(reader)
     const request = this.#request
     if (this.#claimed.has(sender)) {
       ids.addSpares(received)
-      outbox.stream('repair', sender.name, [beginStep(outbox, Step.hasIds, 0).take()])
+      outbox.stream('repair', sender.name, [startStep(outbox, Step.hasIds, 0).take()])
       if (this.#isLeaving) this.#sendToHeir(now)
       else this.#advertise(now)
-    } else if (request?.holder === sender && request.id === undefined) this.#onResponse(request, received[0], sum, now)
+    } else if (request?.holder === sender && request.id === undefined)
+      this.#onResponse(request, received[0], checksum, now)
   }
 
   /** Handles `wantsId`. The sender is still joining, so it may not be a member yet. */
@@ -161,9 +162,9 @@ export class IdHandoff {
   }
 
   #send(to: string, ids: readonly string[]): void {
-    const { outbox, sums } = this.#deps
-    const writer = beginStep(outbox, Step.ids, 0)
-    writer.u32(sums.deep)
+    const { outbox, checksums } = this.#deps
+    const writer = startStep(outbox, Step.ids, 0)
+    writer.u32(checksums.deep)
     writeIds(writer, ids)
     outbox.stream('repair', to, [writer.take()])
   }
@@ -213,8 +214,8 @@ export class IdHandoff {
 }
 
 /** The number of spare IDs that a live member advertises. */
-export function sparesOf({ isLive, space }: Member, now: number): number {
-  const entry = isLive ? space?.get(sparesKey, now) : undefined
-  const [high = 0, low = 0] = entry === undefined ? [] : valueOf(entry)
+export function getSpareCount({ isLive, log }: Member, now: number): number {
+  const entry = isLive ? log?.get(sparesKey, now) : undefined
+  const [high = 0, low = 0] = entry === undefined ? [] : viewValue(entry)
   return (high << 8) | low
 }

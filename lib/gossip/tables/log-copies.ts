@@ -1,23 +1,23 @@
 import type { Member } from '../membership/member.js'
 import type { MemberList } from '../membership/member-list.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
-import { valueOf } from '../state/value-heap.js'
-import { Flag, flagsOf, isRecord, readCopy, stampOf, writeCopy } from './record.js'
+import { viewValue } from '../state/value-heap.js'
+import { RecordFlag, readFlags, isRecord, readCopy, readTimestamp, writeCopy } from './record.js'
 import type { TableStore } from './store.js'
-import { State, type Reading, type Table } from './table.js'
+import { State, type TableEntry, type Table } from './table.js'
 import { compareRecords, type RecordRange } from './winner.js'
 
 /** How long to wait for a record to show up in a log before copying it, and the interval between passes. */
 const settleMs = 500
-const turnMs = 2_000
+const passIntervalMs = 2_000
 /** How long logs keep their records for a joining peer that has requested logs but isn't a member yet. */
-const strangerMs = 10_000
+const joinerRetentionMs = 10_000
 
 /** The operations that {@link LogCopies} performs on the local log. */
-export interface OwnLog {
+export interface LocalLogWriter {
   /** Writes a copy. Returns false if there is no room for it. */
-  copy(stored: string, record: Uint8Array, deadline: number, now: number): boolean
-  withdraw(stored: string, now: number): void
+  copy(storedKey: string, record: Uint8Array, deadline: number, now: number): boolean
+  withdraw(storedKey: string, now: number): void
   /** The maximum size of a record. */
   readonly maxValueBytes: number
 }
@@ -30,10 +30,10 @@ export interface OwnLog {
  */
 export class LogCopies {
   /** Logs keep their records until this time for a joining peer that has requested logs. */
-  strangerUntil = -Infinity
+  keepForJoinerUntil = -Infinity
   readonly #store: TableStore
   readonly #memberList: MemberList
-  readonly #own: OwnLog
+  readonly #localLog: LocalLogWriter
   #pass: Iterator<undefined> | undefined
   #passAt = Infinity
   /** The number of passes since the last change. It rotates the responsibility for each key among the peers. */
@@ -45,10 +45,10 @@ export class LogCopies {
   #isKeeping = false
   #now = 0
 
-  constructor(store: TableStore, memberList: MemberList, own: OwnLog) {
+  constructor(store: TableStore, memberList: MemberList, localLog: LocalLogWriter) {
     this.#store = store
     this.#memberList = memberList
-    this.#own = own
+    this.#localLog = localLog
   }
 
   get nextWake(): number {
@@ -56,11 +56,12 @@ export class LogCopies {
   }
 
   /** Whether logs must keep their records: an earlier release may still hold them, and would miss their removal. */
-  areKept(now: number): boolean {
+  mustKeepRecords(now: number): boolean {
     const mayLive = (member: Member): boolean =>
       member.introduced && member.state !== 'left' && !member.liveness.wasRefused
     return (
-      now < this.strangerUntil || this.#memberList.members().some((member) => readsOnlyLogs(member) && mayLive(member))
+      now < this.keepForJoinerUntil ||
+      this.#memberList.members().some((member) => readsOnlyLogs(member) && mayLive(member))
     )
   }
 
@@ -70,7 +71,7 @@ export class LogCopies {
   }
 
   /** Schedules a pass, because the membership changed or entries arrived outside of any log. */
-  review(now: number): void {
+  schedulePass(now: number): void {
     if (this.#store.isEmpty) return
     if (this.#passAt === Infinity && this.#pass === undefined) this.#passes = 0
     this.#passAt = Math.min(this.#passAt, now + settleMs)
@@ -78,18 +79,19 @@ export class LogCopies {
 
   /** Makes all copies immediately, because a 1.1.0 peer is about to get the log list or this peer is leaving. */
   copyAll(now: number): void {
-    this.strangerUntil = now + strangerMs
+    this.keepForJoinerUntil = now + joinerRetentionMs
     const live = this.#live()
-    for (const table of this.#store.all()) for (const row of table.rows()) this.#examine(table, row, live, 'copy', now)
+    for (const table of this.#store.all())
+      for (const row of table.rows()) this.#reconcileRow(table, row, live, 'copy', now)
   }
 
   /** Called when a new write to a key has been merged. */
   merged(table: Table, row: number, now: number): void {
-    const { space } = this.#memberList.self
-    if (space?.sharedBytes === 0 || !this.#isKeeping) return
-    const stored = table.prefix + table.keyAt(row)
-    if (space?.get(stored, now) === undefined) return
-    this.#replaced.set(stored, table)
+    const { log } = this.#memberList.self
+    if (log?.tableRecordBytes === 0 || !this.#isKeeping) return
+    const storedKey = table.prefix + table.keyAt(row)
+    if (log?.get(storedKey, now) === undefined) return
+    this.#replaced.set(storedKey, table)
     this.#replacedAt = Math.min(this.#replacedAt, now + settleMs)
   }
 
@@ -97,9 +99,9 @@ export class LogCopies {
     this.#isKeeping = isKeeping
     if (now >= this.#replacedAt) {
       const live = this.#live()
-      for (const [stored, table] of this.#replaced) {
-        const row = table.find(stored.slice(table.prefix.length))
-        if (row >= 0 && !this.#examine(table, row, live, 'check', now)) this.review(now)
+      for (const [storedKey, table] of this.#replaced) {
+        const row = table.find(storedKey.slice(table.prefix.length))
+        if (row >= 0 && !this.#reconcileRow(table, row, live, 'check', now)) this.schedulePass(now)
       }
       this.#replaced.clear()
       this.#replacedAt = Infinity
@@ -114,26 +116,28 @@ export class LogCopies {
 
   /** Examines all entries, spreading the work over several ticks. */
   *#walk(): Generator<undefined> {
-    const turn = this.#passes++
+    const passNumber = this.#passes++
     let left = 0
     let isDone = true
     let [live, copiers, areNeeded] = [[] as Member[], [] as Member[], false]
     for (const table of this.#store.all()) {
-      if (left <= 0) [live, copiers, areNeeded] = this.#survey()
+      if (left <= 0) [live, copiers, areNeeded] = this.#getMemberSets()
       for (const row of table.rows()) {
-        const isOwnTurn = areNeeded && copiers[(table.keyHashAt(row) + turn) % copiers.length] === this.#memberList.self
-        if (!this.#examine(table, row, live, isOwnTurn ? 'copy' : 'check', this.#now) && areNeeded) isDone = false
-        if (++left < thresholds.copiedMax) continue
-        crossings.copiedMax++
+        const isResponsible =
+          areNeeded && copiers[(table.keyHashAt(row) + passNumber) % copiers.length] === this.#memberList.self
+        if (!this.#reconcileRow(table, row, live, isResponsible ? 'copy' : 'check', this.#now) && areNeeded)
+          isDone = false
+        if (++left < thresholds.maxLegacyCopies) continue
+        crossings.maxLegacyCopies++
         left = 0
         yield
-        ;[live, copiers, areNeeded] = this.#survey()
+        ;[live, copiers, areNeeded] = this.#getMemberSets()
       }
     }
-    if (!isDone) this.#passAt = Math.min(this.#passAt, this.#now + turnMs)
+    if (!isDone) this.#passAt = Math.min(this.#passAt, this.#now + passIntervalMs)
   }
 
-  #survey(): [live: Member[], copiers: Member[], areNeeded: boolean] {
+  #getMemberSets(): [live: Member[], copiers: Member[], areNeeded: boolean] {
     const live = this.#live()
     return [live, live.filter((member) => !readsOnlyLogs(member)), this.areNeeded]
   }
@@ -146,31 +150,33 @@ export class LogCopies {
   }
 
   /** Applies the two rules in the class comment to a row. Returns false if the row still needs a copy. */
-  #examine(table: Table, row: number, live: readonly Member[], task: 'copy' | 'check', now: number): boolean {
-    const stored = table.prefix + table.keyAt(row)
-    const reading = table.at(row)
+  #reconcileRow(table: Table, row: number, live: readonly Member[], task: 'copy' | 'check', now: number): boolean {
+    const storedKey = table.prefix + table.keyAt(row)
+    const entry = table.at(row)
     const recordIn = (member: Member): Uint8Array | undefined => {
-      const entry = member.space?.get(stored, now)
-      return entry && valueOf(entry)
+      const logged = member.log?.get(storedKey, now)
+      return logged && viewValue(logged)
     }
     const { self } = this.#memberList
-    const carrier = live.find((member) => isSame(recordIn(member), reading.record))
+    const carrier = live.find((member) => isSameWrite(recordIn(member), entry.record))
     if (carrier !== undefined) {
-      if (carrier !== self && recordIn(self) !== undefined) this.#own.withdraw(stored, now)
+      if (carrier !== self && recordIn(self) !== undefined) this.#localLog.withdraw(storedKey, now)
       return true
     }
     // A 1.1.0 peer expires values on its own. It needs the deletion only to override a record that is still in a log.
-    const isIdle = reading.state === State.ended && this.#memberList.members().every((member) => !recordIn(member))
-    if (isIdle || reading.deadline <= now) return true
-    return task === 'copy' && this.#own.copy(stored, this.#copyOf(reading), reading.deadline, now)
+    const isIdle = entry.state === State.expired && this.#memberList.members().every((member) => !recordIn(member))
+    if (isIdle || entry.deadline <= now) return true
+    return task === 'copy' && this.#localLog.copy(storedKey, this.#encodeCopy(entry), entry.deadline, now)
   }
 
-  #copyOf({ author, record, proof: rest }: Reading): Uint8Array {
+  #encodeCopy({ author, record, proof: rest }: TableEntry): Uint8Array {
     if (author.name === this.#memberList.self.name) return record
     const proof = rest && author.credential && Uint8Array.from([...author.credential, ...rest])
     const copy = writeCopy({ origin: author.name, proof, record })
     // The value matters more than the proof.
-    return copy.length <= this.#own.maxValueBytes ? copy : writeCopy({ origin: author.name, proof: undefined, record })
+    return copy.length <= this.#localLog.maxValueBytes
+      ? copy
+      : writeCopy({ origin: author.name, proof: undefined, record })
   }
 }
 
@@ -180,12 +186,12 @@ export function readsOnlyLogs(member: Member): boolean {
 }
 
 /** Whether a record from a log is the same write as `record`, or a copy of it. */
-function isSame(logged: Uint8Array | undefined, record: Uint8Array): boolean {
-  if (logged === undefined || !isRecord(logged) || stampOf(logged) !== stampOf(record)) return false
-  const original = (flagsOf(logged) & Flag.origin) === 0 ? logged : readCopy(logged)?.record
-  return original !== undefined && compareRecords(whole(original), whole(record)) === 0
+function isSameWrite(logged: Uint8Array | undefined, record: Uint8Array): boolean {
+  if (logged === undefined || !isRecord(logged) || readTimestamp(logged) !== readTimestamp(record)) return false
+  const original = (readFlags(logged) & RecordFlag.origin) === 0 ? logged : readCopy(logged)?.record
+  return original !== undefined && compareRecords(toRecordRange(original), toRecordRange(record)) === 0
 }
 
-function whole(source: Uint8Array): RecordRange {
+function toRecordRange(source: Uint8Array): RecordRange {
   return { source, start: 0, end: source.length }
 }

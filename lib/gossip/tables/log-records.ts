@@ -1,10 +1,10 @@
 import { noBytes, textLength } from '../wire/bytes.js'
 import type { Entry } from '../state/entry.js'
-import type { KeySpace } from '../state/keyspace.js'
-import { credentialLength, credentialOf, proofOf, type LogSignature } from '../signing/log-signature.js'
+import type { KeyLog } from '../state/keyspace.js'
+import { credentialLength, encodeCredential, encodeProof, type LogSignature } from '../signing/log-signature.js'
 import { valueLength } from '../state/value-heap.js'
 import { Author } from './authors.js'
-import { Flag, flagsOf, isRecord, readCopy } from './record.js'
+import { RecordFlag, readFlags, isRecord, readCopy } from './record.js'
 import type { TableStore } from './store.js'
 import type { Write } from './table.js'
 
@@ -13,7 +13,7 @@ export class LogRecords {
   readonly #store: TableStore
   readonly #isSigned: boolean
   /** The owner of each log. A signed log is looked up by its signature, because the own log outlasts an incarnation. */
-  readonly #owners = new WeakMap<KeySpace | LogSignature, Author>()
+  readonly #owners = new WeakMap<KeyLog | LogSignature, Author>()
 
   constructor(store: TableStore, isSigned: boolean) {
     this.#store = store
@@ -21,28 +21,28 @@ export class LogRecords {
   }
 
   /** Merges a record that a log has stored. A record of this peer is merged again once it has been signed. */
-  mergeEntry(space: KeySpace, entry: Entry, now: number): void {
-    const write = writeOf(space, entry, this.#ownerOf(space))
-    if (space.signature !== undefined) write.proof = proofOf(entry)
+  mergeEntry(log: KeyLog, entry: Entry, now: number): void {
+    const write = toWrite(log, entry, this.#getAuthor(log))
+    if (log.signature !== undefined) write.proof = encodeProof(entry)
     this.#merge(write, now)
   }
 
   /** Merges a record that this peer has just written. */
-  mergeOwn(space: KeySpace, entry: Entry, now: number): void {
-    this.#merge(writeOf(space, entry, this.#store.self), now)
+  mergeLocal(log: KeyLog, entry: Entry, now: number): void {
+    this.#merge(toWrite(log, entry, this.#store.self), now)
   }
 
   #merge(write: Write, now: number): void {
     if (!isRecord(write.source, write.start, write.end)) return
-    const original = (flagsOf(write.source, write.start) & Flag.origin) === 0 ? write : this.#originalOf(write)
-    const table = original && this.#store.ofKey(write.key, write.keyStart, write.keyEnd)
+    const original = (readFlags(write.source, write.start) & RecordFlag.origin) === 0 ? write : this.#unwrapCopy(write)
+    const table = original && this.#store.getByLogKey(write.key, write.keyStart, write.keyEnd)
     if (original === undefined || table === undefined) return
     original.keyStart += textLength(table.prefix)
     this.#store.merge(table, original, now)
   }
 
   /** Unwraps a write that another peer has copied to its log. Returns undefined if the copy is malformed. */
-  #originalOf(write: Write): Write | undefined {
+  #unwrapCopy(write: Write): Write | undefined {
     const copy = readCopy(write.source.subarray(write.start, write.end))
     if (copy === undefined) return undefined
     const { origin, record } = copy
@@ -52,22 +52,22 @@ export class LogRecords {
     return { ...write, source: record, start: 0, end: record.length, author, proof }
   }
 
-  #ownerOf(space: KeySpace): Author {
-    const { name, signature } = space
-    let owner = this.#owners.get(signature ?? space)
+  #getAuthor(log: KeyLog): Author {
+    const { name, signature } = log
+    let owner = this.#owners.get(signature ?? log)
     if (owner === undefined) {
-      owner = new Author(name, name, signature && credentialOf(signature))
-      this.#owners.set(signature ?? space, owner)
+      owner = new Author(name, name, signature && encodeCredential(signature))
+      this.#owners.set(signature ?? log, owner)
     }
     return owner
   }
 }
 
 /** An entry as a write that lies in the memory of its log. Merge it before the log changes. */
-function writeOf(space: KeySpace, entry: Entry, author: Author): Write {
-  space.keyed.pointToKey(entry)
+function toWrite(log: KeyLog, entry: Entry, author: Author): Write {
+  log.keyed.pointToKey(entry)
   const { keyPage: key = noBytes, keyStart, keyEnd, offset: start, deadline } = entry
   const source = entry.chunk?.bytes ?? noBytes
   const end = start + valueLength(entry)
-  return { key, keyStart, keyEnd, source, start, end, author, proof: undefined, deadline, isEnd: false }
+  return { key, keyStart, keyEnd, source, start, end, author, proof: undefined, deadline, isExpiry: false }
 }

@@ -1,9 +1,9 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { Malformed, Reader, Writer } from '../wire/bytes.js'
-import { nameBytesMax } from '../identity.js'
-import { mix } from './sums.js'
+import { maxNameBytes } from '../identity.js'
+import { mixSigned } from './sums.js'
 
-const stampBytes = 7
+const timestampBytes = 7
 
 /**
  * One write to a shared table:
@@ -13,9 +13,9 @@ const stampBytes = 7
  * The origin is the peer that made the write. It is there only in a copy for release 1.1.0, in the log of another peer.
  * With certificates, the proof shows that the origin wrote the rest under the same key; see `log-signature.ts`.
  */
-export const headBytes = stampBytes + 1
+export const recordHeaderBytes = timestampBytes + 1
 
-export const Flag = {
+export const RecordFlag = {
   /** The key was deleted. There is no value. */
   deleted: 1,
   /** The name of the origin follows. */
@@ -24,30 +24,30 @@ export const Flag = {
    * An earlier value would have lasted longer. This value's expiry is kept like a deletion, so that value cannot
    * return.
    */
-  lasting: 4,
+  keepsTombstone: 4,
   /** A proof follows the origin. */
   proof: 8,
 } as const
 
-const knownFlags = Flag.deleted | Flag.origin | Flag.lasting | Flag.proof
+const knownFlags = RecordFlag.deleted | RecordFlag.origin | RecordFlag.keepsTombstone | RecordFlag.proof
 
 /** Longest accepted proof. */
-export const proofBytesMax = 32_768
+export const maxProofBytes = 32_768
 
 /** Highest valid stamp. Beyond it, later stamps could not be counted exactly. */
-const stampMax = Number.MAX_SAFE_INTEGER - 1
+const maxTimestamp = Number.MAX_SAFE_INTEGER - 1
 
 /** The stamp of a record or a value that begins at `start`, as a number. */
-export function stampOf(value: BorrowedBytes, start = 0): number {
+export function readTimestamp(value: BorrowedBytes, start = 0): number {
   const high = ((value[start] as number) << 16) | ((value[start + 1] as number) << 8) | (value[start + 2] as number)
   const middle = ((value[start + 3] as number) << 8) | (value[start + 4] as number)
   const low = ((value[start + 5] as number) << 8) | (value[start + 6] as number)
   return high * 0x1_0000_0000 + middle * 0x1_0000 + low
 }
 
-export function setStamp(value: BorrowedBytes, stamp: number): void {
-  const high = Math.floor(stamp / 2 ** 32)
-  const low = stamp >>> 0
+export function writeTimestamp(value: BorrowedBytes, timestamp: number): void {
+  const high = Math.floor(timestamp / 2 ** 32)
+  const low = timestamp >>> 0
   value[0] = high >>> 16
   value[1] = high >>> 8
   value[2] = high
@@ -58,35 +58,35 @@ export function setStamp(value: BorrowedBytes, stamp: number): void {
 }
 
 /** Continues a hash with the stamp of a record. */
-export function hashOfStamp(record: Uint8Array, start: number, hash: number): number {
+export function hashTimestamp(record: Uint8Array, start: number, hash: number): number {
   let high = 0
   let low = 0
   for (let i = 0; i < 3; i++) high = (high << 8) | (record[start + i] as number)
-  for (let i = 3; i < stampBytes; i++) low = (low << 8) | (record[start + i] as number)
-  return mix(mix(hash ^ low) ^ high)
+  for (let i = 3; i < timestampBytes; i++) low = (low << 8) | (record[start + i] as number)
+  return mixSigned(mixSigned(hash ^ low) ^ high)
 }
 
-export function flagsOf(record: BorrowedBytes, start = 0): number {
-  return record[start + stampBytes] as number
+export function readFlags(record: BorrowedBytes, start = 0): number {
+  return record[start + timestampBytes] as number
 }
 
 export function setFlags(record: BorrowedBytes, flags: number): void {
-  record[stampBytes] = flags
+  record[timestampBytes] = flags
 }
 
 /** Whether a range of bytes begins like a record. */
 export function isRecord(bytes: BorrowedBytes, start = 0, end = bytes.length): boolean {
-  if (end - start < headBytes) return false
-  const flags = flagsOf(bytes, start)
-  if ((flags & ~knownFlags) !== 0 || (flags & (Flag.origin | Flag.proof)) === Flag.proof) return false
+  if (end - start < recordHeaderBytes) return false
+  const flags = readFlags(bytes, start)
+  if ((flags & ~knownFlags) !== 0 || (flags & (RecordFlag.origin | RecordFlag.proof)) === RecordFlag.proof) return false
   // The stamps of all clocks after 1979 pass this test, without the cost of a large number.
   if ((bytes[start] as number) > 0 && (bytes[start] as number) < 0x1f) return true
-  const stamp = stampOf(bytes, start)
-  return stamp > 0 && stamp <= stampMax
+  const timestamp = readTimestamp(bytes, start)
+  return timestamp > 0 && timestamp <= maxTimestamp
 }
 
 /** A write that another peer has copied to its log. */
-export interface Copy {
+export interface RecordCopy {
   readonly origin: string
   readonly proof: Uint8Array | undefined
   /** The record as its origin wrote it. */
@@ -94,15 +94,15 @@ export interface Copy {
 }
 
 /** Reads a record with an origin; undefined if it is malformed. */
-export function readCopy(bytes: Uint8Array): Copy | undefined {
+export function readCopy(bytes: Uint8Array): RecordCopy | undefined {
   try {
-    const reader = new Reader(bytes, headBytes)
-    const origin = reader.text(nameBytesMax)
-    const proof = (flagsOf(bytes) & Flag.proof) === 0 ? undefined : reader.bytes(proofBytesMax)
-    const record = new Uint8Array(headBytes + reader.left)
-    record.set(bytes.subarray(0, headBytes))
-    setFlags(record, flagsOf(bytes) & ~(Flag.origin | Flag.proof))
-    record.set(bytes.subarray(reader.at), headBytes)
+    const reader = new Reader(bytes, recordHeaderBytes)
+    const origin = reader.text(maxNameBytes)
+    const proof = (readFlags(bytes) & RecordFlag.proof) === 0 ? undefined : reader.bytes(maxProofBytes)
+    const record = new Uint8Array(recordHeaderBytes + reader.left)
+    record.set(bytes.subarray(0, recordHeaderBytes))
+    setFlags(record, readFlags(bytes) & ~(RecordFlag.origin | RecordFlag.proof))
+    record.set(bytes.subarray(reader.at), recordHeaderBytes)
     return { origin, proof, record }
   } catch (error) {
     if (error instanceof Malformed) return undefined
@@ -110,26 +110,26 @@ export function readCopy(bytes: Uint8Array): Copy | undefined {
   }
 }
 
-export function writeCopy({ origin, proof, record }: Copy): Uint8Array {
+export function writeCopy({ origin, proof, record }: RecordCopy): Uint8Array {
   const writer = new Writer(record.length + origin.length + 2)
-  writer.raw(record, 0, stampBytes)
-  writer.u8(flagsOf(record) | Flag.origin | (proof === undefined ? 0 : Flag.proof))
+  writer.raw(record, 0, timestampBytes)
+  writer.u8(readFlags(record) | RecordFlag.origin | (proof === undefined ? 0 : RecordFlag.proof))
   writer.text(origin)
   if (proof !== undefined) writer.bytes(proof)
-  writer.raw(record, headBytes)
+  writer.raw(record, recordHeaderBytes)
   return writer.take()
 }
 
 /** The record of a deletion, without a stamp. */
-export function deletion(): Uint8Array {
-  const record = new Uint8Array(headBytes)
-  setFlags(record, Flag.deleted)
+export function createDeletion(): Uint8Array {
+  const record = new Uint8Array(recordHeaderBytes)
+  setFlags(record, RecordFlag.deleted)
   return record
 }
 
 /** The deletion that an expired value leaves. */
-export function endOf(expired: BorrowedBytes, start = 0): Uint8Array {
-  const record = deletion()
-  for (let i = 0; i < stampBytes; i++) record[i] = expired[start + i] as number
+export function createExpiryDeletion(expired: BorrowedBytes, start = 0): Uint8Array {
+  const record = createDeletion()
+  for (let i = 0; i < timestampBytes; i++) record[i] = expired[start + i] as number
   return record
 }

@@ -40,7 +40,7 @@ export class RowColumns implements RowOwner {
   moveRow(from: number, to: number, source: RowColumns = this): void {
     for (let i = 0; i < cell.count; i++) this.cells.set(cell.count * to + i, source.cells.at(cell.count * from + i))
     if (source === this) this.heap.moveRow(from, to)
-    else this.heap.takeOver(source.heap, from, to)
+    else this.heap.moveFrom(source.heap, from, to)
     const deadline = source.deadlines?.at(from) ?? 0
     if (deadline !== 0) this.setDeadline(to, deadline, source.clearDeadline(from))
   }

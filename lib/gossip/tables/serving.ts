@@ -3,13 +3,13 @@ import type { Outbox } from '../spread/outbox.js'
 import { Slices, type Steps } from '../../common/pure/slices.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 import { Fingerprints } from './fingerprints.js'
-import { beginStep, firstRoundBytes, partBytes, PartReceiver, PartSender, Scope, Step } from './steps.js'
+import { startStep, firstRoundBytes, maxPartBytes, PartReceiver, PartSender, Scope, Step } from './steps.js'
 import type { TableStore } from './store.js'
-import { EntryWriter, type RowTest } from './stream.js'
+import { EntryWriter, type RowPredicate } from './stream.js'
 import { bucketCount, Buckets } from './sums.js'
 
 /** The maximum accepted size of a fingerprint list. */
-const heldBytesMax = 16 << 20
+const maxFingerprintListBytes = 16 << 20
 /** A repair that makes no progress for this long is assumed to have lost its receiver. */
 const staleMs = 30_000
 /** Scanning this many rows, or sending this many bytes, is one step of a slice. */
@@ -30,11 +30,11 @@ interface Repair {
 }
 
 /** The source's side of table repair. Sends peers the entries they are missing, as fast as each connection drains. */
-export class Serving {
+export class TableRepairSource {
   readonly #store: TableStore
   readonly #outbox: Outbox
-  readonly #isInLog: RowTest
-  /** Keyed by the receiver's name. Limited to `transfersMax`. */
+  readonly #isInLog: RowPredicate
+  /** Keyed by the receiver's name. Limited to `maxTransfers`. */
   readonly #repairs = new Map<string, Repair>()
   readonly #writer = new Writer()
   /** Separate from the store's slices, where a receiver would time out while waiting behind a large removal. */
@@ -42,7 +42,7 @@ export class Serving {
   #now = 0
 
   /** `isInLog` tests whether the writer's log will still deliver an entry to the peers that are missing it. */
-  constructor(store: TableStore, outbox: Outbox, isInLog: RowTest) {
+  constructor(store: TableStore, outbox: Outbox, isInLog: RowPredicate) {
     this.#isInLog = isInLog
     this.#store = store
     this.#outbox = outbox
@@ -58,16 +58,16 @@ export class Serving {
   }
 
   onGroups(peer: string, number: number, reader: Reader): void {
-    const writer = beginStep(this.#outbox, Step.buckets, number)
-    this.#store.sums.answerGroups(reader, writer)
+    const writer = startStep(this.#outbox, Step.buckets, number)
+    this.#store.checksums.writeDifferingBuckets(reader, writer)
     this.#outbox.stream('repair', peer, [writer.take()])
   }
 
-  onHeld(peer: string, number: number, reader: Reader, now: number): void {
+  onFingerprints(peer: string, number: number, reader: Reader, now: number): void {
     let repair = this.#repairs.get(peer)
-    if (repair?.number !== number) repair = this.#begin(peer, number, now)
+    if (repair?.number !== number) repair = this.#start(peer, number, now)
     const request = repair?.request.receive(reader)
-    if (repair === undefined || request === 'lost') return this.refuse(peer, number)
+    if (repair === undefined || request === 'lost') return this.abort(peer, number)
     this.#now = repair.activeAt = now
     if (request === undefined) return
     const at = request.skip(bucketCount / 8)
@@ -80,11 +80,11 @@ export class Serving {
     this.#slices.add(this.#read(repair, buckets, new Fingerprints(pairs, this.#store.hashSeed), bypassesLogs))
   }
 
-  #begin(peer: string, number: number, now: number): Repair | undefined {
+  #start(peer: string, number: number, now: number): Repair | undefined {
     for (const [name, { activeAt }] of this.#repairs) if (name === peer || now > activeAt + staleMs) this.stop(name)
-    if (this.#repairs.size >= thresholds.transfersMax) return void crossings.transfersMax++
+    if (this.#repairs.size >= thresholds.maxTransfers) return void crossings.maxTransfers++
     const sender = new PartSender(this.#outbox, peer, Step.entries, number)
-    const request = new PartReceiver(heldBytesMax)
+    const request = new PartReceiver(maxFingerprintListBytes)
     const repair = {
       peer,
       number,
@@ -128,7 +128,7 @@ export class Serving {
   }
 
   #canSend(repair: Repair): boolean {
-    return this.#repairs.get(repair.peer) === repair && repair.backlogBytes < thresholds.queuedBytesHigh / 2
+    return this.#repairs.get(repair.peer) === repair && repair.backlogBytes < thresholds.highWaterMarkBytes / 2
   }
 
   *#sendPart(repair: Repair): Steps {
@@ -136,8 +136,8 @@ export class Serving {
     if (entries !== undefined && this.#canSend(repair)) {
       let rows = 0
       if (sender.isIdle) {
-        rows = entries.write(this.#writer, Math.min(thresholds.transferBatchBytes, partBytes) * 0.95, this.#now)
-        sender.begin(this.#writer.take())
+        rows = entries.write(this.#writer, Math.min(thresholds.transferBatchBytes, maxPartBytes) * 0.95, this.#now)
+        sender.start(this.#writer.take())
       }
       const bytes = sender.send()
       repair.backlogBytes += bytes
@@ -151,9 +151,9 @@ export class Serving {
   }
 
   /** Aborts a repair, by default the one in progress. The receiver retries if it still needs the entries. */
-  refuse(peer: string, number = this.#repairs.get(peer)?.number): void {
+  abort(peer: string, number = this.#repairs.get(peer)?.number): void {
     this.stop(peer)
-    if (number !== undefined) this.#outbox.stream('repair', peer, [beginStep(this.#outbox, Step.busy, number).take()])
+    if (number !== undefined) this.#outbox.stream('repair', peer, [startStep(this.#outbox, Step.busy, number).take()])
   }
 
   stop(peer: string): void {

@@ -41,11 +41,11 @@ export const Scope = { outsideLogs: 0, buckets: 1, all: 2 } as const
 export const firstRoundBytes = 64 << 10
 
 /** The maximum size of a part. It is below the lowest `maxFrameBytes`, and frames of this size stay in order. */
-export const partBytes = 60 << 10
+export const maxPartBytes = 60 << 10
 
 /** Starts a message. Take its bytes from the writer before starting the next one. */
-export function beginStep(outbox: Outbox, step: Step, number: number): Writer {
-  const writer = outbox.begin(Message.table)
+export function startStep(outbox: Outbox, step: Step, number: number): Writer {
+  const writer = outbox.startMessage(Message.table)
   writer.u8(step)
   writer.varint(number)
   return writer
@@ -72,16 +72,16 @@ export class PartSender {
     return this.#batch === undefined
   }
 
-  begin(batch: Uint8Array): void {
+  start(batch: Uint8Array): void {
     this.#batch = batch
   }
 
   /** Sends the next part of the batch, and returns its size. */
   send(): number {
     const batch = this.#batch as Uint8Array
-    const part = batch.subarray(0, partBytes)
-    this.#batch = batch.length > partBytes ? batch.subarray(partBytes) : undefined
-    const writer = beginStep(this.#outbox, this.#step, this.#number)
+    const part = batch.subarray(0, maxPartBytes)
+    this.#batch = batch.length > maxPartBytes ? batch.subarray(maxPartBytes) : undefined
+    const writer = startStep(this.#outbox, this.#step, this.#number)
     writer.varint(this.#count++)
     writer.u8(this.isIdle ? 0 : 1)
     this.#outbox.stream('repair', this.#to, [writer.take(), part])
@@ -91,12 +91,12 @@ export class PartSender {
 
 /** Reassembles parts into batches. */
 export class PartReceiver {
-  readonly #bytesMax: number
+  readonly #maxBytes: number
   #count = 0
   #buffer: Writer | undefined
 
-  constructor(bytesMax: number) {
-    this.#bytesMax = bytesMax
+  constructor(maxBytes: number) {
+    this.#maxBytes = maxBytes
   }
 
   /** Returns a batch once it is complete, or `lost` if a part is missing because the connection was replaced. */
@@ -105,10 +105,10 @@ export class PartReceiver {
     const isLast = reader.u8() === 0
     if (isLast && this.#buffer === undefined) return reader
     this.#buffer ??= new Writer()
-    if (this.#buffer.length + reader.left > this.#bytesMax) throw new Malformed('over the limit', 'size')
+    if (this.#buffer.length + reader.left > this.#maxBytes) throw new Malformed('over the limit', 'size')
     this.#buffer.raw(reader.source, reader.at, reader.end)
     if (!isLast) return undefined
-    const batch = this.#buffer.give()
+    const batch = this.#buffer.detach()
     this.#buffer = undefined
     return new Reader(batch)
   }

@@ -7,7 +7,7 @@ const groupSize = 64
 const groupCount = bucketCount / groupSize
 
 /** Like `mix32`, but signed. V8 would allocate a heap number for each large unsigned result. */
-export function mix(hash: number): number {
+export function mixSigned(hash: number): number {
   const first = Math.imul(hash ^ (hash >>> 16), 0x85ebca6b)
   const second = Math.imul(first ^ (first >>> 13), 0xc2b2ae35)
   return second ^ (second >>> 16)
@@ -34,10 +34,10 @@ export class Buckets {
   }
 
   /** The first `count` buckets, and the others. */
-  split(count: number): [Buckets, Buckets] {
+  split(update: number): [Buckets, Buckets] {
     const [first, rest] = [new Buckets(), new Buckets()]
     for (let bucket = 0, taken = 0; bucket < bucketCount; bucket++) {
-      if (this.has(bucket)) (taken++ < count ? first : rest).add(bucket)
+      if (this.has(bucket)) (taken++ < update ? first : rest).add(bucket)
     }
     return [first, rest]
   }
@@ -54,7 +54,7 @@ export class Buckets {
  * alone. A missed deletion shows there too, as long as it matters: by the value that it should have removed. A **deep**
  * comparison includes the deletions.
  */
-export class Sums {
+export class Checksums {
   #values = 0
   #deletions = 0
   /** The sum of the values of each bucket, then that of its deletions. */
@@ -66,42 +66,42 @@ export class Sums {
 
   /** One number for all values and deletions; 0 if there are none. */
   get deep(): number {
-    return (this.#values + mix(this.#deletions)) >>> 0
+    return (this.#values + mixSigned(this.#deletions)) >>> 0
   }
 
-  count(keyHash: number, fingerprint: number, isDeletion: boolean, sign: 1 | -1): void {
+  update(keyHash: number, fingerprint: number, isDeletion: boolean, sign: 1 | -1): void {
     const term = Math.imul(sign, fingerprint)
     this.#cells.add((isDeletion ? bucketCount : 0) + bucketOf(keyHash), term)
     if (isDeletion) this.#deletions = (this.#deletions + term) | 0
     else this.#values = (this.#values + term) | 0
   }
 
-  #of(bucket: number, lane: number): number {
+  #getBucketSum(bucket: number, lane: number): number {
     return this.#cells.at(lane * bucketCount + bucket)
   }
 
-  #ofGroup(group: number, lane: number): number {
+  #getGroupSum(group: number, lane: number): number {
     let sum = 0
-    for (let i = 0; i < groupSize; i++) sum += this.#of(group * groupSize + i, lane)
+    for (let i = 0; i < groupSize; i++) sum += this.#getBucketSum(group * groupSize + i, lane)
     return sum >>> 0
   }
 
   writeGroups(writer: Writer, isDeep: boolean): void {
     writer.u8(Number(isDeep))
     for (let group = 0; group < groupCount; group++) {
-      for (const lane of lanes(isDeep)) writer.u32(this.#ofGroup(group, lane))
+      for (const lane of lanes(isDeep)) writer.u32(this.#getGroupSum(group, lane))
     }
   }
 
   /** Reads the groups of another peer, and writes the buckets of the groups that differ. */
-  answerGroups(reader: Reader, writer: Writer): void {
+  writeDifferingBuckets(reader: Reader, writer: Writer): void {
     const isDeep = reader.u8() === 1
     for (let group = 0; group < groupCount; group++) {
-      const differing = lanes(isDeep).filter((lane) => reader.u32() !== this.#ofGroup(group, lane))
+      const differing = lanes(isDeep).filter((lane) => reader.u32() !== this.#getGroupSum(group, lane))
       if (differing.length === 0) continue
       writer.u8(group)
       for (let i = 0; i < groupSize; i++) {
-        for (const lane of lanes(isDeep)) writer.u32(this.#of(group * groupSize + i, lane))
+        for (const lane of lanes(isDeep)) writer.u32(this.#getBucketSum(group * groupSize + i, lane))
       }
     }
   }
@@ -113,7 +113,7 @@ export class Sums {
       const group = reader.u8()
       if (group >= groupCount) throw new Malformed('over the limit', 'size')
       for (let bucket = group * groupSize; bucket < (group + 1) * groupSize; bucket++) {
-        for (const lane of lanes(isDeep)) if (reader.u32() !== this.#of(bucket, lane)) buckets.add(bucket)
+        for (const lane of lanes(isDeep)) if (reader.u32() !== this.#getBucketSum(bucket, lane)) buckets.add(bucket)
       }
     }
     return buckets

@@ -1,27 +1,27 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { decodeText, encodeText, Writer } from '../wire/bytes.js'
-import { assert, changed } from '../../common/pure/checks.js'
+import { assert, checkAfterChange } from '../../common/pure/checks.js'
 import { entryOverheadBytes } from '../config.js'
 import { Entry, Kind } from '../state/entry.js'
 import type { Expiry, Timer, TimerOwner } from '../state/expiry.js'
-import { hash32, sumBytes } from '../../common/pure/hash.js'
-import { charge, endsStep, type Steps } from '../../common/pure/slices.js'
+import { hash32, updateChecksum } from '../../common/pure/hash.js'
+import { chargeSteps, endsStep, type Steps } from '../../common/pure/slices.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 import { KeyIndex } from '../state/key-index.js'
-import { rowsOf } from '../state/numbering.js'
-import { tailLengthBytes, valueLength, valueOf } from '../state/value-heap.js'
+import { iterateRows } from '../state/numbering.js'
+import { trailerLengthBytes, valueLength, viewValue } from '../state/value-heap.js'
 import type { Author, Authors } from './authors.js'
-import { FewKeys, type RowPool } from './few-keys.js'
-import { endOf, Flag, flagsOf, hashOfStamp, stampOf } from './record.js'
+import { SmallTableKeys, type RowPool } from './few-keys.js'
+import { createExpiryDeletion, RecordFlag, readFlags, hashTimestamp, readTimestamp } from './record.js'
 import { cell, RowColumns } from './row-columns.js'
-import { mix, type Sums } from './sums.js'
-import { compareWrites, type Contender, type RecordRange } from './winner.js'
+import { mixSigned, type Checksums } from './sums.js'
+import { compareWrites, type ComparableWrite, type RecordRange } from './winner.js'
 
 /** How long deletions are kept by default. */
-const deletionMsDefault = 24 * 3_600_000
+const defaultDeletionMs = 24 * 3_600_000
 
 /** An entry's state. `ended` is a deletion left by an expired value that hides no value known to outlast it. */
-export const State = { value: 0, deleted: 1, ended: 2 } as const
+export const State = { value: 0, deleted: 1, expired: 2 } as const
 
 export type State = (typeof State)[keyof typeof State]
 
@@ -38,11 +38,11 @@ export interface Write {
   proof: Uint8Array | undefined
   /** When the value expires or the deletion is forgotten. Infinity means never. */
   deadline: number
-  isEnd: boolean
+  isExpiry: boolean
 }
 
 /** The winning write of a key. */
-export interface Reading {
+export interface TableEntry {
   readonly record: Uint8Array
   /** When the write expires, on the same clock as `now`. Infinity means never. */
   readonly deadline: number
@@ -59,7 +59,7 @@ export interface TableDeps {
   /** Stores the rows of small tables. */
   pool: RowPool
   readonly authors: Authors
-  readonly sums: Sums
+  readonly checksums: Checksums
   /** Size of all entries, by state. */
   readonly bytes: [number, number, number]
   /** Called when a row gets a new write. `former` is the replaced record, if that was a value. */
@@ -77,17 +77,17 @@ export class Table implements TimerOwner {
   /** The prefix of the table's keys in a log: a NUL, a letter for its kind, its name, a NUL. */
   readonly prefix: string
   /** Maps keys to row numbers. Only the table may modify it. */
-  index: FewKeys | KeyIndex
+  index: SmallTableKeys | KeyIndex
   /** Number of keys with a value. */
   size = 0
   /** Incremented on every change, so that a result computed from all keys can be cached. */
   changes = 0
   /** How long this peer remembers an expiry. Its deletions last as long, unless `persistShared` extends them. */
-  deletionMs = deletionMsDefault
+  deletionMs = defaultDeletionMs
   /** Whether the store keeps the table when it is empty. */
   isPermanent = false
   /** The highest timestamp of any forgotten deletion. Later writes must have a higher one. */
-  floor = 0
+  timestampFloor = 0
   /** No deletion expires before this time. */
   sweepAt = Infinity
   changesUntilCheck = 0
@@ -101,7 +101,7 @@ export class Table implements TimerOwner {
     this.prefix = prefix
     this.#deps = deps
     this.#seed = hash32(prefix, 6) | 0
-    this.index = new FewKeys(deps.pool, 0)
+    this.index = new SmallTableKeys(deps.pool, 0)
     this.#columns = deps.pool
   }
 
@@ -110,7 +110,7 @@ export class Table implements TimerOwner {
   }
 
   /** Whether records with the `deleted` flag are treated as values, as in the table of believed-key deletions. */
-  get #holdsMarks(): boolean {
+  get #treatsDeletionsAsValues(): boolean {
     return this.prefix[1] === 'B'
   }
 
@@ -132,7 +132,7 @@ export class Table implements TimerOwner {
   }
 
   /** The value of a key, or undefined. */
-  get(key: string, now: number): Reading | undefined {
+  get(key: string, now: number): TableEntry | undefined {
     const row = this.find(key)
     return row >= 0 && this.#hasValue(row, now) ? this.at(row) : undefined
   }
@@ -144,7 +144,8 @@ export class Table implements TimerOwner {
 
   /** Yields each key that has a value, and undefined for each deletion. Skips keys that are added during iteration. */
   *walkKeys(now: number): Iterable<string | undefined> {
-    for (const row of rowsOf(this, { withLater: false })) yield this.#hasValue(row, now) ? this.keyAt(row) : undefined
+    for (const row of iterateRows(this, { includeAdded: false }))
+      yield this.#hasValue(row, now) ? this.keyAt(row) : undefined
   }
 
   #hasValue(row: number, now: number): boolean {
@@ -152,14 +153,14 @@ export class Table implements TimerOwner {
   }
 
   rows(): IterableIterator<number> {
-    return rowsOf(this)
+    return iterateRows(this)
   }
 
-  at(row: number): Reading {
-    this.#columns.heap.point(pointer, row)
-    const record = valueOf(pointer)
-    const { chunk, offset, length } = pointer
-    const end = length - tailLengthBytes
+  at(row: number): TableEntry {
+    this.#columns.heap.pointToValue(scratchEntry, row)
+    const record = viewValue(scratchEntry)
+    const { chunk, offset, length } = scratchEntry
+    const end = length - trailerLengthBytes
     const proof = end > record.length ? chunk?.bytes.subarray(offset + record.length, offset + end) : undefined
     return { record, deadline: this.deadlineAt(row), state: this.stateAt(row), author: this.authorAt(row), proof }
   }
@@ -178,11 +179,11 @@ export class Table implements TimerOwner {
 
   /** Writes a row's length-prefixed record, followed by its proof if the table is signed. Allocates no objects. */
   writeRecord(row: number, writer: Writer): void {
-    this.#columns.heap.point(pointer, row)
-    const { chunk, offset, length } = pointer
-    const end = offset + valueLength(pointer)
+    this.#columns.heap.pointToValue(scratchEntry, row)
+    const { chunk, offset, length } = scratchEntry
+    const end = offset + valueLength(scratchEntry)
     writer.bytes(chunk?.bytes as Uint8Array, offset, end)
-    if (this.#deps.isSigned) writer.bytes(chunk?.bytes as Uint8Array, end, offset + length - tailLengthBytes)
+    if (this.#deps.isSigned) writer.bytes(chunk?.bytes as Uint8Array, end, offset + length - trailerLengthBytes)
   }
 
   keyHashAt(row: number): number {
@@ -201,15 +202,15 @@ export class Table implements TimerOwner {
     return this.#columns.deadlines?.at(row) || Infinity
   }
 
-  stampAt(row: number): number {
-    this.#columns.heap.point(pointer, row)
-    return stampOf(pointer.chunk?.bytes as Uint8Array, pointer.offset)
+  timestampAt(row: number): number {
+    this.#columns.heap.pointToValue(scratchEntry, row)
+    return readTimestamp(scratchEntry.chunk?.bytes as Uint8Array, scratchEntry.offset)
   }
 
   /** The number of bytes that a row counts toward the size limits. */
   bytesAt(row: number): number {
-    this.#columns.heap.point(pointer, row)
-    return entryOverheadBytes + this.index.keyBytesAt(row) + valueLength(pointer)
+    this.#columns.heap.pointToValue(scratchEntry, row)
+    return entryOverheadBytes + this.index.keyBytesAt(row) + valueLength(scratchEntry)
   }
 
   authorAt(row: number): Author {
@@ -221,7 +222,7 @@ export class Table implements TimerOwner {
   /** Stores a write unless its key has a later one. Returns whether it did. */
   merge(given: Write, now: number): boolean {
     if (given.deadline <= now && this.#stateOf(given) === State.value) {
-      return !this.#holdsMarks && this.#merge(this.#endOf(given))
+      return !this.#treatsDeletionsAsValues && this.#merge(this.#toExpiryDeletion(given))
     }
     return this.#merge(given)
   }
@@ -231,13 +232,13 @@ export class Table implements TimerOwner {
     const row = this.#addKey(write)
     let former: RecordRange | undefined
     if (this.index.size > size) {
-      this.#put(row, write, mix(sumBytes(this.#seed, write.key, write.keyStart, write.keyEnd)))
+      this.#put(row, write, mixSigned(updateChecksum(this.#seed, write.key, write.keyStart, write.keyEnd)))
     } else {
-      const contender = this.#contenderAt(row)
-      const order = compareWrites(write, contender)
+      const current = this.#getComparableWrite(row)
+      const order = compareWrites(write, current)
       if (order === 0 && write.proof !== undefined && this.at(row).proof === undefined) this.#replace(row, write)
       if (order <= 0) return false
-      if (this.stateAt(row) === State.value) former = contender
+      if (this.stateAt(row) === State.value) former = current
       this.#replace(row, write)
     }
     this.changes++
@@ -250,27 +251,32 @@ export class Table implements TimerOwner {
     const row = this.index.addBytes(key, keyStart, keyEnd)
     if (row >= 0) return row
     const { size } = this.index
-    this.#move(size < thresholds.fewKeysMax ? Math.min(thresholds.fewKeysMax, 2 * size || 1) : Infinity)
+    this.#move(size < thresholds.maxSmallTableKeys ? Math.min(thresholds.maxSmallTableKeys, 2 * size || 1) : Infinity)
     return this.index.addBytes(key, keyStart, keyEnd)
   }
 
-  #contenderAt(row: number): Contender {
-    this.#columns.heap.point(pointer, row)
-    const { chunk, offset: start } = pointer
-    return { source: chunk?.bytes as Uint8Array, start, end: start + valueLength(pointer), author: this.authorAt(row) }
+  #getComparableWrite(row: number): ComparableWrite {
+    this.#columns.heap.pointToValue(scratchEntry, row)
+    const { chunk, offset: start } = scratchEntry
+    return {
+      source: chunk?.bytes as Uint8Array,
+      start,
+      end: start + valueLength(scratchEntry),
+      author: this.authorAt(row),
+    }
   }
 
-  #stateOf({ source, start, isEnd }: Write): State {
-    if ((flagsOf(source, start) & Flag.deleted) === 0 || this.#holdsMarks) return State.value
-    return isEnd ? State.ended : State.deleted
+  #stateOf({ source, start, isExpiry }: Write): State {
+    if ((readFlags(source, start) & RecordFlag.deleted) === 0 || this.#treatsDeletionsAsValues) return State.value
+    return isExpiry ? State.expired : State.deleted
   }
 
   /** The deletion that replaces an expired value, so that an older value can't reappear. */
-  #endOf(write: Write): Write {
-    const source = endOf(write.source, write.start)
-    const isEnd = (flagsOf(write.source, write.start) & Flag.lasting) === 0
+  #toExpiryDeletion(write: Write): Write {
+    const source = createExpiryDeletion(write.source, write.start)
+    const isExpiry = (readFlags(write.source, write.start) & RecordFlag.keepsTombstone) === 0
     const deadline = write.deadline + this.deletionMs
-    return { ...write, source, start: 0, end: source.length, proof: undefined, deadline, isEnd }
+    return { ...write, source, start: 0, end: source.length, proof: undefined, deadline, isExpiry }
   }
 
   #replace(row: number, write: Write): void {
@@ -284,14 +290,14 @@ export class Table implements TimerOwner {
   /** Fills an empty row. */
   #put(row: number, write: Write, keyHash: number): void {
     const { source, start, end, proof, deadline } = write
-    const { authors, expiry, isSigned, sums, bytes } = this.#deps
+    const { authors, expiry, isSigned, checksums, bytes } = this.#deps
     const state = this.#stateOf(write)
-    const fingerprint = mix((hashOfStamp(source, start, keyHash) ^ write.author.hash) + end - start)
+    const fingerprint = mixSigned((hashTimestamp(source, start, keyHash) ^ write.author.hash) + end - start)
     const cells = this.#columns.cells
     cells.set(cell.count * row + cell.kind, 4 * authors.retain(write.author) + state)
     cells.set(cell.count * row + cell.keyHash, keyHash)
     cells.set(cell.count * row + cell.fingerprint, fingerprint)
-    sums.count(keyHash, fingerprint, state !== State.value, 1)
+    checksums.update(keyHash, fingerprint, state !== State.value, 1)
     bytes[state] += entryOverheadBytes + write.keyEnd - write.keyStart + end - start
     if (state === State.value) this.size++
     if (isSigned) {
@@ -300,19 +306,19 @@ export class Table implements TimerOwner {
     } else this.#columns.heap.put(row, source, start, end)
     if (deadline !== Infinity) {
       this.#columns.setDeadline(row, deadline, state === State.value ? expiry.add(this, deadline) : undefined)
-      if (state !== State.value) this.#sweepBy(deadline)
+      if (state !== State.value) this.#scheduleSweep(deadline)
     }
-    changed(this)
+    checkAfterChange(this)
   }
 
-  #sweepBy(deadline: number): void {
+  #scheduleSweep(deadline: number): void {
     this.sweepAt = Math.min(this.sweepAt, deadline)
     this.#nextSweepAt = Math.min(this.#nextSweepAt, deadline)
   }
 
   #release(row: number): void {
     const state = this.stateAt(row)
-    this.#deps.sums.count(this.keyHashAt(row), this.fingerprintAt(row), state !== State.value, -1)
+    this.#deps.checksums.update(this.keyHashAt(row), this.fingerprintAt(row), state !== State.value, -1)
     this.#deps.bytes[state] -= this.bytesAt(row)
     if (state === State.value) this.size--
     this.#deps.authors.release(this.#columns.cells.at(cell.count * row + cell.kind) >>> 2)
@@ -322,23 +328,23 @@ export class Table implements TimerOwner {
   }
 
   /** Converts a row back to a write, so that it can be modified and stored again. */
-  #writeAt(row: number): Write {
+  #toWrite(row: number): Write {
     const { record, deadline, state, author, proof } = this.at(row)
     const key = encodeText(this.keyAt(row))
-    return { ...wholeWrite(key, record, author, deadline), proof, isEnd: state === State.ended }
+    return { ...createWrite(key, record, author, deadline), proof, isExpiry: state === State.expired }
   }
 
   /** Reassigns all writes from `former` to `author`. Used for writes that the peer made before it had a name. */
   reassign(former: Author, author: Author): void {
     for (const row of this.rows()) {
-      if (this.authorAt(row) === former) this.#replace(row, { ...this.#writeAt(row), author })
+      if (this.authorAt(row) === former) this.#replace(row, { ...this.#toWrite(row), author })
     }
   }
 
   /** If the table has this exact write, keeps it at least until `deadline`. */
-  prolong(write: Write, deadline: number): void {
+  extendDeadline(write: Write, deadline: number): void {
     const row = this.find(decodeText(write.key, write.keyStart, write.keyEnd))
-    if (row < 0 || this.deadlineAt(row) >= deadline || compareWrites(write, this.#contenderAt(row)) !== 0) return
+    if (row < 0 || this.deadlineAt(row) >= deadline || compareWrites(write, this.#getComparableWrite(row)) !== 0) return
     this.#replace(row, { ...write, deadline })
     if (this.stateAt(row) !== State.value) this.#deps.changed(this, row, undefined)
   }
@@ -346,48 +352,48 @@ export class Table implements TimerOwner {
   /** Called when a value's TTL expires. */
   expire({ row }: Timer): void {
     this.changes++
-    if (this.#holdsMarks) return this.#remove(row)
-    const former = this.#contenderAt(row)
-    this.#replace(row, this.#endOf(this.#writeAt(row)))
+    if (this.#treatsDeletionsAsValues) return this.#remove(row)
+    const former = this.#getComparableWrite(row)
+    this.#replace(row, this.#toExpiryDeletion(this.#toWrite(row)))
     this.#deps.changed(this, row, former)
   }
 
   /** Removes the deletions that have expired, and those that `picks` selects. Sweeps must not overlap. */
-  *sweep(now: number, picks: (row: number) => boolean = () => false): Steps {
+  *sweep(now: number, shouldRemove: (row: number) => boolean = () => false): Steps {
     this.#nextSweepAt = Infinity
     for (const row of this.rows()) {
       const isDeletion = this.stateAt(row) !== State.value
-      const goes = isDeletion && (this.deadlineAt(row) <= now || picks(row))
-      if (goes) this.#remove(row)
-      else if (isDeletion) this.#sweepBy(this.deadlineAt(row))
-      if (goes || endsStep(row)) yield
+      const isRemoved = isDeletion && (this.deadlineAt(row) <= now || shouldRemove(row))
+      if (isRemoved) this.#remove(row)
+      else if (isDeletion) this.#scheduleSweep(this.deadlineAt(row))
+      if (isRemoved || endsStep(row)) yield
     }
     this.sweepAt = this.#nextSweepAt
     // Queue the shrink behind the index compaction, which is waiting for a slice and must run first.
-    if (this.#isOversized && !this.isEmpty) this.#deps.expiry.slices.append(() => this.#shrink())
+    if (this.#shouldShrink && !this.isEmpty) this.#deps.expiry.slices.append(() => this.#shrink())
   }
 
   #remove(row: number): void {
-    this.floor = Math.max(this.floor, this.stampAt(row))
+    this.timestampFloor = Math.max(this.timestampFloor, this.timestampAt(row))
     this.#release(row)
     this.index.delete(row)
-    changed(this)
+    checkAfterChange(this)
   }
 
   // ---- small and large forms
 
   /** Moves a small table from an old pool to the current one. */
-  changePool(): void {
-    if (this.index instanceof FewKeys && this.#columns !== this.#deps.pool) this.#move(this.index.size)
+  moveToCurrentPool(): void {
+    if (this.index instanceof SmallTableKeys && this.#columns !== this.#deps.pool) this.#move(this.index.size)
   }
 
   #shrink(): void {
-    if (this.#isOversized && !(this.index as KeyIndex).isCompacting) this.#move(this.index.size)
+    if (this.#shouldShrink && !(this.index as KeyIndex).isCompacting) this.#move(this.index.size)
   }
 
   /** Whether the table should return to the small form. The margin keeps it from switching forms on every sweep. */
-  get #isOversized(): boolean {
-    return this.index instanceof KeyIndex && this.index.size <= (3 / 4) * thresholds.fewKeysMax
+  get #shouldShrink(): boolean {
+    return this.index instanceof KeyIndex && this.index.size <= (3 / 4) * thresholds.maxSmallTableKeys
   }
 
   /** Moves all rows to a new pool range with room for `capacity` keys, or to the large form if that is Infinity. */
@@ -395,11 +401,11 @@ export class Table implements TimerOwner {
     const { pool, isSigned, hashSeed, expiry } = this.#deps
     const isSmall = capacity !== Infinity
     const columns = isSmall ? pool : new RowColumns(isSigned)
-    const index = isSmall ? new FewKeys(pool, capacity) : new KeyIndex(hashSeed, columns, expiry.slices)
-    if (!isSmall) crossings.fewKeysMax++
+    const index = isSmall ? new SmallTableKeys(pool, capacity) : new KeyIndex(hashSeed, columns, expiry.slices)
+    if (!isSmall) crossings.maxSmallTableKeys++
     for (const row of this.rows()) columns.moveRow(row, index.add(this.keyAt(row)), this.#columns)
-    charge(index.size)
-    this.index.continueIn(index.numbering)
+    chargeSteps(index.size)
+    this.index.redirectIterators(index.remap)
     this.index = index
     this.#columns = columns
   }
@@ -408,27 +414,27 @@ export class Table implements TimerOwner {
   check(): number {
     let size = 0
     for (const row of this.rows()) {
-      assert(this.authorAt(row) !== undefined && this.stampAt(row) > 0, 'each entry has an author and a stamp')
+      assert(this.authorAt(row) !== undefined && this.timestampAt(row) > 0, 'each entry has an author and a stamp')
       assert((this.#columns.timers?.at(row)?.row ?? row) === row, 'each timer knows its row')
       if (this.stateAt(row) === State.value) size++
       else assert(this.deadlineAt(row) >= this.sweepAt, 'a table knows when its next deletion ends')
     }
     assert(size === this.size, 'a table counts its values')
     if (this.index instanceof KeyIndex) return this.index.check() + this.#columns.heap.check(this.index)
-    changed(this.#columns as RowPool)
+    checkAfterChange(this.#columns as RowPool)
     return this.index.rowCount
   }
 }
 
 /** A write whose key and record are whole arrays. */
-export function wholeWrite(key: Uint8Array, source: Uint8Array, author: Author, deadline: number): Write {
+export function createWrite(key: Uint8Array, source: Uint8Array, author: Author, deadline: number): Write {
   const [keyEnd, end] = [key.length, source.length]
-  return { key, keyStart: 0, keyEnd, source, start: 0, end, author, proof: undefined, deadline, isEnd: false }
+  return { key, keyStart: 0, keyEnd, source, start: 0, end, author, proof: undefined, deadline, isExpiry: false }
 }
 
 /** Encodes a record the way signed tables store it. The result is valid until the next call. */
 function withProof(source: Uint8Array, start: number, end: number, proof: Uint8Array | undefined): BorrowedBytes {
-  const length = (proof?.length ?? 0) + tailLengthBytes
+  const length = (proof?.length ?? 0) + trailerLengthBytes
   scratch.raw(source, start, end)
   if (proof !== undefined) scratch.raw(proof)
   scratch.u8(length >> 8)
@@ -438,4 +444,4 @@ function withProof(source: Uint8Array, start: number, end: number, proof: Uint8A
 
 const scratch = new Writer()
 /** One reusable entry that points to a stored record, so that reading a row allocates nothing. */
-const pointer = new Entry(Kind.set, '', 0, 0)
+const scratchEntry = new Entry(Kind.set, '', 0, 0)

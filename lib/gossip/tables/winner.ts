@@ -9,7 +9,7 @@
  * The order is total, so all peers choose alike, in whatever order the writes arrive. A value that has expired takes
  * part as a deletion with the same stamp. `Table.merge` stores the winner.
  */
-import { Flag, flagsOf, headBytes, stampOf } from './record.js'
+import { RecordFlag, readFlags, recordHeaderBytes, readTimestamp } from './record.js'
 
 /** A record as a range of bytes; see `record.ts`. */
 export interface RecordRange {
@@ -18,12 +18,12 @@ export interface RecordRange {
   readonly end: number
 }
 
-export interface Contender extends RecordRange {
+export interface ComparableWrite extends RecordRange {
   readonly author: { readonly name: string }
 }
 
 /** Above 0: `a` wins; below 0: `b` wins; 0: they are copies of one write. */
-export function compareWrites(a: Contender, b: Contender): number {
+export function compareWrites(a: ComparableWrite, b: ComparableWrite): number {
   return compareRecords(a, b) || (a.author.name === b.author.name ? 0 : a.author.name < b.author.name ? 1 : -1)
 }
 
@@ -31,10 +31,10 @@ export function compareWrites(a: Contender, b: Contender): number {
 export function compareRecords(a: RecordRange, b: RecordRange): number {
   const length = a.end - a.start
   let order =
-    stampOf(a.source, a.start) - stampOf(b.source, b.start) ||
-    (flagsOf(a.source, a.start) & Flag.deleted) - (flagsOf(b.source, b.start) & Flag.deleted) ||
+    readTimestamp(a.source, a.start) - readTimestamp(b.source, b.start) ||
+    (readFlags(a.source, a.start) & RecordFlag.deleted) - (readFlags(b.source, b.start) & RecordFlag.deleted) ||
     length - (b.end - b.start)
-  for (let i = headBytes; order === 0 && i < length; i++) {
+  for (let i = recordHeaderBytes; order === 0 && i < length; i++) {
     order = (a.source[a.start + i] as number) - (b.source[b.start + i] as number)
   }
   return order

@@ -22,7 +22,7 @@ export interface IdRequest {
  */
 export class WriterIds {
   /** Whether this process has created an ID before it had joined. */
-  hasCreatedEarly = false
+  hasCreatedBeforeJoin = false
   readonly #random: Random
   #current: string | undefined
   /** The ID that this process has created, until it is retired. It serves again after `stop()` and `start()`. */
@@ -42,7 +42,7 @@ export class WriterIds {
 
   #create(): string {
     const part = (): string => this.#random.below(2 ** 32).toString(36)
-    this.hasCreatedEarly ||= !this.#hasJoined
+    this.hasCreatedBeforeJoin ||= !this.#hasJoined
     return (this.#created ??= part() + part())
   }
 
@@ -110,7 +110,7 @@ export function writeIds(writer: Writer, ids: readonly string[]): void {
 /** Throws `Malformed`. */
 export function readIds(reader: Reader): string[] {
   return Array.from({ length: reader.length(maxSpareIds) }, () => {
-    const id = reader.rareText(maxIdBytes)
+    const id = reader.uncachedText(maxIdBytes)
     if (!idPattern.test(id)) throw new Malformed('not a writer ID')
     return id
   })

@@ -24,10 +24,10 @@ export class Malformed extends Error {
 export const noBytes = new Uint8Array(0)
 
 /** Largest size of a {@link Writer.varint}. */
-export const varintBytesMax = 8
+export const maxVarintBytes = 8
 
 /** Largest accepted version, heartbeat or incarnation: 2^48 - 1. */
-export const counterMax = 2 ** 48 - 1
+export const maxCounter = 2 ** 48 - 1
 
 /** Size of a text as WTF-8. */
 export function textLength(text: string): number {
@@ -36,7 +36,7 @@ export function textLength(text: string): number {
     const code = text.charCodeAt(i)
     if (code < 0x80) continue
     if (code < 0x800) length += 1
-    else if (isPair(text, i, code)) {
+    else if (isSurrogatePair(text, i, code)) {
       length += 2
       i++
     } else length += 2
@@ -49,7 +49,7 @@ export function isAscii(source: Uint8Array, start: number, end: number): boolean
   return true
 }
 
-function isPair(text: string, i: number, code: number): boolean {
+function isSurrogatePair(text: string, i: number, code: number): boolean {
   if (code < 0xd800 || code > 0xdbff || i + 1 >= text.length) return false
   const low = text.charCodeAt(i + 1)
   return low >= 0xdc00 && low <= 0xdfff
@@ -115,7 +115,7 @@ export class Writer {
 
   /** Seven bits per byte, least significant first, for 0 .. 2^53 - 1. */
   varint(n: number): void {
-    const bytes = this.#reserve(varintBytesMax)
+    const bytes = this.#reserve(maxVarintBytes)
     let at = this.#length
     while (n >= 0x8000_0000) {
       bytes[at++] = (n % 0x80) | 0x80
@@ -180,16 +180,16 @@ export class Writer {
   /** Returns the bytes without a copy and empties the writer. They are valid until its next use. */
   lend(): BorrowedBytes {
     const lent = this.#bytes.subarray(0, this.#length)
-    if (this.#bytes.length > thresholds.lentBytesMax) {
-      crossings.lentBytesMax++
-      this.#bytes = new Uint8Array(thresholds.lentBytesMax)
+    if (this.#bytes.length > thresholds.maxReusedBufferBytes) {
+      crossings.maxReusedBufferBytes++
+      this.#bytes = new Uint8Array(thresholds.maxReusedBufferBytes)
     }
     this.#length = 0
     return (this.#lender ??= new Lender()).lend(lent)
   }
 
   /** Returns the bytes without a copy and empties the writer, which then uses a new buffer. */
-  give(): Uint8Array {
+  detach(): Uint8Array {
     const given = this.#bytes.subarray(0, this.#length)
     this.#bytes = new Uint8Array(Math.min(this.#bytes.length, 1024))
     this.#length = 0
@@ -198,11 +198,11 @@ export class Writer {
 }
 
 /** Up to this size, a loop copies bytes faster than a view and `set`. */
-export const loopBytesMax = 48
+export const maxLoopCopyBytes = 48
 
 export function copyBytes(source: BorrowedBytes, start: number, end: number, target: Uint8Array, at: number): void {
   assert(end <= source.length && at + end - start <= target.length, 'a copy lies within its source and its target')
-  if (end - start > loopBytesMax) {
+  if (end - start > maxLoopCopyBytes) {
     target.set(start === 0 && end === source.length ? source : source.subarray(start, end), at)
     return
   }
@@ -229,7 +229,7 @@ export function writeText(text: string, bytes: Uint8Array, at: number): number {
       bytes[at++] = 0x80 | (code & 0x3f)
       continue
     }
-    if (isPair(text, i, code)) {
+    if (isSurrogatePair(text, i, code)) {
       code = 0x10000 + ((code - 0xd800) << 10) + (text.charCodeAt(++i) - 0xdc00)
       bytes[at++] = 0xf0 | (code >> 18)
       bytes[at++] = 0x80 | ((code >> 12) & 0x3f)
@@ -303,7 +303,7 @@ export class Reader {
     let at = this.at
     let n = 0
     let scale = 1
-    for (let i = 0; i < varintBytesMax; i++) {
+    for (let i = 0; i < maxVarintBytes; i++) {
       if (at >= this.end) throw new Malformed('ends too early')
       const byte = bytes[at++] as number
       n += (byte & 0x7f) * scale
@@ -320,7 +320,7 @@ export class Reader {
   /** A version, heartbeat or incarnation. The bound leaves room to add to it. */
   counter(): number {
     const n = this.varint()
-    if (n > counterMax) throw new Malformed('number too large', 'size')
+    if (n > maxCounter) throw new Malformed('number too large', 'size')
     return n
   }
 
@@ -348,11 +348,11 @@ export class Reader {
   text(maxBytes: number): string {
     const length = this.length(maxBytes)
     const start = this.skip(length)
-    return readText(this.source, start, start + length)
+    return decodeCachedText(this.source, start, start + length)
   }
 
   /** A text that is likely to be unique, such as a key. */
-  rareText(maxBytes: number): string {
+  uncachedText(maxBytes: number): string {
     const length = this.length(maxBytes)
     const start = this.skip(length)
     return decodeText(this.source, start, start + length)
@@ -360,37 +360,37 @@ export class Reader {
 }
 
 /** Must be a power of two. */
-const recentSlots = 4_096
-const recentTexts = Array.from({ length: recentSlots }, () => '')
+const stringCacheSize = 4_096
+const stringCache = Array.from({ length: stringCacheSize }, () => '')
 const codes: number[] = []
 
 /** Decodes a text. Short ASCII texts are looked up in a cache first, so that repeated names share one string. */
-function readText(source: Uint8Array, start: number, end: number): string {
+function decodeCachedText(source: Uint8Array, start: number, end: number): string {
   const length = end - start
   if (length === 0) return ''
   if (length > 32) return decodeText(source, start, end)
   let hash = length
   for (let i = start; i < end; i++) hash = (Math.imul(hash, 31) + (source[i] as number)) | 0
-  const slot = (hash ^ (hash >>> 15)) & (recentSlots - 1)
-  const recent = recentTexts[slot] as string
+  const slot = (hash ^ (hash >>> 15)) & (stringCacheSize - 1)
+  const recent = stringCache[slot] as string
   if (recent.length === length) {
     let i = 0
     while (i < length && recent.charCodeAt(i) === source[start + i]) i++
     if (i === length) return recent
   }
   const text = decodeText(source, start, end)
-  if (text.length === length) recentTexts[slot] = text
+  if (text.length === length) stringCache[slot] = text
   return text
 }
 
 /** Room for the characters of a short text, by its length. Changing the length of one array takes longer. */
-const shortCodes: (number[] | undefined)[] = Array.from({ length: 129 }, () => undefined)
+const charCodeBuffers: (number[] | undefined)[] = Array.from({ length: 129 }, () => undefined)
 
 /** Throws {@link Malformed}. */
 export function decodeText(source: Uint8Array, start: number, end: number): string {
   const length = end - start
-  if (length >= shortCodes.length) return decodeAnyText(source, start, end)
-  const ascii = (shortCodes[length] ??= Array.from({ length }, () => 0))
+  if (length >= charCodeBuffers.length) return decodeAnyText(source, start, end)
+  const ascii = (charCodeBuffers[length] ??= Array.from({ length }, () => 0))
   let bits = 0
   for (let i = 0; i < length; i++) bits |= ascii[i] = source[start + i] as number
   return bits < 0x80 ? String.fromCharCode.apply(null, ascii) : decodeAnyText(source, start, end)
@@ -412,8 +412,8 @@ function decodeAnyText(source: Uint8Array, start: number, end: number): string {
         if ((byte & 0xc0) !== 0x80) throw new Malformed('not text')
         code = (code << 6) | (byte & 0x3f)
       }
-      const least = extra === 1 ? 0x80 : extra === 2 ? 0x800 : 0x10000
-      if (code < least || code > 0x10ffff) throw new Malformed('not text')
+      const minCode = extra === 1 ? 0x80 : extra === 2 ? 0x800 : 0x10000
+      if (code < minCode || code > 0x10ffff) throw new Malformed('not text')
       if (code >= 0x10000) {
         code -= 0x10000
         codes[count++] = 0xd800 + (code >> 10)

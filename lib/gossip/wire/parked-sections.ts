@@ -1,39 +1,40 @@
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 import type { Member } from '../membership/member.js'
 
-export interface Parked {
+export interface BufferedSection {
   readonly member: Member
   readonly sender: string
   readonly from: number
   readonly bytes: Uint8Array
 }
 
-/** Sections that arrived before earlier entries of their log. Bounded by `parkedMax` and `parkedBytesMax`. */
-export class ParkedSections {
-  #sections: Parked[] = []
+/** Sections that arrived before earlier entries of their log. Bounded by `maxParkedSections` and `maxParkedBytes`. */
+export class OutOfOrderSections {
+  #sections: BufferedSection[] = []
   #bytes = 0
 
   /** Copies the bytes. The oldest sections give way. */
-  add(parked: Parked): void {
-    const { parkedMax, parkedBytesMax } = thresholds
-    if (parked.bytes.length > parkedBytesMax / 4) return void crossings.parkedBytesMax++
-    this.#sections.push({ ...parked, bytes: parked.bytes.slice() })
-    this.#bytes += parked.bytes.length
-    while (this.#sections.length > parkedMax || this.#bytes > parkedBytesMax) {
-      crossings[this.#sections.length > parkedMax ? 'parkedMax' : 'parkedBytesMax']++
-      this.#bytes -= (this.#sections.shift() as Parked).bytes.length
+  add(section: BufferedSection): void {
+    const { maxParkedSections: maxParked, maxParkedBytes } = thresholds
+    if (section.bytes.length > maxParkedBytes / 4) return void crossings.maxParkedBytes++
+    this.#sections.push({ ...section, bytes: section.bytes.slice() })
+    this.#bytes += section.bytes.length
+    while (this.#sections.length > maxParked || this.#bytes > maxParkedBytes) {
+      crossings[this.#sections.length > maxParked ? 'maxParkedSections' : 'maxParkedBytes']++
+      this.#bytes -= (this.#sections.shift() as BufferedSection).bytes.length
     }
   }
 
   /** Removes and returns the sections that a member's log has caught up with. */
-  takeFitting(member: Member): readonly Parked[] {
+  takeReady(member: Member): readonly BufferedSection[] {
     if (this.#bytes === 0) return none
-    const fits = (parked: Parked): boolean => parked.member === member && parked.from <= member.maxVersion
-    const fitting = this.#sections.filter(fits)
-    if (fitting.length > 0) this.#sections = this.#sections.filter((parked) => !fits(parked))
-    for (const { bytes } of fitting) this.#bytes -= bytes.length
-    return fitting
+    const isReady = (section: BufferedSection): boolean =>
+      section.member === member && section.from <= member.maxVersion
+    const ready = this.#sections.filter(isReady)
+    if (ready.length > 0) this.#sections = this.#sections.filter((section) => !isReady(section))
+    for (const { bytes } of ready) this.#bytes -= bytes.length
+    return ready
   }
 }
 
-const none: readonly Parked[] = []
+const none: readonly BufferedSection[] = []

@@ -1,26 +1,26 @@
 /** Reads and writes the records of a delta: one for each entry of a log, then `endOfRecords`. */
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
-import { counterMax, decodeText, loopBytesMax, Malformed, noBytes, type Reader, type Writer } from './bytes.js'
-import { type Capabilities, capabilitiesBytesMax, capabilitiesKey } from '../capabilities.js'
-import { keyBytesMax, protocolValueBytesMax } from '../config.js'
+import { maxCounter, decodeText, maxLoopCopyBytes, Malformed, noBytes, type Reader, type Writer } from './bytes.js'
+import { type Capabilities, maxCapabilitiesBytes, capabilitiesKey } from '../capabilities.js'
+import { maxWireKeyBytes, maxProtocolValueBytes } from '../config.js'
 import {
   Kind,
-  kindMax,
-  kindOfHead,
+  maxKind,
+  decodeKind,
   omittedEvent,
   omittedSet,
   reservedKey,
-  reservedLength,
+  reservedPrefixLength,
   timedFlag,
   type Entry,
 } from '../state/entry.js'
 import type { EntryProofs } from '../signing/log-signature.js'
-import { exceededLimit, omissionOf, omittedHeadBytes } from '../state/omissions.js'
+import { findExceededLimit, createOmission, omittedHeadBytes } from '../state/omissions.js'
 import type { EntryLimits, Omission, OmissionCause } from '../state/omissions.js'
-import { valueOf } from '../state/value-heap.js'
+import { viewValue } from '../state/value-heap.js'
 
 /** Longer lifetimes are shortened to this, about a thousand years. */
-export const lifetimeMsMax = 2 ** 45
+export const maxLifetimeMs = 2 ** 45
 
 /** Mark after the last record of a delta. */
 export const endOfRecords = 0xff
@@ -36,19 +36,19 @@ export interface LogOpening {
 
 /** Writes an entry. Its version is relative to the `previous` one. */
 export function writeRecord(writer: Writer, entry: Entry, previous: number, now: number): void {
-  const over = entry.deadline <= now
-  const kind = entry.kind === Kind.set && over ? Kind.tombstone : entry.kind
+  const isExpired = entry.deadline <= now
+  const kind = entry.kind === Kind.set && isExpired ? Kind.tombstone : entry.kind
   const timed = kind !== Kind.tombstone && entry.deadline !== Infinity
   writer.u8(timed ? kind | timedFlag : kind)
   writer.varint(entry.version - previous)
   if (entry.keyPage !== undefined) writer.bytes(entry.keyPage, entry.keyStart, entry.keyEnd)
   else if (kind <= Kind.event) writer.text(entry.key)
   if (kind === Kind.event) writer.varint(entry.sequence)
-  if (timed) writer.varint(over ? 0 : Math.ceil(entry.deadline - now))
+  if (timed) writer.varint(isExpired ? 0 : Math.ceil(entry.deadline - now))
   if (kind === Kind.tombstone) return
   const { chunk, offset, length } = entry
   if (chunk === undefined) writer.u8(0)
-  else if (length <= loopBytesMax) writer.bytes(chunk.bytes, offset, offset + length)
+  else if (length <= maxLoopCopyBytes) writer.bytes(chunk.bytes, offset, offset + length)
   // Unlike `subarray`, this does not look up the buffer and the constructor.
   else writer.bytes(new Uint8Array(chunk.buffer, chunk.bytes.byteOffset + offset, length))
 }
@@ -60,9 +60,11 @@ export function omissionFor(entry: Entry, receiver: EntryLimits): Omission | und
   // Both sizes are upper bounds: `entry.length` includes the proof, which does not count towards the limit.
   if (entry.length <= receiver.maxValueBytes && keyBytesAtMost <= receiver.maxKeyBytes) return undefined
   if (keyPage !== undefined) entry.key = decodeText(keyPage, keyStart, keyEnd)
-  if (entry.kind !== Kind.event && (entry.kind !== Kind.set || isOpening(entry.key))) return undefined
-  const value = valueOf(entry)
-  return exceededLimit(entry.key, value.length, receiver) && omissionOf(entry, value, 0, value.length, value.length)
+  if (entry.kind !== Kind.event && (entry.kind !== Kind.set || isOpeningKey(entry.key))) return undefined
+  const value = viewValue(entry)
+  return (
+    findExceededLimit(entry.key, value.length, receiver) && createOmission(entry, value, 0, value.length, value.length)
+  )
 }
 
 /** Writes what stands for an entry that the receiver would leave out. It has no proof. */
@@ -89,7 +91,7 @@ export interface ReceivedRecord {
   readonly version: number
   readonly sequence: number
   /** Remaining lifetime; Infinity: it does not expire. */
-  readonly leftMs: number
+  readonly remainingMs: number
   /** The whole lifetime that the owner signed; otherwise 0. */
   readonly lifetimeMs: number
   /** Where the value is in the message. */
@@ -113,27 +115,28 @@ export function readRecord(
 ): ReceivedRecord | undefined {
   const head = reader.u8()
   if (head === endOfRecords) return undefined
-  const wireKind = kindOfHead(head)
+  const wireKind = decodeKind(head)
   const isOmitted = wireKind !== (head & ~timedFlag)
-  const isLater = wireKind > kindMax
-  if (isLater) reader.unknown++
-  const kind = isLater ? Kind.set : (wireKind as Kind)
+  const isUnknownKind = wireKind > maxKind
+  if (isUnknownKind) reader.unknown++
+  const kind = isUnknownKind ? Kind.set : (wireKind as Kind)
   const version = previous + reader.varint()
-  if (version === previous || version > counterMax) throw new Malformed('versions do not rise')
-  const maxKeyBytes = isLater ? keyBytesMax - reservedLength : keyBytesMax
-  const wireKey = kind === Kind.event ? reader.text(maxKeyBytes) : kind < Kind.event ? reader.rareText(maxKeyBytes) : ''
-  const key = isLater ? reservedKey(wireKind, wireKey) : wireKey
+  if (version === previous || version > maxCounter) throw new Malformed('versions do not rise')
+  const maxKeyBytes = isUnknownKind ? maxWireKeyBytes - reservedPrefixLength : maxWireKeyBytes
+  const wireKey =
+    kind === Kind.event ? reader.text(maxKeyBytes) : kind < Kind.event ? reader.uncachedText(maxKeyBytes) : ''
+  const key = isUnknownKind ? reservedKey(wireKind, wireKey) : wireKey
   const sequence = kind === Kind.event ? reader.varint() : 0
-  const sentMs = (head & timedFlag) === 0 ? Infinity : Math.min(reader.varint(), lifetimeMsMax)
+  const sentMs = (head & timedFlag) === 0 ? Infinity : Math.min(reader.varint(), maxLifetimeMs)
   const hasLifetime = proofs !== undefined && sentMs !== Infinity && !isOmitted
   const lifetimeMs = hasLifetime ? reader.counter() : 0
-  const leftMs = hasLifetime ? Math.min(sentMs, lifetimeMs) : sentMs
+  const remainingMs = hasLifetime ? Math.min(sentMs, lifetimeMs) : sentMs
   const omittedBytes = isOmitted ? reader.counter() : 0
-  const lengthMax = isOmitted ? omittedHeadBytes : isEssential(kind, key) ? essentialBytesMax(limits) : Infinity
-  const length = kind === Kind.tombstone ? 0 : reader.length(lengthMax)
+  const maxLength = isOmitted ? omittedHeadBytes : isEssential(kind, key) ? maxEssentialBytes(limits) : Infinity
+  const length = kind === Kind.tombstone ? 0 : reader.length(maxLength)
   const start = reader.skip(length)
   const valueBytes = isOmitted ? omittedBytes : length
-  return { kind, key, head, wireKey, version, sequence, leftMs, lifetimeMs, start, length, isOmitted, valueBytes }
+  return { kind, key, head, wireKey, version, sequence, remainingMs, lifetimeMs, start, length, isOmitted, valueBytes }
 }
 
 /** Verifies the proof behind a record, and returns the value with it. An omission has none. Throws `Malformed`. */
@@ -159,36 +162,36 @@ export function skipRecords(
 }
 
 /** Which entries a sender may leave out: none, those beyond the limits here, or also those that it lacks itself. */
-export type Leaves = 'none' | 'oversized' | 'any'
+export type AllowedOmissions = 'none' | 'oversized' | 'any'
 
 /** Why the receiver leaves out a record, if it does. Throws {@link Malformed} if the sender did so without a reason. */
-export function causeOfOmission(
+export function getOmissionCause(
   record: ReceivedRecord,
   limits: EntryLimits,
-  leaves: Leaves,
+  allowedOmissions: AllowedOmissions,
 ): OmissionCause | undefined {
   const { kind, key, valueBytes, isOmitted } = record
   const isNeeded = isEssential(kind, key)
-  const limit = isNeeded || kind === Kind.tombstone ? undefined : exceededLimit(key, valueBytes, limits)
+  const limit = isNeeded || kind === Kind.tombstone ? undefined : findExceededLimit(key, valueBytes, limits)
   if (!isOmitted) return limit
-  const isAllowed = leaves === 'any' ? !isNeeded : leaves === 'oversized' && limit !== undefined
+  const isAllowed = allowedOmissions === 'any' ? !isNeeded : allowedOmissions === 'oversized' && limit !== undefined
   if (!isAllowed) throw new Malformed('leaves out an entry without a reason')
   return limit ?? 'source'
 }
 
 /** Whether an entry cannot be left out: the opening, and membership messages, which have the empty key. */
 function isEssential(kind: Kind, key: string): boolean {
-  return kind !== Kind.event && isOpening(key)
+  return kind !== Kind.event && isOpeningKey(key)
 }
 
 /** Whether a key belongs to the entries that every log begins with. Users never see these keys. */
-export function isOpening(key: string): boolean {
+export function isOpeningKey(key: string): boolean {
   return key.length <= capabilitiesKey.length && (key === '' || key === capabilitiesKey)
 }
 
 /** Bound on the value of an entry that cannot be left out. */
-function essentialBytesMax({ maxValueBytes }: Pick<EntryLimits, 'maxValueBytes'>): number {
-  return Math.max(maxValueBytes, protocolValueBytesMax)
+function maxEssentialBytes({ maxValueBytes }: Pick<EntryLimits, 'maxValueBytes'>): number {
+  return Math.max(maxValueBytes, maxProtocolValueBytes)
 }
 
 /**
@@ -204,11 +207,11 @@ export function writeOpening(
 ): number {
   let to = from
   if (to === 0 && (atLeastOne || fits(writer, metadata, end))) {
-    writeFirst(writer, '', metadata)
+    writeOpeningRecord(writer, '', metadata)
     to = 1
   }
   if (to === 1 && capabilities !== undefined && ((from === 1 && atLeastOne) || fits(writer, capabilities.bytes, end))) {
-    writeFirst(writer, capabilitiesKey, capabilities.bytes)
+    writeOpeningRecord(writer, capabilitiesKey, capabilities.bytes)
     to = 2
   }
   writer.u8(endOfRecords)
@@ -219,7 +222,7 @@ function fits(writer: Writer, value: Uint8Array, end: number): boolean {
   return writer.length + value.length + openingRecordBytes <= end
 }
 
-function writeFirst(writer: Writer, key: string, value: Uint8Array): void {
+function writeOpeningRecord(writer: Writer, key: string, value: Uint8Array): void {
   writer.u8(Kind.set)
   writer.varint(1)
   writer.text(key)
@@ -237,9 +240,9 @@ export function readOpening(
   const { source, at } = reader
   if (!startsWithMetadata(reader, limits)) return undefined
   reader.skip(3)
-  const length = reader.length(essentialBytesMax(limits))
+  const length = reader.length(maxEssentialBytes(limits))
   const start = reader.skip(length)
-  const capabilities = readAnnouncement(reader)
+  const capabilities = readCapabilitiesRecord(reader)
   const isAlone = reader.left > 0 && reader.u8() === endOfRecords
   if (isAlone) return { metadata: length === 0 ? noBytes : source.slice(start, start + length), capabilities }
   reader.at = at
@@ -247,17 +250,25 @@ export function readOpening(
 }
 
 /** Reads the capabilities if they are the next record. Otherwise reads nothing. */
-function readAnnouncement(reader: Reader): Uint8Array | undefined {
+function readCapabilitiesRecord(reader: Reader): Uint8Array | undefined {
   const { source, at } = reader
-  if (reader.left <= announcementHead.length || announcementHead.some((byte, i) => source[at + i] !== byte)) {
+  if (
+    reader.left <= capabilitiesRecordPrefix.length ||
+    capabilitiesRecordPrefix.some((byte, i) => source[at + i] !== byte)
+  ) {
     return undefined
   }
-  reader.skip(announcementHead.length)
-  return reader.bytes(capabilitiesBytesMax)
+  reader.skip(capabilitiesRecordPrefix.length)
+  return reader.bytes(maxCapabilitiesBytes)
 }
 
 /** First bytes of the capabilities record: kind, version step, key. */
-const announcementHead = [Kind.set, 1, capabilitiesKey.length, ...Array.from(capabilitiesKey, (c) => c.charCodeAt(0))]
+const capabilitiesRecordPrefix = [
+  Kind.set,
+  1,
+  capabilitiesKey.length,
+  ...Array.from(capabilitiesKey, (c) => c.charCodeAt(0)),
+]
 
 /**
  * Whether the first record is the metadata. Throws {@link Malformed} if it could not be applied: the member would be
@@ -271,9 +282,9 @@ export function startsWithMetadata(
   const { source, at, end } = reader
   if (at + 3 > end || source[at] !== Kind.set || source[at + 1] !== 1 || source[at + 2] !== 0) return false
   reader.skip(3)
-  const start = reader.skip(reader.length(essentialBytesMax(limits)))
+  const start = reader.skip(reader.length(maxEssentialBytes(limits)))
   // `readOpening` applies the metadata only together with the capabilities.
-  if (proofs === undefined) readAnnouncement(reader)
+  if (proofs === undefined) readCapabilitiesRecord(reader)
   else {
     const value = source.subarray(start, reader.at)
     proofs.read(reader, { kind: Kind.set, version: 1, sequence: 0, lifetimeMs: 0, key: '', value }, value, 0, 0)

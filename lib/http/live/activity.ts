@@ -1,12 +1,12 @@
 import type { MembershipMessage } from '../../gossip/views.js'
 import type { PeerPort } from '../../peer/port.js'
 import { preview } from './preview.js'
-import { activityKinds, type ActivityEntry, type ActivityKind, type StreamWant } from './protocol.js'
+import { activityKinds, type ActivityEntry, type ActivityKind, type ActivityQuery } from './protocol.js'
 
-const nameLengthMax = 300
-const textLengthMax = 300
+const maxNameLength = 300
+const maxTextLength = 300
 /** Entries sent in one tick. Of more, the client gets the latest. */
-const entriesMax = 200
+const maxEntriesPerTick = 200
 
 type Listener = (entry: ActivityEntry) => void
 
@@ -14,7 +14,7 @@ type Listener = (entry: ActivityEntry) => void
 export class ActivityStream {
   readonly #port: PeerPort
   readonly #listeners = new Set<Listener>()
-  #offs: (() => void)[] = []
+  #unsubscribers: (() => void)[] = []
   #id = 0
   /** When the first of the listeners came. */
   #startedAt = 0
@@ -30,12 +30,12 @@ export class ActivityStream {
     return () => {
       this.#listeners.delete(listener)
       if (this.#listeners.size > 0) return
-      for (const off of this.#offs.splice(0)) off()
+      for (const off of this.#unsubscribers.splice(0)) off()
     }
   }
 
   /** Publishes new messages about membership, which the peer does not emit as events. */
-  membershipUpdates(messages: readonly MembershipMessage[]): void {
+  publishMembership(messages: readonly MembershipMessage[]): void {
     for (const { by, about, verdict, at } of messages) {
       // a peer that joins also learns of suspicions from before
       if (this.#port.clock.wall() - at > this.#port.clock.now() - this.#startedAt) continue
@@ -48,10 +48,10 @@ export class ActivityStream {
     const port = this.#port
     const { peer } = port
     this.#startedAt = port.clock.now()
-    const valued = (kind: ActivityKind, from: string, name: string, value: unknown): void => {
-      publish(kind, from, name, () => (value === undefined ? '' : preview(value, textLengthMax)))
+    const publishValue = (kind: ActivityKind, from: string, name: string, value: unknown): void => {
+      publish(kind, from, name, () => (value === undefined ? '' : preview(value, maxTextLength)))
     }
-    const expired = (from: string, key: string, value: unknown): void => valued('expired', from, key, value)
+    const expired = (from: string, key: string, value: unknown): void => publishValue('expired', from, key, value)
     const deleted = (from: string, key: string): void => publish('delete', from, key)
     const missed = (from: string, count: number): void => publish('missed', from, `${count} events`)
     const rejected = ({ address, reason }: { address: string; reason: string }): void => {
@@ -62,15 +62,15 @@ export class ActivityStream {
     const forgotten = (name: string): void => publish('peer', name, 'forgotten')
     peer.on('key:expired', expired).on('delete', deleted).on('events:missed', missed).on('peer:rejected', rejected)
     peer.on('peer:start', started).on('peer:stop', stopped).on('peer:forgotten', forgotten)
-    this.#offs = [
-      port.ownWrites.add('**', ({ kind, name, value }) => {
+    this.#unsubscribers = [
+      port.localWrites.add('**', ({ kind, name, value }) => {
         if (kind === 'delete') deleted(port.name, name)
-        else valued(kind, port.name, name, value)
+        else publishValue(kind, port.name, name, value)
       }),
       peer.hear('**', function (data, from) {
-        valued('say', from, this.event, data)
+        publishValue('say', from, this.event, data)
       }),
-      peer.know('**', (from, value, key) => valued('set', from, key, value)),
+      peer.know('**', (from, value, key) => publishValue('set', from, key, value)),
       () => peer.off('key:expired', expired).off('delete', deleted),
       () => peer.off('events:missed', missed).off('peer:rejected', rejected),
       () => peer.off('peer:start', started).off('peer:stop', stopped).off('peer:forgotten', forgotten),
@@ -80,7 +80,7 @@ export class ActivityStream {
   #publish(kind: ActivityKind, peer: string, name: string, text: () => string = () => ''): void {
     if (this.#listeners.size === 0) return
     const at = this.#port.clock.wall()
-    const entry = new LazyActivityEntry(++this.#id, at, kind, peer, name.slice(0, nameLengthMax), text)
+    const entry = new LazyActivityEntry(++this.#id, at, kind, peer, name.slice(0, maxNameLength), text)
     for (const listener of this.#listeners) listener(entry)
   }
 }
@@ -92,7 +92,7 @@ class LazyActivityEntry implements ActivityEntry {
   readonly kind: ActivityKind
   readonly peer: string
   readonly name: string
-  #write: (() => string) | undefined
+  #formatText: (() => string) | undefined
   #text = ''
 
   constructor(id: number, at: number, kind: ActivityKind, peer: string, name: string, text: () => string) {
@@ -101,12 +101,12 @@ class LazyActivityEntry implements ActivityEntry {
     this.kind = kind
     this.peer = peer
     this.name = name
-    this.#write = text
+    this.#formatText = text
   }
 
   get text(): string {
-    if (this.#write) this.#text = this.#write()
-    this.#write = undefined
+    if (this.#formatText) this.#text = this.#formatText()
+    this.#formatText = undefined
     return this.#text
   }
 
@@ -124,12 +124,12 @@ export class StreamFilter {
   #pending: ActivityEntry[] = []
   #missed = 0
 
-  constructor(want: StreamWant) {
-    this.change(want)
+  constructor(request: ActivityQuery) {
+    this.setFilter(request)
   }
 
   /** Replaces the filter. The activity entries that wait for the next tick stay, if they match the new one. */
-  change({ text = '', kinds = activityKinds }: StreamWant): void {
+  setFilter({ text = '', kinds = activityKinds }: ActivityQuery): void {
     this.#text = text.toLowerCase()
     this.#kinds = new Set(kinds)
     for (const entry of this.#pending.splice(0)) this.add(entry)
@@ -141,15 +141,15 @@ export class StreamFilter {
     if (!this.#kinds.has(kind)) return
     if (this.#text !== '' && !`${peer} ${name}`.toLowerCase().includes(this.#text)) return
     this.#pending.push(entry)
-    if (this.#pending.length < entriesMax * 2) return
-    this.#missed += entriesMax
-    this.#pending = this.#pending.slice(entriesMax)
+    if (this.#pending.length < maxEntriesPerTick * 2) return
+    this.#missed += maxEntriesPerTick
+    this.#pending = this.#pending.slice(maxEntriesPerTick)
   }
 
   /** Returns the activity entries since the last call, and the number of omitted ones. */
   flush(): { stream?: readonly ActivityEntry[]; missed?: number } {
     if (this.#pending.length === 0 && this.#missed === 0) return {}
-    const stream = this.#pending.slice(-entriesMax)
+    const stream = this.#pending.slice(-maxEntriesPerTick)
     const missed = this.#missed + this.#pending.length - stream.length
     this.#pending = []
     this.#missed = 0

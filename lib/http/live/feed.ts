@@ -7,12 +7,12 @@ import type { PeerPort } from '../../peer/port.js'
 import type { MemberView } from '../member-view.js'
 import type { QueueOverview } from '../../work/index.js'
 import type { QueuePoller } from '../queue-poller.js'
-import { Refusal } from '../errors.js'
+import { HTTPError } from '../errors.js'
 import type { Guard } from '../guard.js'
 import type { Route } from '../routes.js'
 import { LiveClient } from './client.js'
-import { History } from './history.js'
-import { liveProtocol, liveVersion, sampleMs, tickMs } from './protocol.js'
+import { MetricsHistory } from './history.js'
+import { liveProtocol, liveVersion, sampleIntervalMs, tickMs } from './protocol.js'
 import type { LiveDelta, LiveSnapshot, QueueState, Sample, SelfInfo } from './protocol.js'
 import { QueueStatus } from './queue-status.js'
 import { ActivityStream } from './activity.js'
@@ -23,13 +23,13 @@ import { LiveTables } from './tables.js'
 const log = createDebug('telepathine:http')
 
 /** Maximum number of connected clients. Each can have the backlog that {@link LiveClient} allows. */
-const clientsMax = 64
+const maxClients = 64
 /** Largest message of a client. */
-const requestBytesMax = 8_192
+const maxRequestBytes = 8_192
 /** Interval of pings. */
-const probeMs = 15_000
+const pingIntervalMs = 15_000
 /** Maximum number of changed keys tracked between ticks. If it is exceeded, all searches restart. */
-const changesMax = 20_000
+const maxChanges = 20_000
 
 /** What a {@link LiveFeed} reads. */
 export interface LiveFeedDeps {
@@ -46,20 +46,20 @@ export class LiveFeed {
   readonly #deps: LiveFeedDeps
   readonly #queue: QueueStatus
   readonly #tables: LiveTables
-  readonly #history: History
+  readonly #history: MetricsHistory
   readonly #membershipUpdates: MembershipUpdates
   readonly #activity: ActivityStream
   readonly #clients = new Set<LiveClient>()
   readonly #server = new WebSocketServer({
     noServer: true,
-    maxPayload: requestBytesMax,
+    maxPayload: maxRequestBytes,
     perMessageDeflate: false,
     handleProtocols: (protocols) => (protocols.has(liveProtocol) ? liveProtocol : false),
   })
   /** Keys changed since the last tick, by peer. At most `changesMax` in all. */
   #changes = new Map<string, Set<string>>()
   #changeCount = 0
-  #offs: (() => void)[] = []
+  #unsubscribers: (() => void)[] = []
   readonly #unobserve: () => void
   /** The sample for the next delta. */
   #sample: Sample | undefined
@@ -68,8 +68,8 @@ export class LiveFeed {
   /** Cancels the next tick, or the rest of the one that runs. */
   #cancelTick: (() => void) | undefined
   #cancelSample: () => void = () => undefined
-  #tickedAt = -Infinity
-  #probedAt = 0
+  #lastTickAt = -Infinity
+  #lastPingAt = 0
   #isClosed = false
   #guard: Guard | undefined
 
@@ -79,10 +79,10 @@ export class LiveFeed {
     this.#queue = new QueueStatus(deps.queue, () => port.clock.wall())
     this.#membershipUpdates = new MembershipUpdates({ clock: port.clock, view: port.state.view })
     this.#tables = new LiveTables({ port, members, queue: this.#queue, membershipUpdates: this.#membershipUpdates })
-    this.#history = new History({ port, firstSeen: (name) => members.firstSeen(name) })
+    this.#history = new MetricsHistory({ port, firstSeen: (name) => members.firstSeen(name) })
     this.#activity = new ActivityStream(port)
     this.#unobserve = port.observe(this.#history)
-    this.#sampleLater()
+    this.#scheduleSample()
   }
 
   /** The route for non-WebSocket requests. */
@@ -94,9 +94,11 @@ export class LiveFeed {
         writes: false,
         open: true,
         summary: `A WebSocket (${liveProtocol}) with the live state of the cluster, as this peer sees it.`,
-        gives: { 101: null },
-        answer: () => {
-          throw new Refusal(426, 'ERR_OPTION', `/live requires a WebSocket (${liveProtocol})`, { upgrade: 'websocket' })
+        responses: { 101: null },
+        handler: () => {
+          throw new HTTPError(426, 'ERR_OPTION', `/live requires a WebSocket (${liveProtocol})`, {
+            upgrade: 'websocket',
+          })
         },
       },
     ]
@@ -104,19 +106,19 @@ export class LiveFeed {
 
   /** Accepts a WebSocket. */
   accept(request: IncomingMessage, socket: Socket, head: Buffer, guard: Guard): void {
-    if (this.#isClosed || this.#clients.size >= clientsMax) {
-      throw new Refusal(503, 'ERR_OVERLOAD', `at most ${clientsMax} clients can use the feed`, { 'retry-after': '5' })
+    if (this.#isClosed || this.#clients.size >= maxClients) {
+      throw new HTTPError(503, 'ERR_OVERLOAD', `at most ${maxClients} clients can use the feed`, { 'retry-after': '5' })
     }
     this.#guard = guard
     this.#server.handleUpgrade(request, socket, head, (accepted) => {
       const client = new LiveClient(accepted, {
         port: this.#deps.port,
         activity: this.#activity,
-        check: (token) => checkClient(guard, request, token),
-        ready: () => {
-          if (!this.#cancelTick) this.#tickSoon()
+        authorize: (token) => authorizeClient(guard, request, token),
+        onReady: () => {
+          if (!this.#cancelTick) this.#scheduleTick()
         },
-        closed: (closed) => this.#remove(closed),
+        onClose: (closed) => this.#remove(closed),
       })
       this.#clients.add(client)
       log('%s: %d feed clients', this.#deps.port.name, this.#clients.size)
@@ -143,20 +145,20 @@ export class LiveFeed {
   #start(): void {
     const { port } = this.#deps
     const { peer } = port
-    const changed = (owner: string, key: string): void => this.#note(owner, key)
+    const changed = (owner: string, key: string): void => this.#recordChange(owner, key)
     peer.on('key:expired', changed).on('delete', changed)
-    this.#offs = [
-      port.ownWrites.add('**', ({ kind, name }) => kind !== 'say' && changed(port.name, name)),
+    this.#unsubscribers = [
+      port.localWrites.add('**', ({ kind, name }) => kind !== 'say' && changed(port.name, name)),
       peer.know('**', (from, _, key) => changed(from, key)),
       new KeyOwners(port).watchShared(changed),
       () => peer.off('key:expired', changed).off('delete', changed),
     ]
-    this.#probedAt = port.clock.now()
+    this.#lastPingAt = port.clock.now()
   }
 
   /** Stops observing the peer, after the last client. */
   #pause(): void {
-    for (const off of this.#offs.splice(0)) off()
+    for (const off of this.#unsubscribers.splice(0)) off()
     this.#cancelTick?.()
     this.#cancelTick = undefined
     this.#tables.pause()
@@ -164,8 +166,8 @@ export class LiveFeed {
     this.#changeCount = 0
   }
 
-  #note(peer: string, key: string): void {
-    if (this.#changeCount > changesMax) return
+  #recordChange(peer: string, key: string): void {
+    if (this.#changeCount > maxChanges) return
     let keys = this.#changes.get(peer)
     if (!keys) this.#changes.set(peer, (keys = new Set()))
     if (keys.has(key)) return
@@ -173,25 +175,25 @@ export class LiveFeed {
     this.#changeCount++
   }
 
-  #tickSoon(): void {
+  #scheduleTick(): void {
     const { clock } = this.#deps.port
     this.#cancelTick?.()
-    this.#cancelTick = clock.after(Math.max(0, this.#tickedAt + tickMs - clock.now()), () => this.#run(this.#tick()))
+    this.#cancelTick = clock.after(Math.max(0, this.#lastTickAt + tickMs - clock.now()), () => this.#run(this.#tick()))
   }
 
   /** Runs a tick, one step per event loop turn. A step run in the timer callback would share a turn with the next. */
   #run(tick: Steps): void {
     this.#cancelTick = this.#deps.port.clock.soon(() => {
       this.#run(tick)
-      if (tick.next().done === true && this.#clients.size > 0) this.#tickSoon()
+      if (tick.next().done === true && this.#clients.size > 0) this.#scheduleTick()
     })
   }
 
   *#tick(): Steps {
     const { port } = this.#deps
-    this.#tickedAt = port.clock.now()
+    this.#lastTickAt = port.clock.now()
     this.#queue.update()
-    this.#activity.membershipUpdates(this.#membershipUpdates.update(port.state.membershipMessages()))
+    this.#activity.publishMembership(this.#membershipUpdates.update(port.state.membershipMessages()))
     yield
     const tables = yield* this.#tables.update()
     const { state: queue } = this.#queue
@@ -203,14 +205,14 @@ export class LiveFeed {
     this.#sample = undefined
     this.#queueState = queue
     yield* this.#updateClients(delta)
-    if (this.#tickedAt - this.#probedAt > probeMs) {
-      this.#probedAt = this.#tickedAt
-      for (const client of this.#clients) client.probe()
+    if (this.#lastTickAt - this.#lastPingAt > pingIntervalMs) {
+      this.#lastPingAt = this.#lastTickAt
+      for (const client of this.#clients) client.ping()
     }
   }
 
   *#updateClients(delta: Omit<LiveDelta, 'type' | 'at'>): Steps {
-    const changes = this.#changeCount > changesMax ? undefined : this.#changes
+    const changes = this.#changeCount > maxChanges ? undefined : this.#changes
     this.#changes = new Map()
     this.#changeCount = 0
     // a sample that is taken during the tick belongs to the next delta
@@ -218,8 +220,8 @@ export class LiveFeed {
     // Iterate over a copy, so that the tick finishes even if clients keep connecting.
     for (const client of Array.from(this.#clients)) {
       yield
-      if (!changes) client.overrun()
-      else yield* client.changed(changes)
+      if (!changes) client.restartSearch()
+      else yield* client.recordChanges(changes)
       yield* client.update(delta, this.#deps.port.clock.wall(), (mayWrite) => this.#snapshot(mayWrite, history))
     }
   }
@@ -230,41 +232,41 @@ export class LiveFeed {
       type: 'snapshot',
       version: liveVersion,
       at: port.clock.wall(),
-      self: this.#self(mayWrite),
+      self: this.#selfInfo(mayWrite),
       tables: this.#tables.all,
       queue: this.#queueState,
       history,
     }
   }
 
-  #self(mayWrite: boolean): SelfInfo {
+  #selfInfo(mayWrite: boolean): SelfInfo {
     const { port } = this.#deps
     const { cluster, phiThreshold, heartbeatIntervalMs } = port.state.view.config
     return {
       name: port.name,
       cluster,
       incarnation: port.state.detail(port.name)?.incarnation ?? 0,
-      writes: this.#guard?.writers ?? 'never',
+      writes: this.#guard?.writeAccess ?? 'never',
       mayWrite,
       phiThreshold,
       heartbeatIntervalMs,
     }
   }
 
-  #sampleLater(): void {
+  #scheduleSample(): void {
     const { port } = this.#deps
-    this.#cancelSample = port.clock.after(sampleMs, () => {
+    this.#cancelSample = port.clock.after(sampleIntervalMs, () => {
       this.#sample = this.#history.sample()
       // The reporter of a suspicion may be gone by the time a client connects.
       if (this.#clients.size === 0) this.#membershipUpdates.update(port.state.membershipMessages())
-      this.#sampleLater()
+      this.#scheduleSample()
     })
   }
 }
 
 /** Returns whether a client may write. Throws if it must not read, or if its token is wrong. */
-function checkClient(guard: Guard, request: IncomingMessage, token: string | undefined): boolean {
-  const isGiven = token !== undefined && guard.writers === 'token'
+function authorizeClient(guard: Guard, request: IncomingMessage, token: string | undefined): boolean {
+  const isGiven = token !== undefined && guard.writeAccess === 'token'
   if (isGiven) guard.checkToken(token, { writes: true })
   else guard.checkAccess(request, { writes: false })
   if (isGiven) return true

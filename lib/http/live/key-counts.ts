@@ -1,13 +1,13 @@
 import type { PeerPort } from '../../peer/port.js'
-import { costOf } from './key-owners.js'
+import { scanCost } from './key-owners.js'
 
 /** Entries that are read in one tick, and at most of one peer; see {@link costOf}. More would block the event loop. */
-const budget = 20_000
+const tickBudget = 20_000
 const peerBudget = 15_000
 /** Minimum time between two counts of the same peer, for each thousand keys. */
-const intervalMsPerThousand = 100
+const recountMsPerThousandKeys = 100
 
-interface Count {
+interface FinishedCount {
   readonly incarnation: number
   readonly version: number
   readonly bytes: number
@@ -16,7 +16,7 @@ interface Count {
 }
 
 /** A count that may take several ticks. */
-interface Counting {
+interface PartialCount {
   readonly incarnation: number
   readonly version: number
   readonly bytes: number
@@ -28,26 +28,26 @@ interface Counting {
 export class KeyCounts {
   readonly #port: PeerPort
   /** Bounded by the known peers. */
-  readonly #counts = new Map<string, Count>()
-  readonly #countings = new Map<string, Counting>()
+  readonly #counts = new Map<string, FinishedCount>()
+  readonly #partialCounts = new Map<string, PartialCount>()
   /** Entries that may still be read in this tick. */
-  #left = 0
+  #remainingBudget = 0
 
   constructor(port: PeerPort) {
     this.#port = port
   }
 
   /** Begins a tick with a new budget. */
-  begin(): void {
-    this.#left = budget
-    for (const peers of [this.#counts, this.#countings]) {
+  startTick(): void {
+    this.#remainingBudget = tickBudget
+    for (const peers of [this.#counts, this.#partialCounts]) {
       for (const peer of peers.keys()) if (!this.#port.state.view.peer(peer)) peers.delete(peer)
     }
   }
 
   /** Drops the unfinished counts, which would keep the keys of a peer that is gone in memory. */
   pause(): void {
-    this.#countings.clear()
+    this.#partialCounts.clear()
   }
 
   /**
@@ -58,32 +58,32 @@ export class KeyCounts {
     const known = this.#counts.get(peer)
     const now = this.#port.clock.now()
     const isSame = known?.incarnation === incarnation && known.version === version && known.bytes === bytes
-    const isRecent = known !== undefined && now < known.at + (known.keys / 1_000) * intervalMsPerThousand
-    if (isSame || isRecent || this.#left <= 0) return known?.keys ?? null
-    let counting = this.#countings.get(peer)
-    if (counting?.incarnation !== incarnation) {
-      counting = { incarnation, version, bytes, entries: this.#port.state.walkKeys(peer)[Symbol.iterator](), keys: 0 }
-      this.#countings.set(peer, counting)
+    const isRecent = known !== undefined && now < known.at + (known.keys / 1_000) * recountMsPerThousandKeys
+    if (isSame || isRecent || this.#remainingBudget <= 0) return known?.keys ?? null
+    let partial = this.#partialCounts.get(peer)
+    if (partial?.incarnation !== incarnation) {
+      partial = { incarnation, version, bytes, entries: this.#port.state.walkKeys(peer)[Symbol.iterator](), keys: 0 }
+      this.#partialCounts.set(peer, partial)
     }
-    if (!this.#advance(counting)) return known?.keys ?? null
-    this.#countings.delete(peer)
+    if (!this.#advance(partial)) return known?.keys ?? null
+    this.#partialCounts.delete(peer)
     this.#counts.set(peer, {
       incarnation,
-      version: counting.version,
-      bytes: counting.bytes,
-      keys: counting.keys,
+      version: partial.version,
+      bytes: partial.bytes,
+      keys: partial.keys,
       at: now,
     })
-    return counting.keys
+    return partial.keys
   }
 
   /** Returns whether the count is complete. */
-  #advance(counting: Counting): boolean {
-    for (const end = Math.max(0, this.#left - peerBudget); this.#left > end;) {
-      const { done, value } = counting.entries.next()
+  #advance(partial: PartialCount): boolean {
+    for (const end = Math.max(0, this.#remainingBudget - peerBudget); this.#remainingBudget > end;) {
+      const { done, value } = partial.entries.next()
       if (done === true) return true
-      this.#left -= costOf(value)
-      if (value !== undefined) counting.keys++
+      this.#remainingBudget -= scanCost(value)
+      if (value !== undefined) partial.keys++
     }
     return false
   }

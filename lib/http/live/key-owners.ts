@@ -1,11 +1,11 @@
-import type { Held } from '../../peer/state.js'
+import type { DecodedEntry } from '../../peer/state.js'
 import type { PeerPort } from '../../peer/port.js'
-import { Shared, type Sized } from '../../maps/shared.js'
-import { First } from './first.js'
+import { SharedRegistry, type CollectionSize } from '../../maps/shared.js'
+import { TopN } from './first.js'
 import type { SharedRow } from './protocol.js'
 
 /** Owner of the keys that are the names of counters. */
-const counters = 'counters'
+const countersOwner = 'counters'
 
 /** Maps or presence lists that are compared in one step. */
 const namesPerStep = 5_000
@@ -23,7 +23,7 @@ export class KeyOwners {
     yield* [this.#port.name, ...this.#port.state.view.peers('all')]
     const shared = this.#shared
     if (shared === undefined) return
-    yield counters
+    yield countersOwner
     for (const { name } of shared.mapSizes()) yield `map ${name}`
     for (const { name } of shared.presenceSizes()) yield `presence ${name}`
   }
@@ -34,28 +34,28 @@ export class KeyOwners {
     if (shared === undefined) return []
     const count = shared.counterCount
     return [
-      ...(count > 0 ? [{ key: counters, size: count }] : []),
-      ...(yield* firstRows('map', shared.mapSizes(), limit)),
-      ...(yield* firstRows('presence', shared.presenceSizes(), limit)),
+      ...(count > 0 ? [{ key: countersOwner, size: count }] : []),
+      ...(yield* topRows('map', shared.mapSizes(), limit)),
+      ...(yield* topRows('presence', shared.presenceSizes(), limit)),
     ].slice(0, limit)
   }
 
   /** Undefined stands for an entry that is left out. */
   keys(owner: string): Iterable<string | undefined> {
-    const [kind, name] = partsOf(owner)
+    const [kind, name] = parseOwner(owner)
     const shared = this.#shared
     if (kind === undefined || shared === undefined) return this.#port.state.walkKeys(owner)
     if (kind === 'map') return shared.mapKeys(name)
-    return kind === 'presence' ? (shared.listed(name)?.names() ?? []) : shared.counterNames()
+    return kind === 'presence' ? (shared.findPresence(name)?.names() ?? []) : shared.counterNames()
   }
 
   /** A key; its value is decoded if it takes at most `bytesMax`. */
-  held(owner: string, key: string, bytesMax: number): Held | undefined {
-    const [kind, name] = partsOf(owner)
+  getEntry(owner: string, key: string, maxBytes: number): DecodedEntry | undefined {
+    const [kind, name] = parseOwner(owner)
     const shared = this.#shared
-    if (kind === undefined || shared === undefined) return this.#port.state.held(owner, key, bytesMax)
-    if (kind === 'map') return shared.held(name, key, bytesMax)
-    const value = kind === 'presence' ? shared.listed(name)?.get(key) : shared.counterValue(key)
+    if (kind === undefined || shared === undefined) return this.#port.state.getEntry(owner, key, maxBytes)
+    if (kind === 'map') return shared.inspectEntry(name, key, maxBytes)
+    const value = kind === 'presence' ? shared.findPresence(name)?.get(key) : shared.counterValue(key)
     if (value === undefined || (Array.isArray(value) && value.length === 0)) return undefined
     return { value, bytes: 0, version: 0, expiresAt: undefined }
   }
@@ -63,13 +63,13 @@ export class KeyOwners {
   /** Reports changes of what is shared. Returns a function that ends it. */
   watchShared(changed: (owner: string, key: string) => void): () => void {
     const off = this.#shared?.tables.watch((kind, name, key) => {
-      changed(kind === 'counter' ? counters : `${kind} ${name}`, key)
+      changed(kind === 'counter' ? countersOwner : `${kind} ${name}`, key)
     })
     return off ?? (() => undefined)
   }
 
-  get #shared(): Shared | undefined {
-    return this.#port.owned(Shared)
+  get #shared(): SharedRegistry | undefined {
+    return this.#port.getInstance(SharedRegistry)
   }
 }
 
@@ -79,11 +79,11 @@ export function compareOwners(a: string, b: string): number {
 }
 
 function isShared(owner: string): boolean {
-  return owner === counters || owner.includes(' ')
+  return owner === countersOwner || owner.includes(' ')
 }
 
-function* firstRows(kind: string, all: Iterable<Sized>, limit: number): Generator<undefined, SharedRow[]> {
-  const first = new First<Sized>(limit, (a, b) => (a.name < b.name ? -1 : 1))
+function* topRows(kind: string, all: Iterable<CollectionSize>, limit: number): Generator<undefined, SharedRow[]> {
+  const first = new TopN<CollectionSize>(limit, (a, b) => (a.name < b.name ? -1 : 1))
   let count = 0
   for (const each of all) {
     first.add(each)
@@ -93,14 +93,14 @@ function* firstRows(kind: string, all: Iterable<Sized>, limit: number): Generato
 }
 
 /** The kind and name of something shared; no kind: a peer, whose name has no space. */
-function partsOf(owner: string): [kind: 'map' | 'presence' | 'counter' | undefined, name: string] {
-  if (owner === counters) return ['counter', '']
+function parseOwner(owner: string): [kind: 'map' | 'presence' | 'counter' | undefined, name: string] {
+  if (owner === countersOwner) return ['counter', '']
   const space = owner.indexOf(' ')
   const kind = owner.slice(0, Math.max(0, space))
   return kind === 'map' || kind === 'presence' ? [kind, owner.slice(space + 1)] : [undefined, owner]
 }
 
 /** What reading an entry counts towards the budget of a tick. A long key takes as long as several short ones. */
-export function costOf(key: string | undefined): number {
+export function scanCost(key: string | undefined): number {
   return 1 + ((key?.length ?? 0) >> 6)
 }

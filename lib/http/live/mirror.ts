@@ -1,5 +1,5 @@
 import type { LiveMessage, QueueState, Sample, SelfInfo, TableName, TablePatch, Tables } from './protocol.js'
-import { samplesMax } from './protocol.js'
+import { maxSamples } from './protocol.js'
 
 /** The client's copy of the tables, updated by the messages of the feed. It excludes keys and activity entries. */
 export class Mirror {
@@ -30,14 +30,14 @@ export class Mirror {
       this.history = [...message.history]
       for (const name of tableNames) {
         this[name].clear()
-        patch<Tables[typeof name]>(this[name], { set: message.tables[name] ?? [] })
+        applyPatch<Tables[typeof name]>(this[name], { set: message.tables[name] ?? [] })
       }
       return tableNames
     }
-    if (message.sample) this.history = [...this.history, message.sample].slice(-samplesMax)
+    if (message.sample) this.history = [...this.history, message.sample].slice(-maxSamples)
     if (message.queue !== undefined) this.queue = message.queue
     const { tables = {} } = message
-    for (const name of tableNames) patch<Tables[typeof name]>(this[name], tables[name] ?? {})
+    for (const name of tableNames) applyPatch<Tables[typeof name]>(this[name], tables[name] ?? {})
     return tableNames.filter((name) => tables[name] !== undefined)
   }
 }
@@ -54,7 +54,10 @@ export const tableNames = [
   'entities',
 ] as const satisfies TableName[]
 
-function patch<Row extends { readonly key: string }>(rows: Map<string, Row>, { set = [], gone = [] }: TablePatch<Row>) {
+function applyPatch<Row extends { readonly key: string }>(
+  rows: Map<string, Row>,
+  { set = [], gone = [] }: TablePatch<Row>,
+) {
   for (const change of set) rows.set(change.key, { ...rows.get(change.key), ...change } as Row)
   for (const key of gone) rows.delete(key)
 }

@@ -2,69 +2,70 @@
  * Formats a value as a short text similar to JSON. `…` marks omitted parts. The cost depends on `lengthMax` and not on
  * the size of the value.
  */
-export function preview(value: unknown, lengthMax: number): string {
-  const output = new LimitedText(lengthMax)
+export function preview(value: unknown, maxLength: number): string {
+  const output = new BoundedString(maxLength)
   write(output, value, 0)
-  return output.isCut ? `${output.text.slice(0, lengthMax - 1)}…` : output.text
+  return output.isTruncated ? `${output.text.slice(0, maxLength - 1)}…` : output.text
 }
 
 /** Deeper levels are omitted. The value can contain itself. */
-const depthMax = 6
+const maxDepth = 6
 
-type Plain = number | bigint | boolean | null | undefined
+type Primitive = number | bigint | boolean | null | undefined
 
 /** A text that ignores everything beyond its maximum length. */
-class LimitedText {
+class BoundedString {
   text = ''
   /** Whether a part was ignored. */
-  isCut = false
-  readonly #lengthMax: number
+  isTruncated = false
+  readonly #maxLength: number
 
-  constructor(lengthMax: number) {
-    this.#lengthMax = lengthMax
+  constructor(maxLength: number) {
+    this.#maxLength = maxLength
   }
 
   get isFull(): boolean {
-    return this.text.length >= this.#lengthMax
+    return this.text.length >= this.#maxLength
   }
 
   append(text: string): void {
-    const room = this.#lengthMax - this.text.length
-    this.text += text.slice(0, room)
-    if (text.length > room) this.isCut = true
+    const remaining = this.#maxLength - this.text.length
+    this.text += text.slice(0, remaining)
+    if (text.length > remaining) this.isTruncated = true
   }
 
   /** Appends a text in quotes. */
-  quote(text: string): void {
-    const room = this.#lengthMax - this.text.length
-    this.append(JSON.stringify(text.slice(0, room + 1)))
+  appendQuoted(text: string): void {
+    const remaining = this.#maxLength - this.text.length
+    this.append(JSON.stringify(text.slice(0, remaining + 1)))
   }
 }
 
-function write(output: LimitedText, value: unknown, depth: number): void {
+function write(output: BoundedString, value: unknown, depth: number): void {
   if (output.isFull) return output.append('…')
-  if (typeof value === 'string') return output.quote(value)
+  if (typeof value === 'string') return output.appendQuoted(value)
   // a symbol replaces a value that cannot be decoded
   if (typeof value === 'symbol') return output.append('<unreadable>')
-  if (typeof value !== 'object' || value === null) return output.append(`${value as Plain}`)
-  if (depth > depthMax) return output.append('…')
+  if (typeof value !== 'object' || value === null) return output.append(`${value as Primitive}`)
+  if (depth > maxDepth) return output.append('…')
   if (ArrayBuffer.isView(value) || value instanceof ArrayBuffer) return output.append(`<${value.byteLength} bytes>`)
-  if (value instanceof Date) return output.quote(Number.isNaN(value.getTime()) ? 'Invalid Date' : value.toISOString())
+  if (value instanceof Date)
+    return output.appendQuoted(Number.isNaN(value.getTime()) ? 'Invalid Date' : value.toISOString())
   if (value instanceof RegExp) return output.append(String(value))
   if (value instanceof Error) return output.append(`${value.name}: ${value.message}`)
   if (Array.isArray(value) || value instanceof Set) {
-    return list(output, '[]', value, (item) => write(output, item, depth + 1))
+    return writeList(output, '[]', value, (item) => write(output, item, depth + 1))
   }
-  const pairs = value instanceof Map ? value : pairsOf(value as Record<string, unknown>)
-  list(output, '{}', pairs, ([name, item]) => {
-    if (typeof name === 'string') output.quote(name)
+  const pairs = value instanceof Map ? value : lazyEntries(value as Record<string, unknown>)
+  writeList(output, '{}', pairs, ([name, item]) => {
+    if (typeof name === 'string') output.appendQuoted(name)
     else write(output, name, depth + 1)
     output.append(':')
     write(output, item, depth + 1)
   })
 }
 
-function list<T>(output: LimitedText, brackets: string, items: Iterable<T>, each: (item: T) => void): void {
+function writeList<T>(output: BoundedString, brackets: string, items: Iterable<T>, each: (item: T) => void): void {
   output.append(brackets[0] ?? '')
   let isFirst = true
   for (const item of items) {
@@ -76,6 +77,6 @@ function list<T>(output: LimitedText, brackets: string, items: Iterable<T>, each
   output.append(brackets[1] ?? '')
 }
 
-function* pairsOf(value: Readonly<Record<string, unknown>>): Generator<[string, unknown]> {
+function* lazyEntries(value: Readonly<Record<string, unknown>>): Generator<[string, unknown]> {
   for (const name of Object.keys(value)) yield [name, value[name]]
 }

@@ -116,18 +116,18 @@ export type LiveRequest =
       readonly version: number
       /** For browsers, which cannot set the header `Authorization`. A wrong token is refused even if none is needed. */
       readonly token?: string
-      readonly want?: LiveWant
+      readonly want?: LiveSubscription
     }
-  | { readonly type: 'want'; readonly want: LiveWant }
+  | { readonly type: 'want'; readonly want: LiveSubscription }
 
 /** What a client requests besides the tables. A missing field changes nothing, and null ends the request. */
-export interface LiveWant {
-  readonly keys?: KeyWant | null
-  readonly stream?: StreamWant | null
+export interface LiveSubscription {
+  readonly keys?: KeyQuery | null
+  readonly stream?: ActivityQuery | null
 }
 
 /** A search among the keys of all peers, and of what they share. */
-export interface KeyWant {
+export interface KeyQuery {
   /** A part of the key, case-insensitive. */
   readonly text?: string
   /** Limits the search to the keys of this peer, or of a row of the table `shared`. */
@@ -135,7 +135,7 @@ export interface KeyWant {
 }
 
 /** A filter for the stream of activity entries. */
-export interface StreamWant {
+export interface ActivityQuery {
   /** A part of the peer's name or of the activity entry's name, case-insensitive. */
   readonly text?: string
   /** Default: all. */
@@ -158,7 +158,7 @@ export interface LiveSnapshot {
   readonly tables: {
     readonly [T in Exclude<TableName, 'refusals' | 'shared' | 'problems' | 'entities'>]: readonly Tables[T][]
   } & {
-    readonly refusals?: readonly RefusalRow[]
+    readonly refusals?: readonly SeedRejectionRow[]
     readonly shared?: readonly SharedRow[]
     readonly problems?: readonly ProblemRow[]
     readonly entities?: readonly EntityRow[]
@@ -190,7 +190,7 @@ export interface Tables {
   readonly workers: WorkerRow
   readonly apps: AppRow
   readonly queues: QueueRow
-  readonly refusals: RefusalRow
+  readonly refusals: SeedRejectionRow
   readonly shared: SharedRow
   readonly problems: ProblemRow
   readonly entities: EntityRow
@@ -362,7 +362,7 @@ export interface QueueRow {
 }
 
 /** A seed that refuses the peer. */
-export interface RefusalRow {
+export interface SeedRejectionRow {
   /** The seed's address. */
   readonly key: string
   readonly reason: string
@@ -398,13 +398,13 @@ export interface KeyRow {
 }
 
 /** Rows in the result of a search. */
-export const foundMax = 500
+export const maxSearchRows = 500
 
 /** The result of a search, or changes of it. */
 export interface KeysPatch {
   /** Begins a new result, which replaces the previous one. The peer repeats a search after too many changes. */
   readonly found?: {
-    readonly want: KeyWant
+    readonly want: KeyQuery
     /** The number of matching keys. There can be fewer rows. */
     readonly count: number
   }
@@ -461,6 +461,6 @@ export const sampleFields = [
 export type Sample = readonly (number | null)[]
 
 /** Number of samples in the history. */
-export const samplesMax = 300
+export const maxSamples = 300
 /** Time between two samples, in ms. */
-export const sampleMs = 2_000
+export const sampleIntervalMs = 2_000

@@ -2,9 +2,9 @@ import type { QueueOverview } from '../../work/index.js'
 import type { QueuePoller } from '../queue-poller.js'
 import type { QueueRow, QueueState } from './protocol.js'
 
-const rowsMax = 1_000
+const maxRows = 1_000
 /** Most peers that a row names. */
-const peersMax = 10
+const maxPeers = 10
 
 /** The last known job counts of a peer's queue. Never waits for the queue engine. */
 export class QueueStatus {
@@ -14,7 +14,7 @@ export class QueueStatus {
   state: QueueState | null = null
   readonly #poller: QueuePoller<QueueOverview>
   readonly #now: () => number
-  #answer: ReturnType<QueuePoller<QueueOverview>['query']>
+  #latestQuery: ReturnType<QueuePoller<QueueOverview>['query']>
 
   /** @param now returns unix time in ms */
   constructor(poller: QueuePoller<QueueOverview>, now: () => number) {
@@ -24,17 +24,17 @@ export class QueueStatus {
 
   /** Starts a query if one is due. The result appears in `rows` and `state` when it arrives. */
   update(): void {
-    const answer = this.#poller.query()
-    if (answer === this.#answer) return
-    this.#answer = answer
-    if (answer === undefined) {
+    const query = this.#poller.query()
+    if (query === this.#latestQuery) return
+    this.#latestQuery = query
+    if (query === undefined) {
       this.rows = []
       this.state = null
       return
     }
     this.state ??= { silentSince: null, more: 0 }
-    void answer.then((queues) => {
-      if (answer === this.#answer) this.#receive(queues)
+    void query.then((queues) => {
+      if (query === this.#latestQuery) this.#receive(queues)
     })
   }
 
@@ -44,23 +44,23 @@ export class QueueStatus {
       if (silentSince === null) this.state = { silentSince: this.#now(), more }
       return
     }
-    this.rows = (queues.length > rowsMax ? queues.toSorted((a, b) => urgencyOf(b) - urgencyOf(a)) : queues)
-      .slice(0, rowsMax)
-      .map(rowOf)
+    this.rows = (queues.length > maxRows ? queues.toSorted((a, b) => rowPriority(b) - rowPriority(a)) : queues)
+      .slice(0, maxRows)
+      .map(toQueueRow)
     const omitted = queues.length - this.rows.length
     if (silentSince !== null || omitted !== more) this.state = { silentSince: null, more: omitted }
   }
 }
 
 /** Names in trouble keep their rows when there are too many names. */
-function urgencyOf({ isUnserved, dead = 0, waiting }: QueueOverview): number {
+function rowPriority({ isUnserved, dead = 0, waiting }: QueueOverview): number {
   return dead > 0 ? 3 : isUnserved ? 2 : Math.min(waiting, 1)
 }
 
-function rowOf(info: QueueOverview): QueueRow {
+function toQueueRow(info: QueueOverview): QueueRow {
   const { name, waiting, delayed = null, running = null, dead = null, unreadable = 0 } = info
   const { isPaused = false, perSecond = null, workers, isUnserved, oldestDueAt = null, atLeast } = info
-  const otherQueues = info.otherQueues?.slice(0, peersMax).join(', ') ?? ''
+  const otherQueues = info.otherQueues?.slice(0, maxPeers).join(', ') ?? ''
   return {
     key: name,
     waiting,
@@ -72,7 +72,7 @@ function rowOf(info: QueueOverview): QueueRow {
     perSecond,
     otherQueues,
     workerCount: workers.length,
-    workerNames: workers.slice(0, peersMax).join(', '),
+    workerNames: workers.slice(0, maxPeers).join(', '),
     isUnserved,
     oldestDueAt,
     atLeast: atLeast.join(),

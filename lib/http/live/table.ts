@@ -23,7 +23,7 @@ export class Table<R extends Row> {
   update(rows: readonly R[]): TablePatch<R> | undefined {
     const previous = this.#rows
     const current = new Map(rows.map((row) => [row.key, row]))
-    const set = rows.flatMap((row) => changes(previous.get(row.key), row) ?? [])
+    const set = rows.flatMap((row) => diffRow(previous.get(row.key), row) ?? [])
     const gone = [...previous.keys()].filter((key) => !current.has(key))
     this.#rows = current
     if (set.length === 0 && gone.length === 0) return undefined
@@ -31,7 +31,7 @@ export class Table<R extends Row> {
   }
 }
 
-function changes<R extends Row>(previous: R | undefined, row: R): (Partial<R> & Row) | undefined {
+function diffRow<R extends Row>(previous: R | undefined, row: R): (Partial<R> & Row) | undefined {
   if (!previous) return row
   const fields = (Object.keys(row) as (keyof R)[]).filter((field) => !Object.is(row[field], previous[field]))
   if (fields.length === 0) return undefined

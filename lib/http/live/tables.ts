@@ -1,5 +1,5 @@
 import { MessageRouter } from '../../work/wire/message-router.js'
-import { hostedOn } from '../hosted.js'
+import { getHostedApps } from '../hosted.js'
 import type { Member, MemberView } from '../member-view.js'
 import type { PeerPort } from '../../peer/port.js'
 import { KeyCounts } from './key-counts.js'
@@ -13,7 +13,7 @@ import type {
   PeerRow,
   ProblemRow,
   QueueRow,
-  RefusalRow,
+  SeedRejectionRow,
   MembershipUpdateRow,
   SharedRow,
   WorkerRow,
@@ -23,15 +23,15 @@ import type { MembershipUpdates } from './membership-updates.js'
 import { Table } from './table.js'
 
 /** Longest text that a peer provides about itself. */
-const textLengthMax = 300
+const maxTextLength = 300
 
 /** Row limit for the `shared` table, because an app may have many rooms, each with its own presence list. */
-const sharedMax = 500
+const maxSharedRows = 500
 
 /** Row limit for the `problems` table, because every peer in a large cluster may report the same problem. */
-const problemsMax = 200
+const maxProblemRows = 200
 
-const unreported = { open: null, waiting: null, listeners: null, shards: null }
+const unknownEntityStats = { open: null, waiting: null, listeners: null, shards: null }
 
 /** What {@link LiveTables} reads. */
 export interface LiveTablesDeps {
@@ -50,7 +50,7 @@ export class LiveTables {
   readonly #workers = new Table<WorkerRow>()
   readonly #apps = new Table<AppRow>()
   readonly #queues = new Table<QueueRow>()
-  readonly #refusals = new Table<RefusalRow>()
+  readonly #seedRejections = new Table<SeedRejectionRow>()
   readonly #owners: KeyOwners
   readonly #shared = new Table<SharedRow>()
   readonly #problems = new Table<ProblemRow>()
@@ -70,7 +70,7 @@ export class LiveTables {
       workers: this.#workers.rows,
       apps: this.#apps.rows,
       queues: this.#queues.rows,
-      refusals: this.#refusals.rows,
+      refusals: this.#seedRejections.rows,
       shared: this.#shared.rows,
       problems: this.#problems.rows,
       entities: this.#entities.rows,
@@ -79,7 +79,7 @@ export class LiveTables {
 
   /** Reads the state of the peer, in steps. The tables change in the last one. Returns their changes. */
   *update(): Generator<undefined, NonNullable<LiveDelta['tables']>> {
-    const shared = this.#shared.update(yield* this.#owners.shared(sharedMax))
+    const shared = this.#shared.update(yield* this.#owners.shared(maxSharedRows))
     const members = this.#deps.members.all()
     const peers = this.#peers.update(this.#peerRows(members))
     const problems = this.#problems.update(problemRows(members))
@@ -88,8 +88,10 @@ export class LiveTables {
     const entities = this.#entities.update(this.#entityRows())
     const apps = this.#apps.update(this.#appRows())
     const queues = this.#queues.update(this.#deps.queue.rows)
-    const refusing = this.#deps.port.state.refusals.standing
-    const refusals = this.#refusals.update(refusing.map(({ address, reason }) => ({ key: address, reason })))
+    const rejectingSeeds = this.#deps.port.state.seedRejections.active
+    const refusals = this.#seedRejections.update(
+      rejectingSeeds.map(({ address, reason }) => ({ key: address, reason })),
+    )
     return {
       ...(peers && { peers }),
       ...(rumours && { rumours }),
@@ -110,7 +112,7 @@ export class LiveTables {
 
   #peerRows(members: readonly Member[]): PeerRow[] {
     const { port } = this.#deps
-    this.#counts.begin()
+    this.#counts.startTick()
     return members.flatMap(({ name, state, incarnation, since, metadata }) => {
       const detail = port.state.detail(name)
       if (!detail) return []
@@ -125,19 +127,19 @@ export class LiveTables {
         version: detail.maxVersion,
         keys: this.#counts.count(name, incarnation, detail.maxVersion, detail.stateBytes),
         bytes: detail.stateBytes,
-        metadata: metadata === undefined ? '' : preview(metadata, textLengthMax),
+        metadata: metadata === undefined ? '' : preview(metadata, maxTextLength),
       }
     })
   }
 
   #workerRows(): WorkerRow[] {
-    const endpoints = this.#deps.port.owned(MessageRouter)?.registry.summary() ?? []
+    const endpoints = this.#deps.port.getInstance(MessageRouter)?.registry.summary() ?? []
     return endpoints.map(({ service, peer, status, stats, ...offer }) => ({
       key: `${peer} ${service}`,
       service,
       peer,
-      version: (offer.version ?? '').slice(0, textLengthMax),
-      tags: offer.tags.join(', ').slice(0, textLengthMax),
+      version: (offer.version ?? '').slice(0, maxTextLength),
+      tags: offer.tags.join(', ').slice(0, maxTextLength),
       concurrency: offer.concurrency,
       load: typeof status === 'number' ? status.toFixed(2) : status === undefined ? '' : preview(status, 40),
       inflight: offer.inflight,
@@ -153,32 +155,32 @@ export class LiveTables {
 
   #entityRows(): EntityRow[] {
     const { port } = this.#deps
-    const router = port.owned(MessageRouter)
+    const router = port.getInstance(MessageRouter)
     return (router?.registry.entityHosts() ?? []).map(({ type, peer, stats }) => ({
       key: `${peer} ${type}`,
       type,
       peer,
-      ...((peer === port.name ? router?.entities.get(type)?.() : stats) ?? unreported),
+      ...((peer === port.name ? router?.entities.get(type)?.() : stats) ?? unknownEntityStats),
     }))
   }
 
   #appRows(): AppRow[] {
-    return hostedOn(this.#deps.port)
+    return getHostedApps(this.#deps.port)
       .apps()
       .flatMap(({ name: app, want, peers }) => {
         const isWanted = want.run
-        const standings = Object.entries(peers)
-        if (standings.length === 0) {
+        const statuses = Object.entries(peers)
+        if (statuses.length === 0) {
           return [{ key: app, app, peer: '', isWanted, state: 'unknown', version: null, error: '' }]
         }
-        return standings.map(([peer, { state, version = null, error = '' }]) => ({
+        return statuses.map(([peer, { state, version = null, error = '' }]) => ({
           key: `${peer} ${app}`,
           app,
           peer,
           isWanted,
           state,
           version,
-          error: error.slice(0, textLengthMax),
+          error: error.slice(0, maxTextLength),
         }))
       })
   }
@@ -192,5 +194,5 @@ function problemRows(members: readonly Member[]): ProblemRow[] {
     .flatMap(({ name: peer, problems = [] }) =>
       problems.map(({ subject, ...problem }) => ({ key: `${peer} ${problem.kind} ${subject}`, peer, ...problem })),
     )
-    .slice(0, problemsMax)
+    .slice(0, maxProblemRows)
 }

@@ -1,20 +1,20 @@
 import type { Entities } from '../../entities/index.js'
-import { partsOf } from '../../work/dispatcher.js'
+import { getDispatcherInternals } from '../../work/dispatcher.js'
 import type { Dispatcher } from '../../work/index.js'
 import { entityServicePrefix } from '../../work/routing/entity-stats.js'
-import { Refusal } from '../errors.js'
-import { type Exchange, integer } from '../exchange.js'
+import { HTTPError } from '../errors.js'
+import { type Exchange, parseInteger } from '../exchange.js'
 import type { Route } from '../routes.js'
 
 /** Routes for the stored states of entities. Keys and states may be secrets, so reading needs the token too. */
 export function entityRoutes(work: Dispatcher): Route[] {
   /** The hosts do the work, so this peer needs neither the definition nor the queue. */
-  const use = async <T>(exchange: Exchange, act: (entities: Entities<object>) => Promise<T>): Promise<T> => {
+  const withEntities = async <T>(exchange: Exchange, act: (entities: Entities<object>) => Promise<T>): Promise<T> => {
     const name = exchange.parameter('type')
     const { defineEntity, Entities } = await import('../../entities/index.js')
     const type = defineEntity(name, { methods: { none: () => undefined } })
-    if (partsOf(work).router.registry.endpoints(entityServicePrefix + name).length === 0) {
-      throw new Refusal(404, 'ERR_NO_WORKER', `no live peer hosts entities of type ${name}`)
+    if (getDispatcherInternals(work).router.registry.endpoints(entityServicePrefix + name).length === 0) {
+      throw new HTTPError(404, 'ERR_NO_WORKER', `no live peer hosts entities of type ${name}`)
     }
     await using entities = new Entities(work, type, { host: false })
     return await act(entities)
@@ -28,9 +28,12 @@ export function entityRoutes(work: Dispatcher): Route[] {
         "Returns a page of the stored keys of an entity type: { keys, next }. Set ?from= to the previous page's " +
         'next cursor, and ?limit= to the page size (default: 100).',
       query: ['limit', 'from'],
-      answer: async (exchange) => {
-        const limit = integer('limit', exchange.query('limit') ?? '100', 1, 1_000)
-        exchange.json(200, await use(exchange, (entities) => entities.keys({ limit, from: exchange.query('from') })))
+      handler: async (exchange) => {
+        const limit = parseInteger('limit', exchange.query('limit') ?? '100', 1, 1_000)
+        exchange.json(
+          200,
+          await withEntities(exchange, (entities) => entities.keys({ limit, from: exchange.query('from') })),
+        )
       },
     },
     {
@@ -38,10 +41,10 @@ export function entityRoutes(work: Dispatcher): Route[] {
       path: '/entities/:type/:key*',
       writes: true,
       summary: 'Returns the stored state of an entity without opening it: { state, version, isKept }.',
-      answer: async (exchange) => {
+      handler: async (exchange) => {
         const { signal } = exchange
-        const found = await use(exchange, (entities) => entities.read(exchange.parameter('key'), { signal }))
-        if (found === undefined) throw unknown()
+        const found = await withEntities(exchange, (entities) => entities.read(exchange.parameter('key'), { signal }))
+        if (found === undefined) throw notFoundError()
         exchange.json(200, found)
       },
     },
@@ -50,17 +53,17 @@ export function entityRoutes(work: Dispatcher): Route[] {
       path: '/entities/:type/:key*',
       writes: true,
       summary: 'Closes an entity after its earlier calls finish, and deletes its state.',
-      gives: { 204: null },
-      answer: async (exchange) => {
+      responses: { 204: null },
+      handler: async (exchange) => {
         const { signal } = exchange
-        if (!(await use(exchange, (entities) => entities.delete(exchange.parameter('key'), { signal }))))
-          throw unknown()
+        if (!(await withEntities(exchange, (entities) => entities.delete(exchange.parameter('key'), { signal }))))
+          throw notFoundError()
         exchange.empty(204)
       },
     },
   ]
 }
 
-function unknown(): Refusal {
-  return new Refusal(404, 'ERR_KEY', 'this key has no stored state')
+function notFoundError(): HTTPError {
+  return new HTTPError(404, 'ERR_KEY', 'this key has no stored state')
 }

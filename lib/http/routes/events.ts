@@ -1,18 +1,18 @@
-import { Refusal } from '../errors.js'
-import { type Exchange, integer } from '../exchange.js'
+import { HTTPError } from '../errors.js'
+import { type Exchange, parseInteger } from '../exchange.js'
 import { MessageStream } from '../message-stream.js'
 import type { Route } from '../routes.js'
-import type { OwnWrite, PeerPort } from '../../peer/port.js'
+import type { LocalWrite, PeerPort } from '../../peer/port.js'
 import type { SayOptions } from '../../peer/types.js'
 
 /** Open streams. Each can have the backlog that {@link MessageStream} allows. */
-const streamsMax = 128
-const patternsMax = 16
-const patternLengthMax = 1_024
+const maxStreams = 128
+const maxPatterns = 16
+const maxPatternLength = 1_024
 /** A year. */
-const durationMsMax = 31_536_000_000
+const maxDurationMs = 31_536_000_000
 /** Each `**` multiplies the cost of matching a name. */
-const doubleStarsMax = 2
+const maxDoubleStars = 2
 
 /** Routes that send events, and that stream events and changes of keys. The streams end when `closing` aborts. */
 export function eventRoutes(port: PeerPort, closing: AbortSignal): Route[] {
@@ -27,10 +27,10 @@ export function eventRoutes(port: PeerPort, closing: AbortSignal): Route[] {
         'Publishes an event, with the JSON body as its data, to all other peers and to peers that join within ' +
         '?durationMS= (default: 20,000). With ?newcomers=false, only peers that have already joined receive it.',
       query: ['durationMS', 'newcomers'],
-      takes: {},
-      gives: { 202: null },
-      answer: async (exchange) => {
-        const options = sayOptions(exchange)
+      requestBody: {},
+      responses: { 202: null },
+      handler: async (exchange) => {
+        const options = parseSayOptions(exchange)
         const data = await exchange.body()
         peer.say(exchange.parameter('name'), data, options)
         exchange.empty(202)
@@ -45,28 +45,28 @@ export function eventRoutes(port: PeerPort, closing: AbortSignal): Route[] {
         'filters events and ?know= filters keys by pattern: * matches one segment, and ** any number. Default: ' +
         '?hear=**. The format is server-sent events, or NDJSON if the client accepts it.',
       query: ['hear', 'know'],
-      gives: { 200: { type: 'text/event-stream', schema: { type: 'string' } } },
-      answer: (exchange) => {
-        const hear = patterns(exchange, 'hear')
-        const know = patterns(exchange, 'know')
+      responses: { 200: { type: 'text/event-stream', schema: { type: 'string' } } },
+      handler: (exchange) => {
+        const hear = parsePatterns(exchange, 'hear')
+        const know = parsePatterns(exchange, 'know')
         if (hear.length + know.length === 0) hear.push('**')
-        if (streams >= streamsMax) {
-          const reason = `at most ${streamsMax} event streams can be open`
-          throw new Refusal(503, 'ERR_OVERLOAD', reason, { 'retry-after': '5' })
+        if (streams >= maxStreams) {
+          const reason = `at most ${maxStreams} event streams can be open`
+          throw new HTTPError(503, 'ERR_OVERLOAD', reason, { 'retry-after': '5' })
         }
         const stream = new MessageStream(exchange)
         // the answer to HEAD has no body, so there is nothing to wait for
         if (exchange.request.method === 'HEAD') return stream.end()
         streams++
-        const ownEvent = ({ kind, name: event, value: data }: OwnWrite): void => {
+        const ownEvent = ({ kind, name: event, value: data }: LocalWrite): void => {
           if (kind === 'say') stream.write('say', { event, data, from: peer.name })
         }
-        const ownKey = ({ kind, name: key, value, expiresAt }: OwnWrite): void => {
+        const ownKey = ({ kind, name: key, value, expiresAt }: LocalWrite): void => {
           if (kind === 'set') stream.write('set', { peer: peer.name, key, value, expiresAt: expiresAt ?? null })
         }
-        const offs = [
-          ...hear.map((pattern) => port.ownWrites.add(pattern, ownEvent)),
-          ...know.map((pattern) => port.ownWrites.add(pattern, ownKey)),
+        const unsubscribers = [
+          ...hear.map((pattern) => port.localWrites.add(pattern, ownEvent)),
+          ...know.map((pattern) => port.localWrites.add(pattern, ownKey)),
           ...hear.map((pattern) =>
             peer.hear(pattern, function (data, from) {
               stream.write('say', { event: this.event, data, from })
@@ -82,7 +82,7 @@ export function eventRoutes(port: PeerPort, closing: AbortSignal): Route[] {
           closing.removeEventListener('abort', end)
           exchange.signal.removeEventListener('abort', end)
           streams--
-          for (const off of offs) off()
+          for (const off of unsubscribers) off()
           stream.end({})
         }
         closing.addEventListener('abort', end)
@@ -92,28 +92,28 @@ export function eventRoutes(port: PeerPort, closing: AbortSignal): Route[] {
   ]
 }
 
-function sayOptions(exchange: Exchange): SayOptions {
+function parseSayOptions(exchange: Exchange): SayOptions {
   const durationMS = exchange.query('durationMS')
   const newcomers = exchange.query('newcomers') ?? 'true'
   if (newcomers !== 'true' && newcomers !== 'false') {
-    throw new Refusal(400, 'ERR_OPTION', `newcomers must be true or false, got ${JSON.stringify(newcomers)}`)
+    throw new HTTPError(400, 'ERR_OPTION', `newcomers must be true or false, got ${JSON.stringify(newcomers)}`)
   }
   return {
     newcomers: newcomers === 'true',
-    ...(durationMS !== undefined && { durationMS: integer('durationMS', durationMS, 0, durationMsMax) }),
+    ...(durationMS !== undefined && { durationMS: parseInteger('durationMS', durationMS, 0, maxDurationMs) }),
   }
 }
 
-function patterns(exchange: Exchange, name: string): string[] {
-  const given = exchange.queries(name)
-  if (given.length > patternsMax) {
-    throw new Refusal(400, 'ERR_OPTION', `${name} must have at most ${patternsMax} patterns, got ${given.length}`)
+function parsePatterns(exchange: Exchange, name: string): string[] {
+  const given = exchange.queryAll(name)
+  if (given.length > maxPatterns) {
+    throw new HTTPError(400, 'ERR_OPTION', `${name} must have at most ${maxPatterns} patterns, got ${given.length}`)
   }
   for (const pattern of given) {
     const doubleStars = pattern.split(':').filter((segment) => segment === '**').length
-    if (pattern !== '' && pattern.length <= patternLengthMax && doubleStars <= doubleStarsMax) continue
-    const rule = `must have 1 to ${patternLengthMax} characters, with ** at most ${doubleStarsMax} times`
-    throw new Refusal(400, 'ERR_KEY', `${name} ${rule}, got ${JSON.stringify(pattern.slice(0, 100))}`)
+    if (pattern !== '' && pattern.length <= maxPatternLength && doubleStars <= maxDoubleStars) continue
+    const rule = `must have 1 to ${maxPatternLength} characters, with ** at most ${maxDoubleStars} times`
+    throw new HTTPError(400, 'ERR_KEY', `${name} ${rule}, got ${JSON.stringify(pattern.slice(0, 100))}`)
   }
   return given
 }

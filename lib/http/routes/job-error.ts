@@ -1,11 +1,11 @@
-import { reasonOf } from '../../common/thrown.js'
+import { errorReason } from '../../common/thrown.js'
 import type { RemoteError } from '../../work/errors.js'
-import { refusalOf } from '../errors.js'
+import { toHTTPError } from '../errors.js'
 
 /** The error of a job in a list. Its message stays as it is for programs, and `reason` adds the causes for people. */
-export function listedError(error: Error): object {
-  const reason = withCauses(error, '')
-  return { ...refusalOf(error).body, ...(reason !== error.message && { reason }) }
+export function serializeJobError(error: Error): object {
+  const reason = describeWithCauses(error, '')
+  return { ...toHTTPError(error).body, ...(reason !== error.message && { reason }) }
 }
 
 /**
@@ -13,10 +13,10 @@ export function listedError(error: Error): object {
  *
  * @param outer the message of the error around it, which often repeats that of its cause
  */
-function withCauses(error: Error, outer: string): string {
+function describeWithCauses(error: Error, outer: string): string {
   const { errors = [], cause } = error as Partial<RemoteError>
   const inner = cause instanceof Error ? [...errors, cause] : errors
-  const own = inner.length === 0 ? reasonOf(error) : error.message
-  const causes = inner.map((each) => withCauses(each, own || outer)).filter(Boolean)
+  const own = inner.length === 0 ? errorReason(error) : error.message
+  const causes = inner.map((each) => describeWithCauses(each, own || outer)).filter(Boolean)
   return [outer.includes(own) ? '' : own, causes.join('; ')].filter(Boolean).join(': ')
 }

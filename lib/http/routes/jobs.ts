@@ -1,27 +1,27 @@
-import { describe } from '../../common/arguments.js'
-import { aliveTimers } from '../../common/async/timers.js'
-import { within } from '../../common/async/wait.js'
-import { nearest } from '../../common/options.js'
+import { describeValue } from '../../common/arguments.js'
+import { refSystemTimers } from '../../common/async/timers.js'
+import { raceTimeout } from '../../common/async/wait.js'
+import { closestName } from '../../common/options.js'
 import { warnOnce } from '../../common/warnings.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { CallOptions, Dispatcher, GatherOptions, GatherOutcome } from '../../work/index.js'
-import { Refusal, refusalOf } from '../errors.js'
-import { answerOutcome, discard, enqueue, flag, isDurableTask, isQueueToken } from '../durable-tasks.js'
-import { integer, type Exchange } from '../exchange.js'
+import { HTTPError, toHTTPError } from '../errors.js'
+import { sendOutcome, discard, enqueue, parseBooleanHeader, isDurableTask, isQueueToken } from '../durable-tasks.js'
+import { parseInteger, type Exchange } from '../exchange.js'
 import { toJSON } from '../json.js'
 import { MessageStream, ndjson } from '../message-stream.js'
-import { Results } from '../results.js'
+import { AsyncResults } from '../results.js'
 import type { Route } from '../routes.js'
 
-const timeoutMsMax = 86_400_000
+const maxTimeoutMs = 86_400_000
 const selections = ['p2c', 'least-loaded', 'random', 'round-robin', 'all'] as const
 /** The headers of this API. Others with their prefix cause a warning, because they may be mistyped. */
-const ownHeaders = ['Timeout-Ms', 'Target', 'Tags', 'Select', 'Idempotent', 'Durable', 'Delay-Ms', 'Attempts'].map(
+const apiHeaders = ['Timeout-Ms', 'Target', 'Tags', 'Select', 'Idempotent', 'Durable', 'Delay-Ms', 'Attempts'].map(
   (name) => `X-Telepathine-${name}`,
 )
-const ownNames = ownHeaders.map((header) => header.toLowerCase())
+const apiHeaderNames = apiHeaders.map((header) => header.toLowerCase())
 /** Time after which a stream starts without a value. Proxies close a connection that stays silent. */
-const firstValueMs = 15_000
+const firstValueTimeoutMs = 15_000
 
 /** The answer to an asynchronous task that is in progress. */
 const pendingContent = {
@@ -29,13 +29,13 @@ const pendingContent = {
 }
 /** The fields that all routes for tasks share. */
 const taskRoute = {
-  headers: ['Prefer', 'Idempotency-Key', ...ownHeaders],
-  takes: {},
-  gives: { 200: {}, 202: pendingContent, 204: null },
+  headers: ['Prefer', 'Idempotency-Key', ...apiHeaders],
+  requestBody: {},
+  responses: { 200: {}, 202: pendingContent, 204: null },
 }
 
 /** Whether a service without a worker, or without the worker `target`, is likely to get it back soon. */
-export type IsAway = (service: string, target: string | undefined) => boolean
+export type IsTemporarilyUnavailable = (service: string, target: string | undefined) => boolean
 
 /**
  * Routes that call services. A client gets one result, or a stream if it accepts NDJSON or server-sent events. A client
@@ -43,32 +43,33 @@ export type IsAway = (service: string, target: string | undefined) => boolean
  */
 export function jobRoutes(
   work: Dispatcher,
-  isAway: IsAway,
+  isTemporarilyUnavailable: IsTemporarilyUnavailable,
   closing: AbortSignal,
   joining: () => Promise<unknown> | undefined,
 ): Route[] {
-  const results = new Results()
+  const results = new AsyncResults()
   closing.addEventListener('abort', () => results.close())
-  const perform = async (exchange: Exchange, name: string): Promise<void> => {
-    const options = optionsOf(exchange)
+  const handleTask = async (exchange: Exchange, name: string): Promise<void> => {
+    const options = parseCallOptions(exchange)
     const isDurable = isDurableTask(work, exchange, name)
-    const task = new Task(work, name, await exchange.body(), options, isAway)
+    const task = new Task(work, name, await exchange.body(), options, isTemporarilyUnavailable)
     if (isDurable) return enqueue(work, exchange, name, task.input)
     // A proxy without health checks sends requests as soon as the port is open, before the peer knows any worker.
     const joined = joining()
     if (joined !== undefined && work.workers(name).length === 0) {
-      await within(aliveTimers, options.timeout ?? Infinity, joined, exchange.signal)
+      await raceTimeout(refSystemTimers, options.timeout ?? Infinity, joined, exchange.signal)
     }
-    if (exchange.prefers('respond-async')) return answerAsync(task, results, exchange)
+    if (exchange.prefers('respond-async')) return respondAsync(task, results, exchange)
     try {
       if (exchange.prefers('return=minimal')) {
         await work.push(name, task.input, { ...options, signal: exchange.signal })
         return exchange.empty(204, { 'preference-applied': 'return=minimal' })
       }
-      if (exchange.accepts(ndjson) || exchange.accepts('text/event-stream')) return await answerStream(task, exchange)
+      if (exchange.accepts(ndjson) || exchange.accepts('text/event-stream'))
+        return await respondWithStream(task, exchange)
       exchange.json(200, await task.result(exchange.signal))
     } catch (error) {
-      throw task.explain(error)
+      throw task.mapError(error)
     }
   }
   return [
@@ -83,7 +84,7 @@ export function jobRoutes(
         'X-Telepathine-Attempts store the task in the queue, and return 202 with a token. Prefer: return=minimal ' +
         'returns 204 once a worker has accepted the task.',
       ...taskRoute,
-      answer: (exchange) => perform(exchange, exchange.parameter('name')),
+      handler: (exchange) => handleTask(exchange, exchange.parameter('name')),
     },
     {
       method: 'POST',
@@ -91,7 +92,7 @@ export function jobRoutes(
       writes: true,
       summary: 'Calls a worker app. Otherwise the same as POST /jobs/{name}.',
       ...taskRoute,
-      answer: (exchange) => perform(exchange, `apps/${exchange.parameter('dir')}/${exchange.parameter('worker')}`),
+      handler: (exchange) => handleTask(exchange, `apps/${exchange.parameter('dir')}/${exchange.parameter('worker')}`),
     },
     {
       method: 'GET',
@@ -101,10 +102,10 @@ export function jobRoutes(
         'Returns the result of a task that was accepted with 202, or 202 again while the task is in progress. For ' +
         'a task in the queue, ?progress=true adds the last value that its handler emitted.',
       query: ['progress'],
-      gives: { 200: {}, 202: pendingContent },
-      answer: async (exchange) => {
+      responses: { 200: {}, 202: pendingContent },
+      handler: async (exchange) => {
         const given = exchange.parameter('token')
-        if (!results.has(given) && isQueueToken(work, given)) return answerOutcome(work, exchange, given)
+        if (!results.has(given) && isQueueToken(work, given)) return sendOutcome(work, exchange, given)
         const { token, outcome } = results.find(given)
         if (outcome) exchange.send(outcome.status, 'application/json', outcome.text)
         else exchange.json(202, { token, done: false }, { 'retry-after': '1' })
@@ -115,8 +116,8 @@ export function jobRoutes(
       path: '/jobs/:token',
       writes: true,
       summary: 'Cancels a task or a stored job and drops its result, or discards a dead letter.',
-      gives: { 204: null },
-      answer: async (exchange) => {
+      responses: { 204: null },
+      handler: async (exchange) => {
         const token = exchange.parameter('token')
         if (!results.has(token) && isQueueToken(work, token)) return discard(work, exchange, token)
         const result = results.find(token)
@@ -134,21 +135,27 @@ class Task {
   readonly #work: Dispatcher
   readonly #name: string
   readonly #options: CallOptions
-  readonly #isAway: IsAway
+  readonly #isTemporarilyUnavailable: IsTemporarilyUnavailable
 
-  constructor(work: Dispatcher, name: string, input: unknown, options: CallOptions, isAway: IsAway) {
+  constructor(
+    work: Dispatcher,
+    name: string,
+    input: unknown,
+    options: CallOptions,
+    isTemporarilyUnavailable: IsTemporarilyUnavailable,
+  ) {
     this.#work = work
     this.#name = name
     this.input = input
     this.#options = options
-    this.#isAway = isAway
+    this.#isTemporarilyUnavailable = isTemporarilyUnavailable
   }
 
   /** Resolves with the result, or with the results of all workers. */
   async result(signal: AbortSignal): Promise<unknown> {
     if (this.#options.select !== 'all') return this.#work.request(this.#name, this.input, { ...this.#options, signal })
     const { results, errors, missing, complete } = await this.#gather(signal).result()
-    const bodies = [...errors].map(([peer, error]) => [peer, refusalOf(error).body])
+    const bodies = [...errors].map(([peer, error]) => [peer, toHTTPError(error).body])
     return { results: Object.fromEntries(results), errors: Object.fromEntries(bodies) as object, missing, complete }
   }
 
@@ -160,39 +167,39 @@ class Task {
       return { ok: true }
     }
     const gathered = this.#gather(signal)
-    for await (const outcome of gathered) yield messageOf(outcome)
+    for await (const outcome of gathered) yield toStreamMessage(outcome)
     const { missing, complete } = await gathered.result()
     return { ok: true, complete, missing }
   }
 
   /** Answers 503 instead of 404 if the missing worker is likely to return. */
-  explain(error: unknown): unknown {
+  mapError(error: unknown): unknown {
     const { target } = this.#options
     if (!(error instanceof TelepathineError) || error.code !== 'ERR_NO_WORKER') return error
-    if (refusalOf(error).status !== 404 || !this.#isAway(this.#name, target)) return error
-    return new Refusal(503, error.code, `${error.message} at the moment`, { 'retry-after': '1' })
+    if (toHTTPError(error).status !== 404 || !this.#isTemporarilyUnavailable(this.#name, target)) return error
+    return new HTTPError(503, error.code, `${error.message} at the moment`, { 'retry-after': '1' })
   }
 
   #gather(signal: AbortSignal): ReturnType<Dispatcher['gather']> {
     const { timeout, idempotent, key, ...rest } = this.#options
     if (key !== undefined || idempotent === true) {
       const other = key === undefined ? 'x-telepathine-idempotent' : 'idempotency-key'
-      throw new Refusal(400, 'ERR_OPTION', `x-telepathine-select: all cannot be combined with ${other}`)
+      throw new HTTPError(400, 'ERR_OPTION', `x-telepathine-select: all cannot be combined with ${other}`)
     }
     const options: GatherOptions = { ...rest, signal, ...(timeout !== undefined && { ttl: timeout }) }
     return this.#work.gather(this.#name, this.input, options)
   }
 }
 
-function messageOf({ peer, value, error }: GatherOutcome): object {
-  return error === undefined ? { peer, value } : { peer, error: refusalOf(error).body }
+function toStreamMessage({ peer, value, error }: GatherOutcome): object {
+  return error === undefined ? { peer, value } : { peer, error: toHTTPError(error).body }
 }
 
 /** Answers with a stream. An error before the first value sets the status. A later one is in the last message. */
-async function answerStream(task: Task, exchange: Exchange): Promise<void> {
+async function respondWithStream(task: Task, exchange: Exchange): Promise<void> {
   const messages = task.messages(exchange.signal)
   const first = messages.next()
-  await within(aliveTimers, firstValueMs, first)
+  await raceTimeout(refSystemTimers, firstValueTimeoutMs, first)
   const stream = new MessageStream(exchange)
   try {
     for (let next = await first; ; next = await messages.next()) {
@@ -201,19 +208,19 @@ async function answerStream(task: Task, exchange: Exchange): Promise<void> {
       await stream.drained()
     }
   } catch (error) {
-    stream.end({ ok: false, error: refusalOf(task.explain(error)).body })
+    stream.end({ ok: false, error: toHTTPError(task.mapError(error)).body })
   }
 }
 
 /** Answers with a token at once, and keeps the result of the task for it. */
-function answerAsync(task: Task, results: Results, exchange: Exchange): void {
+function respondAsync(task: Task, results: AsyncResults, exchange: Exchange): void {
   const cancelled = new AbortController()
   const result = results.add(() => cancelled.abort())
   task.result(cancelled.signal).then(
     (value) => results.settle(result, 200, `${toJSON(value)}\n`),
     (error: unknown) => {
-      const refusal = refusalOf(task.explain(error))
-      results.settle(result, refusal.status, `${toJSON({ error: refusal.body })}\n`)
+      const httpError = toHTTPError(task.mapError(error))
+      results.settle(result, httpError.status, `${toJSON({ error: httpError.body })}\n`)
     },
   )
   const { token } = result
@@ -221,36 +228,36 @@ function answerAsync(task: Task, results: Results, exchange: Exchange): void {
   exchange.json(202, { token, done: false }, headers)
 }
 
-function optionsOf(exchange: Exchange): CallOptions {
-  warnOfUnknownHeaders(exchange)
+function parseCallOptions(exchange: Exchange): CallOptions {
+  warnAboutUnknownHeaders(exchange)
   const timeout = exchange.header('x-telepathine-timeout-ms')
   const target = exchange.header('x-telepathine-target')
   const tags = exchange.header('x-telepathine-tags')
   const select = exchange.header('x-telepathine-select')
   const key = exchange.header('idempotency-key')
   return {
-    idempotent: flag(exchange, 'x-telepathine-idempotent') ?? false,
-    ...(timeout !== undefined && { timeout: integer('x-telepathine-timeout-ms', timeout, 1, timeoutMsMax) }),
+    idempotent: parseBooleanHeader(exchange, 'x-telepathine-idempotent') ?? false,
+    ...(timeout !== undefined && { timeout: parseInteger('x-telepathine-timeout-ms', timeout, 1, maxTimeoutMs) }),
     ...(target !== undefined && { target }),
     ...(tags !== undefined && { tags: tags.split(',').map((tag) => tag.trim()) }),
-    ...(select !== undefined && { select: selection(select) }),
+    ...(select !== undefined && { select: parseSelection(select) }),
     ...(key !== undefined && { key }),
   }
 }
 
-function warnOfUnknownHeaders(exchange: Exchange): void {
+function warnAboutUnknownHeaders(exchange: Exchange): void {
   for (const name in exchange.request.headers) {
-    if (!name.startsWith('x-telepathine-') || ownNames.includes(name)) continue
-    const known = nearest(name, ownHeaders)
+    if (!name.startsWith('x-telepathine-') || apiHeaderNames.includes(name)) continue
+    const known = closestName(name, apiHeaders)
     // once for each known header, because a client can send any number of names
-    warnOnce(`like ${known}`, `the unknown header ${describe(name)} is ignored: the nearest known is ${known}`)
+    warnOnce(`like ${known}`, `the unknown header ${describeValue(name)} is ignored: the nearest known is ${known}`)
     return
   }
 }
 
-function selection(text: string): (typeof selections)[number] {
+function parseSelection(text: string): (typeof selections)[number] {
   const found = selections.find((each) => each === text)
   if (found) return found
   const rule = `x-telepathine-select must be one of ${selections.join(', ')}`
-  throw new Refusal(400, 'ERR_OPTION', `${rule}, got ${JSON.stringify(text)}`)
+  throw new HTTPError(400, 'ERR_OPTION', `${rule}, got ${JSON.stringify(text)}`)
 }

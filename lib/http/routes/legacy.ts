@@ -11,19 +11,19 @@ export function legacyRoutes(peer: PeerActions, members: MemberView): Route[] {
       path: '/hello/:host/:port',
       writes: true,
       summary: 'Legacy disruptor handshake: joins through host:port, and returns all known peers.',
-      takes: {},
-      answer: async (exchange) => {
+      requestBody: {},
+      handler: async (exchange) => {
         const { host, port } = parseAddress(`${exchange.parameter('host')}:${exchange.parameter('port')}`, 1)
         await exchange.body()
         peer.addPeer(formatAddress(host, port))
-        exchange.json(200, universe(members))
+        exchange.json(200, legacyPeerList(members))
       },
     },
   ]
 }
 
 /** All known peers in the format of the original. Times are unix ms, or -1 for never. */
-function universe(members: MemberView): Readonly<Record<string, object>> {
+function legacyPeerList(members: MemberView): Readonly<Record<string, object>> {
   const unknown = members.unknownSeeds().map((seed) => [seed, { firstSeen: -1, lastSeen: -1, down: true }])
   const known = members.all().map(({ name, state, since }) => {
     const down = state === 'dead' || state === 'left'

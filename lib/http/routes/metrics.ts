@@ -14,10 +14,10 @@ export function metricRoutes(families: Families, withProcess: boolean): Route[] 
       path: '/metrics',
       writes: false,
       summary: "Returns this peer's metrics in the Prometheus text format.",
-      gives: { 200: { type: 'text/plain', schema: { type: 'string' } } },
-      answer: async (exchange) => {
-        const { expose } = (exposition ??= await loadExposition())
-        const { mediaType, text } = await expose(families, withProcess)
+      responses: { 200: { type: 'text/plain', schema: { type: 'string' } } },
+      handler: async (exchange) => {
+        const { renderMetrics } = (exposition ??= await loadExposition())
+        const { mediaType, text } = await renderMetrics(families, withProcess)
         exchange.send(200, mediaType, text)
       },
     },

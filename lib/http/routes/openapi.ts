@@ -1,21 +1,21 @@
-import type { Content, Route, Routes } from '../routes.js'
+import type { BodySpec, Route, RouteTable } from '../routes.js'
 
 /** The route with an OpenAPI description of all routes. */
-export function openapiRoutes(routes: Routes): Route[] {
+export function openapiRoutes(routes: RouteTable): Route[] {
   return [
     {
       method: 'GET',
       path: '/openapi.json',
       writes: false,
       summary: 'Returns this OpenAPI document.',
-      answer: (exchange) => exchange.json(200, describe(routes.all, exchange.root)),
+      handler: (exchange) => exchange.json(200, buildDocument(routes.all, exchange.root)),
     },
   ]
 }
 
-const text = { type: 'string' }
+const stringSchema = { type: 'string' }
 
-function describe(routes: readonly Route[], root: string): object {
+function buildDocument(routes: readonly Route[], root: string): object {
   const paths: Record<string, Record<string, object>> = {}
   /** OpenAPI treats paths as equal if only their parameter names differ. The first names count. */
   const templates = new Map<string, string>()
@@ -25,9 +25,13 @@ function describe(routes: readonly Route[], root: string): object {
     const path = templates.get(shape) ?? given
     templates.set(shape, path)
     const operations = (paths[path] ??= {})
-    operations[route.method.toLowerCase()] = operationOf(route, path)
+    operations[route.method.toLowerCase()] = buildOperation(route, path)
   }
-  const error = { type: 'object', properties: { code: text, message: text }, required: ['code', 'message'] }
+  const error = {
+    type: 'object',
+    properties: { code: stringSchema, message: stringSchema },
+    required: ['code', 'message'],
+  }
   return {
     openapi: '3.1.0',
     info: { title: 'telepathine', version: '1' },
@@ -40,24 +44,24 @@ function describe(routes: readonly Route[], root: string): object {
   }
 }
 
-function operationOf(route: Route, path: string): object {
-  const { method, summary, query = [], headers = [], takes, gives = { 200: {} }, writes } = route
+function buildOperation(route: Route, path: string): object {
+  const { method, summary, query = [], headers = [], requestBody, responses = { 200: {} }, writes } = route
   const names = [...path.matchAll(/\{(\w+)\}/g)].map(([, name]) => name ?? '')
-  const answers = Object.entries(gives).map(([status, content]) => {
-    return [status, { description: 'Done.', ...(content && { content: contentOf(content) }) }]
+  const successResponses = Object.entries(responses).map(([status, content]) => {
+    return [status, { description: 'Done.', ...(content && { content: toMediaTypes(content) }) }]
   })
   return {
-    operationId: nameOf(method, path),
+    operationId: toOperationId(method, path),
     summary,
     parameters: [
-      ...names.map((name) => ({ name, in: 'path', required: true, schema: text })),
-      ...query.map((name) => ({ name, in: 'query', schema: text })),
-      ...headers.map((name) => ({ name, in: 'header', schema: text })),
+      ...names.map((name) => ({ name, in: 'path', required: true, schema: stringSchema })),
+      ...query.map((name) => ({ name, in: 'query', schema: stringSchema })),
+      ...headers.map((name) => ({ name, in: 'header', schema: stringSchema })),
     ],
-    ...(takes && { requestBody: { required: true, content: contentOf(takes) } }),
+    ...(requestBody && { requestBody: { required: true, content: toMediaTypes(requestBody) } }),
     ...(writes ? { security: [{ token: [] }] } : {}),
     responses: {
-      ...(Object.fromEntries(answers) as object),
+      ...(Object.fromEntries(successResponses) as object),
       default: {
         description: 'The error.',
         content: { 'application/json': { schema: { $ref: '#/components/schemas/Error' } } },
@@ -66,17 +70,17 @@ function operationOf(route: Route, path: string): object {
   }
 }
 
-function contentOf({ type = 'application/json', schema = {} }: Content): object {
+function toMediaTypes({ type = 'application/json', schema = {} }: BodySpec): object {
   return { [type]: { schema } }
 }
 
 /** The name of the function in generated clients, such as `postJobsByName` for `POST /jobs/{name}`. */
-function nameOf(method: string, path: string): string {
+function toOperationId(method: string, path: string): string {
   const words = path.split(/[/.]/).filter((word) => word !== '')
-  const named = words.map((word) => (word.startsWith('{') ? `By${capital(word.slice(1, -1))}` : capital(word)))
+  const named = words.map((word) => (word.startsWith('{') ? `By${capitalize(word.slice(1, -1))}` : capitalize(word)))
   return `${method.toLowerCase()}${named.join('') || 'Root'}`
 }
 
-function capital(word: string): string {
+function capitalize(word: string): string {
   return word.charAt(0).toUpperCase() + word.slice(1)
 }

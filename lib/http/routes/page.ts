@@ -1,7 +1,7 @@
 import type { IncomingMessage } from 'node:http'
 import type { MemberView } from '../member-view.js'
 import { Dashboard } from '../dashboard.js'
-import { Refusal } from '../errors.js'
+import { HTTPError } from '../errors.js'
 import type { Exchange } from '../exchange.js'
 import type { Route } from '../routes.js'
 
@@ -28,11 +28,11 @@ export function pageRoutes({ members, processes, now, checkRead }: PageDeps): Ro
     if (!loaded) dashboard = undefined
     return loaded
   }
-  const plain = (exchange: Exchange, hint = ''): void => {
+  const sendPlainPage = (exchange: Exchange, hint = ''): void => {
     checkRead(exchange.request)
-    const { obstacle } = members
-    const hints = obstacle === undefined ? hint : `<p>Not ready: ${escape(obstacle)}</p>\n${hint}`
-    const text = page(members, processes(), now(), hints, exchange.root)
+    const { notReadyReason } = members
+    const hints = notReadyReason === undefined ? hint : `<p>Not ready: ${escapeHTML(notReadyReason)}</p>\n${hint}`
+    const text = renderPlainPage(members, processes(), now(), hints, exchange.root)
     exchange.send(200, 'text/html; charset=utf-8', text, { vary: 'accept' })
   }
   return [
@@ -42,12 +42,12 @@ export function pageRoutes({ members, processes, now, checkRead }: PageDeps): Ro
       writes: false,
       open: true,
       summary: 'Serves the dashboard to clients that accept text/html. Otherwise the same as /plain.',
-      gives: { 200: { type: 'text/html', schema: { type: 'string' } } },
-      answer: async (exchange) => {
-        if (!exchange.accepts('text/html')) return plain(exchange)
+      responses: { 200: { type: 'text/html', schema: { type: 'string' } } },
+      handler: async (exchange) => {
+        if (!exchange.accepts('text/html')) return sendPlainPage(exchange)
         const loaded = await load()
-        if (loaded) loaded.page(exchange)
-        else plain(exchange, '<p>The dashboard has not been built. To build it: npm run build</p>\n')
+        if (loaded) loaded.sendPage(exchange)
+        else sendPlainPage(exchange, '<p>The dashboard has not been built. To build it: npm run build</p>\n')
       },
     },
     {
@@ -55,8 +55,8 @@ export function pageRoutes({ members, processes, now, checkRead }: PageDeps): Ro
       path: '/plain',
       writes: false,
       summary: "Serves a plain page with the state of all peers and this peer's processes.",
-      gives: { 200: { type: 'text/html', schema: { type: 'string' } } },
-      answer: (exchange) => plain(exchange),
+      responses: { 200: { type: 'text/html', schema: { type: 'string' } } },
+      handler: (exchange) => sendPlainPage(exchange),
     },
     {
       method: 'GET',
@@ -65,25 +65,31 @@ export function pageRoutes({ members, processes, now, checkRead }: PageDeps): Ro
       open: true,
       anyHost: true,
       summary: "Serves the dashboard's static files.",
-      gives: { 200: { type: 'application/octet-stream', schema: { type: 'string' } } },
-      answer: async (exchange) => {
+      responses: { 200: { type: 'application/octet-stream', schema: { type: 'string' } } },
+      handler: async (exchange) => {
         const loaded = await load()
         if (loaded?.file(exchange, exchange.parameter('file'))) return
-        throw new Refusal(404, 'ERR_KEY', `the dashboard has no file ${JSON.stringify(exchange.parameter('file'))}`)
+        throw new HTTPError(404, 'ERR_KEY', `the dashboard has no file ${JSON.stringify(exchange.parameter('file'))}`)
       },
     },
   ]
 }
 
-function page(members: MemberView, processes: readonly string[], now: number, hint: string, root: string): string {
+function renderPlainPage(
+  members: MemberView,
+  processes: readonly string[],
+  now: number,
+  hint: string,
+  root: string,
+): string {
   const all = members.all()
-  const me = escape(all.find((member) => member.self)?.name ?? '')
+  const me = escapeHTML(all.find((member) => member.self)?.name ?? '')
   const others = all.filter((member) => !member.self)
   const isUp = ({ state }: { state: string }): boolean => state === 'alive' || state === 'suspect'
   const lines = others.map((member) => {
     const link = linkTo(member.name, root)
-    if (isUp(member)) return `+ ${link} up ${age(now - members.firstSeen(member.name))} (${member.state})`
-    return `- ${link} last seen ${age(now - member.since)} ago (${member.state})`
+    if (isUp(member)) return `+ ${link} up ${formatAge(now - members.firstSeen(member.name))} (${member.state})`
+    return `- ${link} last seen ${formatAge(now - member.since)} ago (${member.state})`
   })
   const unknown = members.unknownSeeds().map((seed) => `- ${linkTo(seed, root)} last seen never`)
   const count = others.filter(isUp).length
@@ -93,16 +99,16 @@ function page(members: MemberView, processes: readonly string[], now: number, hi
 ${[...lines, ...unknown].map((line) => `${line}<br>\n`).join('')}
 <p>${count} active connections</p>
 ${hint}<h1>processes</h1>
-${processes.map((name) => `${escape(name)}<br>\n`).join('')}</body></html>
+${processes.map((name) => `${escapeHTML(name)}<br>\n`).join('')}</body></html>
 `
 }
 
 function linkTo(name: string, root: string): string {
-  return `<a href="http://${escape(name)}${root}">${escape(name)}</a>`
+  return `<a href="http://${escapeHTML(name)}${root}">${escapeHTML(name)}</a>`
 }
 
 /** A duration in words: `3 days, 2 hours, 1 minutes, 5 seconds`. */
-function age(ms: number): string {
+function formatAge(ms: number): string {
   const seconds = Math.max(0, Math.floor(ms / 1_000))
   const parts = [
     [Math.floor(seconds / 86_400), 'days'],
@@ -113,6 +119,6 @@ function age(ms: number): string {
 }
 
 /** Escapes markup. Names come from other peers and can contain anything. */
-function escape(text: string): string {
+function escapeHTML(text: string): string {
   return text.replaceAll(/[&<>"']/g, (character) => `&#${character.charCodeAt(0)};`)
 }

@@ -1,7 +1,7 @@
 import type { IncomingMessage } from 'node:http'
 import type { MemberView } from '../member-view.js'
-import { Refusal } from '../errors.js'
-import { listPieces } from '../json-pieces.js'
+import { HTTPError } from '../errors.js'
+import { arrayChunks } from '../json-pieces.js'
 import type { Route } from '../routes.js'
 
 /** What {@link peerRoutes} needs. */
@@ -21,7 +21,7 @@ export function peerRoutes({ members, isDraining, mayRead }: PeerRouteDeps): Rou
       writes: false,
       summary:
         'Lists all known peers with their name, state (alive, suspect, dead, left), time of last change, and metadata.',
-      answer: (exchange) => exchange.jsonInPieces(listPieces(members.all())),
+      handler: (exchange) => exchange.streamJSON(arrayChunks(members.all())),
     },
     {
       method: 'GET',
@@ -31,7 +31,7 @@ export function peerRoutes({ members, isDraining, mayRead }: PeerRouteDeps): Rou
       anyHost: true,
       isHealthCheck: true,
       summary: 'Returns 200 while the process is responsive.',
-      answer: (exchange) => exchange.json(200, { status: 'ok' }),
+      handler: (exchange) => exchange.json(200, { status: 'ok' }),
     },
     {
       method: 'GET',
@@ -41,18 +41,18 @@ export function peerRoutes({ members, isDraining, mayRead }: PeerRouteDeps): Rou
       anyHost: true,
       isHealthCheck: true,
       summary: 'Returns 200 if this peer has joined its cluster and is accepting work, otherwise 503.',
-      answer: (exchange) => {
+      handler: (exchange) => {
         const retry = { 'retry-after': '1' }
-        if (isDraining()) throw new Refusal(503, 'ERR_DRAINING', 'this peer is leaving', retry)
-        const { obstacle } = members
-        if (obstacle !== undefined) {
+        if (isDraining()) throw new HTTPError(503, 'ERR_DRAINING', 'this peer is leaving', retry)
+        const { notReadyReason } = members
+        if (notReadyReason !== undefined) {
           // it names other peers, and health checks are open to all
-          const reason = mayRead(exchange.request) ? obstacle : 'the seeds reject this peer'
-          throw new Refusal(503, 'ERR_DENIED', reason, retry)
+          const reason = mayRead(exchange.request) ? notReadyReason : 'the seeds reject this peer'
+          throw new HTTPError(503, 'ERR_DENIED', reason, retry)
         }
         if (members.isComplete) return exchange.json(200, { status: 'ok' })
         const state = members.hasJoined ? 'has only part of the state of' : 'is still joining'
-        throw new Refusal(503, 'ERR_OVERLOAD', `this peer ${state} its cluster`, retry)
+        throw new HTTPError(503, 'ERR_OVERLOAD', `this peer ${state} its cluster`, retry)
       },
     },
   ]

@@ -1,11 +1,11 @@
 import type { IncomingMessage } from 'node:http'
 import { TelepathineError } from '../../common/errors.js'
 import type { Dispatcher, ScheduleInfo } from '../../work/index.js'
-import { refusalOf, Refusal } from '../errors.js'
+import { toHTTPError, HTTPError } from '../errors.js'
 import type { Exchange } from '../exchange.js'
-import { listPieces } from '../json-pieces.js'
+import { arrayChunks } from '../json-pieces.js'
 import type { Route } from '../routes.js'
-import { listedError } from './job-error.js'
+import { serializeJobError } from './job-error.js'
 
 /**
  * Routes for the schedules in this peer's queue. The `name` in their paths is the id of a schedule.
@@ -14,7 +14,7 @@ import { listedError } from './job-error.js'
  */
 export function scheduleRoutes(work: Dispatcher, maySeeJobs: (request: IncomingMessage) => boolean): Route[] {
   /** A route that changes one schedule. */
-  const change = (
+  const mutationRoute = (
     method: 'POST' | 'DELETE',
     path: string,
     summary: string,
@@ -24,9 +24,9 @@ export function scheduleRoutes(work: Dispatcher, maySeeJobs: (request: IncomingM
     path,
     writes: true,
     summary,
-    gives: { 204: null },
-    answer: async (exchange) => {
-      if (!(await act(exchange.parameter('name')))) throw unknown()
+    responses: { 204: null },
+    handler: async (exchange) => {
+      if (!(await act(exchange.parameter('name')))) throw notFoundError()
       exchange.empty(204)
     },
   })
@@ -38,10 +38,10 @@ export function scheduleRoutes(work: Dispatcher, maySeeJobs: (request: IncomingM
       summary:
         'Lists all schedules with their next run time, last job and its outcome. The list is empty unless the peer ' +
         'has a queue that supports schedules.',
-      answer: async (exchange) => {
+      handler: async (exchange) => {
         const showsErrors = maySeeJobs(exchange.request)
-        const schedules = await schedulesOf(work)
-        await exchange.jsonInPieces(listPieces(schedules.map((info) => infoOf(info, showsErrors))))
+        const schedules = await listSchedules(work)
+        await exchange.streamJSON(arrayChunks(schedules.map((info) => toScheduleRow(info, showsErrors))))
       },
     },
     {
@@ -49,20 +49,20 @@ export function scheduleRoutes(work: Dispatcher, maySeeJobs: (request: IncomingM
       path: '/schedules/:name*',
       writes: true,
       summary: "Enqueues a schedule's job now. The response contains the job's token and the URL of its outcome.",
-      gives: { 202: {} },
-      answer: async (exchange: Exchange) => {
+      responses: { 202: {} },
+      handler: async (exchange: Exchange) => {
         const token = await work.runSchedule(exchange.parameter('name'))
-        if (token === undefined) throw unknown()
+        if (token === undefined) throw notFoundError()
         exchange.json(202, { token }, { location: `${exchange.root}/jobs/${token}` })
       },
     },
-    change('DELETE', '/schedules/:name*', 'Removes a schedule.', (name) => work.unschedule(name)),
-    change('POST', '/pauses/:name*', 'Pauses a schedule.', (name) => work.pauseSchedule(name)),
-    change('DELETE', '/pauses/:name*', 'Resumes a paused schedule.', (name) => work.resumeSchedule(name)),
+    mutationRoute('DELETE', '/schedules/:name*', 'Removes a schedule.', (name) => work.unschedule(name)),
+    mutationRoute('POST', '/pauses/:name*', 'Pauses a schedule.', (name) => work.pauseSchedule(name)),
+    mutationRoute('DELETE', '/pauses/:name*', 'Resumes a paused schedule.', (name) => work.resumeSchedule(name)),
   ]
 }
 
-async function schedulesOf(work: Dispatcher): Promise<ScheduleInfo[]> {
+async function listSchedules(work: Dispatcher): Promise<ScheduleInfo[]> {
   if (!work.hasQueue) return []
   try {
     return await work.schedules()
@@ -73,16 +73,18 @@ async function schedulesOf(work: Dispatcher): Promise<ScheduleInfo[]> {
   }
 }
 
-function infoOf({ lastError, ...rest }: ScheduleInfo, showsErrors: boolean): object {
+function toScheduleRow({ lastError, ...rest }: ScheduleInfo, showsErrors: boolean): object {
   if (lastError === undefined) return rest
-  const { code } = refusalOf(lastError)
+  const { code } = toHTTPError(lastError)
   // the text and the data of an error can contain the job's input
   return {
     ...rest,
-    lastError: showsErrors ? listedError(lastError) : { code, message: 'the error message requires the access token' },
+    lastError: showsErrors
+      ? serializeJobError(lastError)
+      : { code, message: 'the error message requires the access token' },
   }
 }
 
-function unknown(): Refusal {
-  return new Refusal(404, 'ERR_KEY', 'no schedule has this name')
+function notFoundError(): HTTPError {
+  return new HTTPError(404, 'ERR_KEY', 'no schedule has this name')
 }

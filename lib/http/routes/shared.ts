@@ -1,31 +1,31 @@
 import type { PeerPort } from '../../peer/port.js'
 import type { SharedMap } from '../../maps/map.js'
-import { Shared } from '../../maps/shared.js'
-import { Refusal } from '../errors.js'
+import { SharedRegistry } from '../../maps/shared.js'
+import { HTTPError } from '../errors.js'
 import type { Exchange } from '../exchange.js'
-import { listPieces, listsPieces, objectPieces } from '../json-pieces.js'
+import { arrayChunks, arrayRecordChunks, objectChunks } from '../json-pieces.js'
 import type { Route } from '../routes.js'
-import { numberOf } from './state.js'
+import { parseExpiresAt } from './state.js'
 
 /** Routes for what all peers share: maps, presence lists and counters. */
 export function sharedRoutes(port: PeerPort): Route[] {
-  const shared = (): Shared => port.owned(Shared) as Shared
+  const shared = (): SharedRegistry => port.getInstance(SharedRegistry) as SharedRegistry
   return [
     {
       method: 'GET',
       path: '/maps',
       writes: false,
       summary: 'Lists all shared maps with their key counts.',
-      answer: (exchange) => exchange.jsonInPieces(objectPieces({}, 'maps', listPieces(shared().mapSizes()))),
+      handler: (exchange) => exchange.streamJSON(objectChunks({}, 'maps', arrayChunks(shared().mapSizes()))),
     },
     {
       method: 'GET',
       path: '/maps/:map',
       writes: false,
       summary: 'Lists the keys of a shared map.',
-      answer: (exchange) => {
+      handler: (exchange) => {
         const map = exchange.parameter('map')
-        return exchange.jsonInPieces(objectPieces({ map }, 'keys', listPieces(shared().mapKeys(map))))
+        return exchange.streamJSON(objectChunks({ map }, 'keys', arrayChunks(shared().mapKeys(map))))
       },
     },
     {
@@ -33,10 +33,10 @@ export function sharedRoutes(port: PeerPort): Route[] {
       path: '/maps/:map/:key*',
       writes: false,
       summary: 'Returns a key of a shared map, with its value, the peer that set it, and expiresAt.',
-      answer: (exchange) => {
+      handler: (exchange) => {
         const [name, key] = [exchange.parameter('map'), exchange.parameter('key')]
-        const found = mapOf(exchange, shared())?.entry(key)
-        if (found === undefined) throw missing(name, key)
+        const found = findMap(exchange, shared())?.entry(key)
+        if (found === undefined) throw missingKeyError(name, key)
         const { value, by, expiresAt = null } = found
         exchange.json(200, { key, map: name, value, by, expiresAt })
       },
@@ -47,13 +47,13 @@ export function sharedRoutes(port: PeerPort): Route[] {
       writes: true,
       summary: 'Sets a key of a shared map to the JSON value in the body. ?expiresAt= is unix time in milliseconds.',
       query: ['expiresAt'],
-      takes: {},
-      gives: { 204: null },
-      answer: async (exchange) => {
+      requestBody: {},
+      responses: { 204: null },
+      handler: async (exchange) => {
         const expiresAt = exchange.query('expiresAt')
         const value = await exchange.body()
         const map = shared().map(exchange.parameter('map'))
-        map.set(exchange.parameter('key'), value, expiresAt === undefined ? undefined : numberOf(expiresAt))
+        map.set(exchange.parameter('key'), value, expiresAt === undefined ? undefined : parseExpiresAt(expiresAt))
         exchange.empty(204)
       },
     },
@@ -62,10 +62,10 @@ export function sharedRoutes(port: PeerPort): Route[] {
       path: '/maps/:map/:key*',
       writes: true,
       summary: 'Deletes a key of a shared map.',
-      gives: { 204: null },
-      answer: (exchange) => {
+      responses: { 204: null },
+      handler: (exchange) => {
         const [name, key] = [exchange.parameter('map'), exchange.parameter('key')]
-        if (mapOf(exchange, shared())?.delete(key) !== true) throw missing(name, key)
+        if (findMap(exchange, shared())?.delete(key) !== true) throw missingKeyError(name, key)
         exchange.empty(204)
       },
     },
@@ -74,11 +74,11 @@ export function sharedRoutes(port: PeerPort): Route[] {
       path: '/presence/:list',
       writes: false,
       summary: 'Lists the names in a presence list, each with its entries (peer and meta).',
-      answer: (exchange) => {
+      handler: (exchange) => {
         const list = exchange.parameter('list')
-        const presence = shared().listed(list)
-        const names = listsPieces(presence?.allNames() ?? [], (name) => presence?.get(name) ?? [])
-        return exchange.jsonInPieces(objectPieces({ list }, 'names', names))
+        const presence = shared().findPresence(list)
+        const names = arrayRecordChunks(presence?.allNames() ?? [], (name) => presence?.get(name) ?? [])
+        return exchange.streamJSON(objectChunks({ list }, 'names', names))
       },
     },
     {
@@ -86,15 +86,15 @@ export function sharedRoutes(port: PeerPort): Route[] {
       path: '/counters',
       writes: false,
       summary: 'Lists all shared counters with their values.',
-      answer: (exchange) => exchange.jsonInPieces(objectPieces({}, 'counters', listPieces(shared().walkCounters()))),
+      handler: (exchange) => exchange.streamJSON(objectChunks({}, 'counters', arrayChunks(shared().walkCounters()))),
     },
     {
       method: 'POST',
       path: '/counters/:name',
       writes: true,
       summary: 'Adds the number in the body to a shared counter, and returns its value.',
-      takes: { schema: { type: 'number' } },
-      answer: async (exchange) => {
+      requestBody: { schema: { type: 'number' } },
+      handler: async (exchange) => {
         const amount = await exchange.body()
         const counter = shared().counter(exchange.parameter('name'))
         counter.add(amount as number)
@@ -105,11 +105,11 @@ export function sharedRoutes(port: PeerPort): Route[] {
 }
 
 /** The map that a request names, if any peer has used it. Reading must not create one. */
-function mapOf(exchange: Exchange, shared: Shared): SharedMap | undefined {
+function findMap(exchange: Exchange, shared: SharedRegistry): SharedMap | undefined {
   const name = exchange.parameter('map')
   return shared.hasMap(name) ? shared.map(name) : undefined
 }
 
-function missing(map: string, key: string): Refusal {
-  return new Refusal(404, 'ERR_KEY', `the map ${JSON.stringify(map)} has no key ${JSON.stringify(key)}`)
+function missingKeyError(map: string, key: string): HTTPError {
+  return new HTTPError(404, 'ERR_KEY', `the map ${JSON.stringify(map)} has no key ${JSON.stringify(key)}`)
 }

@@ -1,5 +1,5 @@
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
-import { rowsOf } from '../../gossip/state/numbering.js'
+import { iterateRows } from '../../gossip/state/numbering.js'
 import { isMapOrCounter, type TableStore } from '../../gossip/tables/store.js'
 import { EntryEncoder } from '../../gossip/tables/stream.js'
 import { Writer } from '../../gossip/wire/bytes.js'
@@ -69,6 +69,6 @@ export class FileEncoder {
 /** Omits tables and keys that are added meanwhile, so that a snapshot finishes however fast the program writes. */
 function* allRows(store: TableStore): Rows {
   for (const table of Array.from(store.all())) {
-    if (isMapOrCounter(table.prefix)) yield [table, rowsOf(table, { withLater: false })]
+    if (isMapOrCounter(table.prefix)) yield [table, iterateRows(table, { includeAdded: false })]
   }
 }

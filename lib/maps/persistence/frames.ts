@@ -6,14 +6,14 @@
  *
  * Later formats must start with such a frame too, so that this release can reject them.
  */
-import { formatFault, formatOf } from '../../common/disk/stored.js'
-import { mix32, sumBytes, sumStart } from '../../common/pure/hash.js'
+import { formatErrorMessage, currentFormat } from '../../common/disk/stored.js'
+import { mix32, updateChecksum, initialChecksum } from '../../common/pure/hash.js'
 import { Malformed, Reader, Writer } from '../../gossip/wire/bytes.js'
 
 export const headerBytes = 12
 /** Leaves room for the highest `maxValueBytes`. */
-const bodyBytesMax = 2 ** 30 + 2 ** 20
-const metadataBytesMax = 64 << 10
+const maxBodyBytes = 2 ** 30 + 2 ** 20
+const maxMetadataBytes = 64 << 10
 
 /** The field names are part of the format. */
 export interface Metadata {
@@ -42,12 +42,12 @@ export interface Frame {
 /** Writes a frame that is only valid at `offset` in its file. */
 export function writeFrame(writer: Writer, offset: number, metadata: Metadata, entries: Uint8Array): void {
   const json = new Writer()
-  json.text(JSON.stringify({ ...formatOf('shared data'), ...metadata }))
+  json.text(JSON.stringify({ ...currentFormat('shared data'), ...metadata }))
   const prefix = json.take()
   const length = prefix.length + entries.length
   writer.u32(length)
   writer.u32(lengthCheck(length, offset))
-  writer.u32(sumBytes(sumBytes(sumStart, prefix), entries))
+  writer.u32(updateChecksum(updateChecksum(initialChecksum, prefix), entries))
   writer.raw(prefix)
   writer.raw(entries)
 }
@@ -91,7 +91,7 @@ export class FrameScanner {
     this.neededBytes = headerBytes
     for (; reader.left >= headerBytes; reader.at = this.offset - base) {
       const length = reader.u32()
-      if (reader.u32() !== lengthCheck(length, this.offset) || length > bodyBytesMax) {
+      if (reader.u32() !== lengthCheck(length, this.offset) || length > maxBodyBytes) {
         this.offset++
         continue
       }
@@ -102,7 +102,8 @@ export class FrameScanner {
       }
       this.offset += headerBytes + length
       const body = new Reader(chunk, reader.at, reader.at + length)
-      const metadata = checksum === sumBytes(sumStart, chunk, body.at, body.end) ? readMetadata(body) : undefined
+      const metadata =
+        checksum === updateChecksum(initialChecksum, chunk, body.at, body.end) ? readMetadata(body) : undefined
       if (metadata === undefined) continue
       this.#intactBytes += headerBytes + length
       frames.push({ metadata, start: base + body.at, end: this.offset })
@@ -113,11 +114,11 @@ export class FrameScanner {
 
 function readMetadata(body: Reader): Metadata | undefined {
   try {
-    const metadata = Object(JSON.parse(body.rareText(metadataBytesMax))) as Metadata
+    const metadata = Object(JSON.parse(body.uncachedText(maxMetadataBytes))) as Metadata
     const { cluster, run, file, now, wall } = metadata
     const isValid =
       typeof cluster === 'string' && typeof run === 'string' && [file, now, wall].every(Number.isSafeInteger)
-    return isValid || formatFault('shared data', metadata) !== undefined ? metadata : undefined
+    return isValid || formatErrorMessage('shared data', metadata) !== undefined ? metadata : undefined
   } catch (error) {
     if (error instanceof Malformed || error instanceof SyntaxError) return undefined
     throw error

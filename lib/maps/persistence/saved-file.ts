@@ -1,4 +1,4 @@
-import { describe } from '../../common/arguments.js'
+import { describeValue } from '../../common/arguments.js'
 import type { ReadableFile } from '../../common/disk/directory.js'
 import { checkFormat } from '../../common/disk/stored.js'
 import { TelepathineError } from '../../common/errors.js'
@@ -64,7 +64,7 @@ export class SavedFile {
 
 function checkCluster(path: string, found: string, expected: string): void {
   if (found === expected) return
-  const cause = `shared data ${path} belongs to the cluster ${describe(found)}, not ${describe(expected)}`
+  const cause = `shared data ${path} belongs to the cluster ${describeValue(found)}, not ${describeValue(expected)}`
   const remedy = 'correct the cluster option, or give each cluster its own persistShared directory'
   throw new TelepathineError('ERR_OPTION', `${cause}; ${remedy}`)
 }

@@ -6,7 +6,7 @@ export const stallCheckMs = 5_000
 export const stallMs = 4 * stallCheckMs
 
 /** Detects a disk that neither completes nor fails an operation. A long save that makes progress isn't a stall. */
-export class StallWatch {
+export class DiskStallDetector {
   readonly #clock: Clock
   readonly #report: (isNew: boolean) => void
   #finishedOperations = 0
@@ -18,7 +18,7 @@ export class StallWatch {
   }
 
   /** Returns the same directory, with its operations counted as progress. */
-  watch(directory: Directory): Directory {
+  instrument(directory: Directory): Directory {
     const count = (): void => void this.#finishedOperations++
     const counted = <T>(operation: Promise<T>): Promise<T> => {
       operation.then(count, count)
@@ -47,7 +47,7 @@ export class StallWatch {
   }
 
   /** Runs work that waits for nothing but the watched directory. */
-  async during<T>(work: () => Promise<T>): Promise<T> {
+  async monitor<T>(work: () => Promise<T>): Promise<T> {
     let finished = this.#finishedOperations
     let waitedMs = 0
     let checkedAt = process.uptime()

@@ -4,7 +4,7 @@ import type { TableStore } from '../../gossip/tables/store.js'
 import type { Table } from '../../gossip/tables/table.js'
 
 /** Once this share of the data has changed, writing a snapshot costs about as much as looking up each key. */
-const snapshotShare = 1 / 4
+const snapshotFraction = 1 / 4
 
 /** Tables, each with the rows to save. A row is only valid until the next write or turn of the event loop. */
 export type Rows = Iterable<readonly [Table, Iterable<number>]>
@@ -34,9 +34,9 @@ export class UnsavedKeys {
     let keys = this.#keys.get(table)
     if (keys === undefined) this.#keys.set(table, (keys = new Set()))
     const { size } = keys
-    if (keys.add(table.keyAt(row)).size === size || ++this.#count < thresholds.unsavedKeysMin) return
-    if (this.#count * entryOverheadBytes < snapshotShare * this.#store.bytes) return
-    crossings.unsavedKeysMin++
+    if (keys.add(table.keyAt(row)).size === size || ++this.#count < thresholds.minUnsavedKeys) return
+    if (this.#count * entryOverheadBytes < snapshotFraction * this.#store.bytes) return
+    crossings.minUnsavedKeys++
     this.#needsSnapshot = true
     this.#keys.clear()
   }

@@ -1,6 +1,6 @@
 import { TelepathineError } from '../../common/errors.js'
 import type { ActorCallback, Callback } from '../mapper/job.js'
-import { requestArguments } from '../options.js'
+import { parseRequestArguments } from '../options.js'
 import type { Deliverable, How, PushOptions, RequestOptions } from '../types.js'
 
 /** What an actor needs from its agent. */
@@ -75,7 +75,7 @@ export class Actor {
     callback?: ActorCallback<T>,
   ): string | false
   request(type: string, ...given: readonly unknown[]): string | false {
-    const { payload, how, callback } = requestArguments<ActorCallback>(given)
+    const { payload, how, callback } = parseRequestArguments<ActorCallback>(given)
     const sent = hostOf(this).mapper.request(type, payload, how, callback)
     if (sent === false) queueMicrotask(() => callback?.(null))
     return sent
@@ -117,7 +117,7 @@ export function isActorClass(value: unknown): value is new () => Actor {
 }
 
 /** Connects an actor with the agent that it is registered with. */
-export function attach(actor: Actor, host: ActorHost): void {
+export function attachActor(actor: Actor, host: ActorHost): void {
   hosts.set(actor, host)
 }
 

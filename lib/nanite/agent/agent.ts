@@ -1,31 +1,31 @@
 import { createDebug } from '../../common/debug.js'
-import { isThenable, refuse } from '../../common/arguments.js'
-import { checkTexts } from '../../common/options.js'
-import { type PeerPort, portOf } from '../../peer/port.js'
+import { isThenable, invalidArgument } from '../../common/arguments.js'
+import { checkStringArray } from '../../common/options.js'
+import { type PeerPort, getPeerPort } from '../../peer/port.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { Telepathine } from '../../telepathine.js'
 import { Dispatcher, type Call, type Withdraw } from '../../work/index.js'
-import { emitSource, sourceOf } from '../../work/server/sources.js'
+import { emitSource, toSource } from '../../work/server/sources.js'
 import { EncodedValue } from '../../work/wire/payload.js'
-import { attach, type Actor } from './actor.js'
-import type { Advert } from '../mapper/agent-registry.js'
+import { attachActor, type Actor } from './actor.js'
+import type { AgentAdvert } from '../mapper/agent-registry.js'
 import { FileExchange, type BroadcastOptions, type FileDelivery, type FileReader } from '../files.js'
 import { PushInbox, type PushOutcome } from './inbox.js'
-import { ErrorEvents } from '../losses.js'
+import { PeerErrorReporter } from '../losses.js'
 import { Mapper } from '../mapper/mapper.js'
-import { agentSettings, checkStatus, graceMsDefault, stopSettings, type AgentSettings } from '../options.js'
-import { exceptionHandlerOf, perform, Routes, type Action } from './routes.js'
+import { parseAgentOptions, checkStatus, defaultGraceMs, parseGraceOption, type AgentSettings } from '../options.js'
+import { getExceptionHandler, invokeAction, ActorRoutes, type Action } from './routes.js'
 import { StatusPublisher } from './status-publisher.js'
 import type { AgentOptions, Authorize, Deliverable, StopOptions } from '../types.js'
-import { decodeRequest, encodeIntermediate, encodeOutcome, encodeResult, queuedName, serviceName } from '../wire.js'
+import { decodeRequest, encodeIntermediate, encodeOutcome, encodeResult, queueJobName, serviceName } from '../wire.js'
 import { awaited } from '../../common/time/clock.js'
-import { OwnStop, repeatedGrace } from '../../peer/own-stop.js'
-import { partsOf } from '../../work/dispatcher.js'
+import { LayerShutdown, graceOfRepeatedStop } from '../../peer/own-stop.js'
+import { getDispatcherInternals } from '../../work/dispatcher.js'
 
 const log = createDebug('telepathine:nanite')
 
 /** The highest `maxPayloadBytes`. The dispatcher applies its own limit to a result. */
-const resultBytesMax = 2 ** 30
+const maxResultBytes = 2 ** 30
 
 /** The authorization of requests, and the answer to those that are denied. */
 interface Security {
@@ -51,13 +51,13 @@ export class Agent {
   readonly #withdraw: Withdraw
   /** Consumers of the queue, by route. */
   readonly #consumers = new Map<string, Withdraw>()
-  readonly #routes = new Routes()
+  readonly #routes = new ActorRoutes()
   readonly #tags: Set<string>
   readonly #files: FileExchange
-  readonly #inbox: PushInbox
-  readonly #ownStop: OwnStop
+  readonly #pushInbox: PushInbox
+  readonly #shutdown: LayerShutdown
   readonly #unregister: () => void
-  #status: (() => unknown) | undefined
+  #statusProc: (() => unknown) | undefined
   #security: Security | undefined
   #mapper: Mapper | undefined
   /** Whether {@link Agent.startUp} has begun and not succeeded. */
@@ -70,10 +70,10 @@ export class Agent {
    *   already has an agent.
    */
   constructor(peer: Telepathine, options: AgentOptions = {}) {
-    this.#settings = agentSettings(options)
-    this.#port = portOf(peer)
+    this.#settings = parseAgentOptions(options)
+    this.#port = getPeerPort(peer)
     this.#peer = peer
-    this.#status = this.#settings.status
+    this.#statusProc = this.#settings.status
     this.#tags = new Set(this.#settings.tags)
     const { queue } = this.#settings
     this.#work = new Dispatcher(peer, queue === undefined ? {} : { queue })
@@ -81,36 +81,36 @@ export class Agent {
     const serve = (input: unknown, call: Call): Promise<unknown> => this.#serve(input, call)
     this.#withdraw = this.#work.serve(serviceName, serve, { concurrency: this.#settings.prefetch })
     const run = (deliverable: Deliverable): Promise<PushOutcome> => this.#servePush(deliverable)
-    this.#inbox = new PushInbox({ port: this.#port, work: this.#work, reporter: new ErrorEvents(peer), run })
+    this.#pushInbox = new PushInbox({ port: this.#port, work: this.#work, reporter: new PeerErrorReporter(peer), run })
     const { pingMs } = this.#settings
-    const advert = (): Advert => ({
+    const advert = (): AgentAdvert => ({
       services: this.#isStarting ? [] : this.services,
       tags: this.tags,
       pingMs,
-      capacity: this.#inbox.capacity,
+      capacity: this.#pushInbox.capacity,
     })
-    this.#publisher = new StatusPublisher(peer, this.#port, advert, () => this.#status)
-    const { lifecycle } = partsOf(this.#work)
+    this.#publisher = new StatusPublisher(peer, this.#port, advert, () => this.#statusProc)
+    const { lifecycle } = getDispatcherInternals(this.#work)
     // In a stop of the peer, the dispatcher's own steps end the services.
-    this.#unregister = this.#port.stops.add({
-      refuse: () => this.#retract(),
-      isBusy: () => this.#inbox.isBusy,
-      needsCalls: () => this.#files.isSending,
-      abort: () => this.#inbox.abandon(),
-      flush: () => this.#inbox.returnWaiting(),
-      close: () => this.#ownStop.stop(0),
+    this.#unregister = this.#port.shutdown.add({
+      stopAcceptingWork: () => this.#stopAdvertising(),
+      isBusy: () => this.#pushInbox.isBusy,
+      hasWorkOutsideHandlers: () => this.#files.isSending,
+      abortWork: () => this.#pushInbox.abandon(),
+      flush: () => this.#pushInbox.returnWaiting(),
+      close: () => this.#shutdown.stop(0),
     })
-    this.#ownStop = new OwnStop(this.#port, {
+    this.#shutdown = new LayerShutdown(this.#port, {
       hasWork: () =>
-        this.#inbox.isBusy || this.#files.isSending || (this.#mapper?.pending ?? 0) > 0 || lifecycle.hasWork,
-      retire: () => {
+        this.#pushInbox.isBusy || this.#files.isSending || (this.#mapper?.pending ?? 0) > 0 || lifecycle.hasWork,
+      stopAcceptingRemoteWork: () => {
         lifecycle.retire()
-        this.#retract()
+        this.#stopAdvertising()
       },
-      run: () => this.#stop(),
-      abort: () => {
-        this.#inbox.abandon()
-        lifecycle.endGraces()
+      finishAndClose: () => this.#stop(),
+      abortWork: () => {
+        this.#pushInbox.abandon()
+        lifecycle.endGracePeriods()
         this.#mapper?.endGrace()
       },
     })
@@ -141,18 +141,18 @@ export class Agent {
    * {@link AgentOptions.status_proc}.
    */
   get status_proc(): (() => unknown) | undefined {
-    return this.#status
+    return this.#statusProc
   }
 
   /** Sets the status function and immediately publishes its result. */
   set status_proc(status: (() => unknown) | undefined) {
-    this.#status = checkStatus(status)
+    this.#statusProc = checkStatus(status)
     this.#publisher.ping()
   }
 
   /** Alias for {@link Agent.status_proc}. */
   get statusProc(): (() => unknown) | undefined {
-    return this.#status
+    return this.#statusProc
   }
 
   /** Alias for {@link Agent.status_proc}. */
@@ -168,7 +168,7 @@ export class Agent {
    */
   register(actor: Actor, prefix?: string): this {
     this.#routes.register(actor, prefix)
-    attach(actor, this)
+    attachActor(actor, this)
     this.#updateConsumers()
     this.#publisher.advertise()
     return this
@@ -185,7 +185,7 @@ export class Agent {
 
   /** Adds tags that mappers can use to select this agent. */
   tag(...tags: readonly string[]): this {
-    for (const tag of checkTexts('tags', tags)) this.#tags.add(tag)
+    for (const tag of checkStringArray('tags', tags)) this.#tags.add(tag)
     this.#publisher.advertise()
     return this
   }
@@ -198,7 +198,8 @@ export class Agent {
    */
   register_security(security: Authorize | { authorize: Authorize }, deny: unknown = 'Denied'): void {
     const authorize: unknown = typeof security === 'function' ? security : security?.authorize?.bind(security)
-    if (typeof authorize !== 'function') throw refuse('security', security, 'a function or an object with authorize')
+    if (typeof authorize !== 'function')
+      throw invalidArgument('security', security, 'a function or an object with authorize')
     this.#security = { authorize: authorize as Authorize, deny }
   }
 
@@ -248,8 +249,8 @@ export class Agent {
    * abandoned is reported as a {@link LostPushError}.
    */
   stop(options?: StopOptions): Promise<void> {
-    const grace = this.#ownStop.stopped === undefined ? stopSettings(options) : repeatedGrace(options)
-    return this.#ownStop.stop(grace, partsOf(this.#work).lifecycle.defaultGrace(graceMsDefault))
+    const grace = this.#shutdown.stopped === undefined ? parseGraceOption(options) : graceOfRepeatedStop(options)
+    return this.#shutdown.stop(grace, getDispatcherInternals(this.#work).lifecycle.defaultGrace(defaultGraceMs))
   }
 
   /** Calls {@link Agent.stop}, to support `await using`. */
@@ -258,7 +259,7 @@ export class Agent {
   }
 
   /** Ends the advert, while the agent still serves its own process. */
-  #retract(): void {
+  #stopAdvertising(): void {
     // The mapper is created now. If a finishing action created it after the advert ends, it would miss this agent.
     this.#mapper ??= new Mapper(this.#peer)
     this.#publisher.stop()
@@ -266,14 +267,14 @@ export class Agent {
 
   async #stop(): Promise<void> {
     const { clock } = this.#port
-    const grace = this.#ownStop.graceMs
+    const grace = this.#shutdown.graceMs
     const graceEndsAt = clock.now() + grace
     this.#publisher.stop()
     const withdrawn = [...this.#consumers.values(), this.#withdraw].map((withdraw) => withdraw({ grace }))
-    await Promise.all([...withdrawn, this.#inbox.stop(grace), this.#files.stop(this.#ownStop)])
+    await Promise.all([...withdrawn, this.#pushInbox.stop(grace), this.#files.stop(this.#shutdown)])
     await this.#mapper?.stopWithin(graceEndsAt - clock.now())
     // Waits to refuse pushes in transit. After a closed connection, their mappers could not know whether they ran.
-    if (this.#port.isRunning) await awaited(clock, partsOf(this.#work).router.callersRedirected())
+    if (this.#port.isRunning) await awaited(clock, getDispatcherInternals(this.#work).router.waitForCallersToRedirect())
     await this.#work.stop()
     this.#unregister()
   }
@@ -291,12 +292,13 @@ export class Agent {
       deadline: call.deadline,
       signal: call.signal,
     })
-    if (this.#security !== undefined && !(await this.#isAllowed(deliverable))) return sealResult(this.#security?.deny)
+    if (this.#security !== undefined && !(await this.#isAllowed(deliverable)))
+      return snapshotResult(this.#security?.deny)
     try {
       return await this.#run(
         action,
         deliverable,
-        sealResult,
+        snapshotResult,
         (value) => call.streams && call.emit(encodeIntermediate(value)),
       )
     } catch (error) {
@@ -333,7 +335,7 @@ export class Agent {
       if (this.#consumers.has(type)) continue
       const serve = (input: unknown, call: Call): Promise<unknown> => this.#serveQueued(input, call)
       const options = { durable: true, concurrency } as const
-      this.#consumers.set(type, this.#work.serve(queuedName(type), serve, options))
+      this.#consumers.set(type, this.#work.serve(queueJobName(type), serve, options))
     }
   }
 
@@ -341,7 +343,7 @@ export class Agent {
   async #serveQueued(input: unknown, call: Call): Promise<unknown> {
     const { identity } = this
     try {
-      const [result] = unseal(await this.#serve(input, call))
+      const [result] = decodeSnapshot(await this.#serve(input, call))
       return encodeOutcome({ identity, result, error: undefined })
     } catch (error) {
       if (error instanceof TelepathineError) throw error
@@ -357,9 +359,9 @@ export class Agent {
     seal: (result: unknown) => unknown,
     emit: (value: unknown) => unknown,
   ): Promise<unknown> {
-    const returned = perform(action, deliverable)
+    const returned = invokeAction(action, deliverable)
     const outcome: unknown = isThenable(returned) ? await returned : returned
-    const source = isGenerator(outcome) ? sourceOf(outcome) : undefined
+    const source = isGenerator(outcome) ? toSource(outcome) : undefined
     if (source === undefined) return seal(outcome)
     return emitSource({ signal: deliverable.signal, emit, seal }, source, this.#port.clock)
   }
@@ -376,25 +378,25 @@ export class Agent {
 
   #handleException({ actor, method }: Action, deliverable: Deliverable, error: unknown): void {
     try {
-      exceptionHandlerOf(actor)?.call(actor, method, deliverable, error)
-    } catch (another) {
-      log('on_exception of %s: %O', deliverable.type, another)
+      getExceptionHandler(actor)?.call(actor, method, deliverable, error)
+    } catch (handlerError) {
+      log('on_exception of %s: %O', deliverable.type, handlerError)
     }
   }
 }
 
 /** Encodes a result at once, as the next request may change it. The dispatcher reports one that cannot be encoded. */
-function sealResult(result: unknown): unknown {
+function snapshotResult(result: unknown): unknown {
   const reply = encodeResult(result)
   if (typeof result !== 'object') return reply
   try {
-    return EncodedValue.of(reply, resultBytesMax)
+    return EncodedValue.of(reply, maxResultBytes)
   } catch {
     return reply
   }
 }
 
-function unseal(reply: unknown): readonly unknown[] {
+function decodeSnapshot(reply: unknown): readonly unknown[] {
   return (reply instanceof EncodedValue ? reply.decode() : reply) as readonly unknown[]
 }
 

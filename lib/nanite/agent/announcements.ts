@@ -1,4 +1,4 @@
-import { portOf } from '../../peer/port.js'
+import { getPeerPort } from '../../peer/port.js'
 import type { Telepathine } from '../../telepathine.js'
 
 /** The keys in which an agent publishes its routes and its status. */
@@ -26,28 +26,28 @@ export interface AnnouncementHandlers {
 export class Announcements {
   readonly #peer: Telepathine
   readonly #subscribers = new Set<AnnouncementHandlers>()
-  readonly #offs: (() => void)[] = []
+  readonly #cleanups: (() => void)[] = []
 
   /** The instance of a peer. */
   static of(peer: Telepathine): Announcements {
-    return portOf(peer).own(Announcements, () => new Announcements(peer))
+    return getPeerPort(peer).getOrCreate(Announcements, () => new Announcements(peer))
   }
 
   private constructor(peer: Telepathine) {
     this.#peer = peer
-    portOf(peer).ownKeys('nanite:')
+    getPeerPort(peer).registerLayerPrefix('nanite:')
   }
 
   /** Publishes a value. Subscribers on this peer are called directly, since a peer gets no events for its own keys. */
   publish(key: string, value: unknown): void {
     this.#peer.set(key, value)
-    this.#each((subscriber) => subscriber.published(this.#peer.name, key, value))
+    this.#notifyAll((subscriber) => subscriber.published(this.#peer.name, key, value))
   }
 
   /** Removes a published value. */
   retract(key: string): void {
     this.#peer.delete(key)
-    this.#each((subscriber) => subscriber.retracted(this.#peer.name, key))
+    this.#notifyAll((subscriber) => subscriber.retracted(this.#peer.name, key))
   }
 
   /** Returns the last value that an agent published. */
@@ -61,19 +61,19 @@ export class Announcements {
     if (this.#subscribers.size === 1) this.#listen()
     return () => {
       this.#subscribers.delete(subscriber)
-      if (this.#subscribers.size === 0) for (const off of this.#offs.splice(0)) off()
+      if (this.#subscribers.size === 0) for (const off of this.#cleanups.splice(0)) off()
     }
   }
 
   #listen(): void {
     const on = (event: string, handle: (to: AnnouncementHandlers, name: string, detail: string) => void): void => {
-      const listener = (name: string, detail: string): void => this.#each((each) => handle(each, name, detail))
+      const listener = (name: string, detail: string): void => this.#notifyAll((each) => handle(each, name, detail))
       this.#peer.on(event, listener)
-      this.#offs.push(() => this.#peer.off(event, listener))
+      this.#cleanups.push(() => this.#peer.off(event, listener))
     }
-    this.#offs.push(
+    this.#cleanups.push(
       this.#peer.know('nanite:*', (agent, value, key) => {
-        this.#each((subscriber) => subscriber.published(agent, key, value))
+        this.#notifyAll((subscriber) => subscriber.published(agent, key, value))
       }),
     )
     on('delete', (subscriber, agent, key) => subscriber.retracted(agent, key))
@@ -85,7 +85,7 @@ export class Announcements {
   }
 
   /** Iterates over a copy, because a handler may add or remove subscribers. */
-  #each(call: (subscriber: AnnouncementHandlers) => void): void {
+  #notifyAll(call: (subscriber: AnnouncementHandlers) => void): void {
     for (const subscriber of Array.from(this.#subscribers)) call(subscriber)
   }
 }

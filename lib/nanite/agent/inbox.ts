@@ -1,7 +1,7 @@
 import { AsyncResource } from 'node:async_hooks'
 import { outsideRequest } from '../../common/async/context.js'
 import { TelepathineError } from '../../common/errors.js'
-import { afterLong } from '../../common/time/clock.js'
+import { setLongTimeout } from '../../common/time/clock.js'
 import type { PeerPort } from '../../peer/port.js'
 import { settledWithin, sleep } from '../../common/async/wait.js'
 import { type HandlerContext, runHandler } from '../../work/server/handler.js'
@@ -9,7 +9,7 @@ import type { Call, Dispatcher, Withdraw } from '../../work/index.js'
 import { EncodedValue } from '../../work/wire/payload.js'
 import type { LocalService } from '../../work/server/incoming.js'
 import { MessageRouter } from '../../work/wire/message-router.js'
-import { LostPushError, type ErrorEvents } from '../losses.js'
+import { LostPushError, type PeerErrorReporter } from '../losses.js'
 import type { Deliverable } from '../types.js'
 import {
   decodeRequest,
@@ -21,7 +21,7 @@ import {
 } from '../wire.js'
 
 /** The maximum total size of queued pushes, the same as for a dispatcher's queued calls. */
-const waitingBytesMax = 256 << 20
+const maxWaitingBytes = 256 << 20
 
 /** The last reply to a push. */
 export type PushOutcome = 'done' | PushFailure
@@ -33,7 +33,7 @@ class AcceptedPush implements HandlerContext {
   readonly dueAt: number
   readonly controller = new AbortController()
   readonly outcome: Promise<PushOutcome>
-  answer: (outcome: PushOutcome) => void = () => undefined
+  settle: (outcome: PushOutcome) => void = () => undefined
   isRunning = false
   isFinished = false
   nestedCalls: HandlerContext['nestedCalls']
@@ -44,7 +44,7 @@ class AcceptedPush implements HandlerContext {
     this.request = request
     this.call = call
     this.dueAt = dueAt
-    this.outcome = new Promise((resolve) => (this.answer = resolve))
+    this.outcome = new Promise((resolve) => (this.settle = resolve))
   }
 
   /** Undefined for an invalid request. */
@@ -63,11 +63,11 @@ class AcceptedPush implements HandlerContext {
 }
 
 /** What a {@link PushInbox} needs from its agent. */
-export interface InboxDeps {
+export interface PushInboxDeps {
   readonly port: PeerPort
   /** The dispatcher that already serves the agent's requests. */
   readonly work: Dispatcher
-  readonly reporter: ErrorEvents
+  readonly reporter: PeerErrorReporter
   /** Runs the action. Never rejects. */
   readonly run: (deliverable: Deliverable) => Promise<PushOutcome>
 }
@@ -77,26 +77,26 @@ export interface InboxDeps {
  * push outlives its mapper, and a mapper that stays learns the outcome.
  */
 export class PushInbox {
-  readonly #deps: InboxDeps
+  readonly #deps: PushInboxDeps
   readonly #router: MessageRouter
-  readonly #requests: LocalService
+  readonly #requestService: LocalService
   /** The accepted pushes. Bounded by the slots and their queue. */
   readonly #pushes = new Set<AcceptedPush>()
   readonly #withdraw: Withdraw
   readonly #unobserve: () => void
   #waitingBytes = 0
-  #isLeaving = false
+  #isDraining = false
 
-  constructor(deps: InboxDeps) {
+  constructor(deps: PushInboxDeps) {
     const { port, work } = deps
     this.#deps = deps
-    this.#router = port.owned(MessageRouter) as MessageRouter
-    this.#requests = this.#router.server.services.get(serviceName) as LocalService
+    this.#router = port.getInstance(MessageRouter) as MessageRouter
+    this.#requestService = this.#router.server.services.get(serviceName) as LocalService
     // This service needs no limit of its own, because pushes take the slots of the requests.
     this.#withdraw = work.serve(pushServiceName, (input, call) => this.#accept(input, call), { concurrency: 1_000_000 })
     const pushes = this.#router.server.services.get(pushServiceName) as LocalService
-    pushes.isOfLayer = true
-    this.#unobserve = port.observe({ started: () => (this.#isLeaving = false), stopping: () => this.abandon() })
+    pushes.isInternal = true
+    this.#unobserve = port.observe({ started: () => (this.#isDraining = false), stopping: () => this.abandon() })
   }
 
   get isBusy(): boolean {
@@ -106,15 +106,15 @@ export class PushInbox {
   /** The peer is about to stop: returns the waiting pushes, while their mappers can still be reached. */
   returnWaiting(): Promise<void> | undefined {
     const waiting = [...this.#pushes].filter(({ isRunning }) => !isRunning)
-    this.#isLeaving = true
-    for (const push of waiting) this.#end(push, 'ERR_DRAINING')
+    this.#isDraining = true
+    for (const push of waiting) this.#finish(push, 'ERR_DRAINING')
     return waiting.length === 0 ? undefined : sleep(this.#deps.port.clock, 0)
   }
 
   /** The maximum number of requests and pushes that the agent can hold, running or queued. */
   get capacity(): number {
-    const { concurrency, queueMax } = this.#requests.slots
-    return concurrency + queueMax
+    const { concurrency, maxQueue } = this.#requestService.slots
+    return concurrency + maxQueue
   }
 
   /** Refuses further pushes. After `graceMs`, aborts running pushes and returns waiting pushes to their mappers. */
@@ -129,20 +129,20 @@ export class PushInbox {
 
   #accept(input: unknown, call: Call): PushOutcome | Promise<PushOutcome> {
     if (!(input instanceof Uint8Array)) return 'ERR_VALUE'
-    if (this.#isLeaving) return 'ERR_DRAINING'
-    const { running, concurrency, waiting, queueMax } = this.#requests.slots
-    if (running >= concurrency && (waiting >= queueMax || this.#waitingBytes > waitingBytesMax)) return 'ERR_BUSY'
+    if (this.#isDraining) return 'ERR_DRAINING'
+    const { running, concurrency, waiting, maxQueue } = this.#requestService.slots
+    if (running >= concurrency && (waiting >= maxQueue || this.#waitingBytes > maxWaitingBytes)) return 'ERR_BUSY'
     const { clock } = this.#deps.port
-    const leftMs = (call.deadline ?? Infinity) - clock.wall()
-    const push = new AcceptedPush(new EncodedValue(input), call, clock.now() + leftMs)
+    const remainingMs = (call.deadline ?? Infinity) - clock.wall()
+    const push = new AcceptedPush(new EncodedValue(input), call, clock.now() + remainingMs)
     this.#pushes.add(push)
     this.#waitingBytes += input.length
     call.emit('accepted').catch(() => undefined)
-    push.cancelTimer = afterLong(clock, leftMs, () => this.#expire(push))
+    push.cancelTimer = setLongTimeout(clock, remainingMs, () => this.#expire(push))
     // The action continues the trace of its own push, not of the one that frees the slot.
     const scope = new AsyncResource('telepathine:push')
-    const begin = (): void => void scope.runInAsyncScope(() => runHandler(push, () => this.#run(push)))
-    push.leaveQueue = this.#router.server.runner.enterJob(this.#requests, 'ordinary', begin)
+    const start = (): void => void scope.runInAsyncScope(() => runHandler(push, () => this.#run(push)))
+    push.leaveQueue = this.#router.server.runner.acquireJobSlot(this.#requestService, 'ordinary', start)
     return push.outcome
   }
 
@@ -157,44 +157,44 @@ export class PushInbox {
     const running = request && this.#deps.run(Object.freeze({ ...request, from, deadline, signal }))
     const outcome = await (running ?? Promise.resolve('ERR_VALUE' as const))
     push.isFinished = true
-    this.#end(push, outcome)
-    this.#router.server.runner.leaveJob(this.#requests)
+    this.#finish(push, outcome)
+    this.#router.server.runner.releaseJobSlot(this.#requestService)
   }
 
   #expire(push: AcceptedPush): void {
     if (push.isRunning) push.abort(new TelepathineError('ERR_TIMEOUT', "the push's deadline has passed"))
-    else this.#end(push, 'ERR_TIMEOUT')
+    else this.#finish(push, 'ERR_TIMEOUT')
   }
 
   /** Aborts the pushes that run, and returns those that wait. */
   abandon(): void {
     for (const push of this.#pushes) {
-      this.#end(push, push.isRunning ? 'ERR_PEER_LOST' : 'ERR_DRAINING')
+      this.#finish(push, push.isRunning ? 'ERR_PEER_LOST' : 'ERR_DRAINING')
       if (push.isRunning) push.abort(new TelepathineError('ERR_STOPPED', 'the agent was stopped'))
     }
   }
 
-  #end(push: AcceptedPush, outcome: PushOutcome): void {
+  #finish(push: AcceptedPush, outcome: PushOutcome): void {
     if (!this.#pushes.delete(push)) return
     push.cancelTimer()
     if (!push.isRunning) {
       push.leaveQueue()
       this.#waitingBytes -= push.request.bytes.length
     }
-    push.answer(outcome)
+    push.settle(outcome)
     // A returned push is not reported here if its mapper still waits: the mapper resends or reports it.
     const isReturned = outcome === 'ERR_DRAINING' && !push.call.signal.aborted
-    if (outcome !== 'done' && !isReturned) this.#report(push, outcome)
+    if (outcome !== 'done' && !isReturned) this.#reportLoss(push, outcome)
   }
 
   /** The agent reports a loss even if the mapper still listens, because the mapper may end before the reply arrives. */
-  #report(push: AcceptedPush, code: PushFailure): void {
+  #reportLoss(push: AcceptedPush, code: PushFailure): void {
     const request = push.decode()
     if (request === undefined) return
     const { name } = this.#deps.port
     // The mapper may have sent a returned push to another agent.
     const maybeExecuted = code === 'ERR_PEER_LOST' || code === 'ERR_DRAINING' || code === 'ERR_NO_WORKER'
-    const why = `${name} ${pushFailures[code]}`
-    this.#deps.reporter.report(new LostPushError(request, code, why, { peer: name, maybeExecuted }))
+    const reason = `${name} ${pushFailures[code]}`
+    this.#deps.reporter.report(new LostPushError(request, code, reason, { peer: name, maybeExecuted }))
   }
 }

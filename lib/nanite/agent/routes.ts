@@ -1,7 +1,7 @@
-import { refuse } from '../../common/arguments.js'
+import { invalidArgument } from '../../common/arguments.js'
 import { TelepathineError } from '../../common/errors.js'
 import { Actor, isActor, type ActorClass } from './actor.js'
-import { checkPrefix, prefixOf, routeOf } from '../names.js'
+import { checkPrefix, defaultPrefix, toRoute } from '../names.js'
 import type { Deliverable, ExceptionHandler } from '../types.js'
 import { warnOnce } from '../../common/warnings.js'
 
@@ -17,14 +17,14 @@ type Method = (payload: unknown, deliverable: Deliverable) => unknown
 const indexMethod = 'index'
 
 /** The registered actors of an agent, and their routes. */
-export class Routes {
+export class ActorRoutes {
   /** The actions of each actor, by the actor's prefix. */
   readonly #actors = new Map<string, ReadonlyMap<string, Action>>()
 
   /** All routes, in the order of registration. */
   get services(): readonly string[] {
     return [...this.#actors].flatMap(([prefix, actions]) =>
-      Array.from(actions.keys(), (method) => routeOf(prefix, method)),
+      Array.from(actions.keys(), (method) => toRoute(prefix, method)),
     )
   }
 
@@ -34,12 +34,12 @@ export class Routes {
    * @throws TelepathineError `ERR_OPTION`, `ERR_KEY`
    */
   register(actor: unknown, prefix?: string): void {
-    if (!isActor(actor)) throw refuse('actor', actor, 'an instance of a class that extends Actor')
+    if (!isActor(actor)) throw invalidArgument('actor', actor, 'an instance of a class that extends Actor')
     const { name } = actor.constructor
     if (prefix === undefined && name === '') {
       throw new TelepathineError('ERR_KEY', 'prefix must be given for an actor whose class has no name')
     }
-    this.#actors.set(checkPrefix(prefix ?? prefixOf(name)), actionsOf(actor))
+    this.#actors.set(checkPrefix(prefix ?? defaultPrefix(name)), collectActions(actor))
   }
 
   /**
@@ -55,22 +55,22 @@ export class Routes {
 }
 
 /** Runs an action, with the actor's current method of that name. */
-export function perform({ actor, method }: Action, deliverable: Deliverable): unknown {
+export function invokeAction({ actor, method }: Action, deliverable: Deliverable): unknown {
   return methodsOf(actor)[method]?.(deliverable.payload, deliverable)
 }
 
 /** Returns the exception handler of an actor's class, or undefined. */
-export function exceptionHandlerOf(actor: Actor): ExceptionHandler | undefined {
+export function getExceptionHandler(actor: Actor): ExceptionHandler | undefined {
   const { on_exception: given } = actor.constructor as unknown as ActorClass
   const handler: unknown = typeof given === 'string' ? methodsOf(actor)[given] : given
   return typeof handler === 'function' ? (handler as ExceptionHandler) : undefined
 }
 
 /** Returns the exposed actions of an actor. Other exposed names are ignored, with a process warning. */
-function actionsOf(actor: Actor): ReadonlyMap<string, Action> {
+function collectActions(actor: Actor): ReadonlyMap<string, Action> {
   const { name, expose = [] } = actor.constructor as unknown as ActorClass
   const methods: unknown = typeof expose === 'string' ? [expose] : expose
-  if (!Array.isArray(methods)) throw refuse(`expose of ${name}`, expose, 'an array of method names')
+  if (!Array.isArray(methods)) throw invalidArgument(`expose of ${name}`, expose, 'an array of method names')
   const actions = new Map<string, Action>()
   for (const method of methods.map(String)) {
     const run: unknown = methodsOf(actor)[method]

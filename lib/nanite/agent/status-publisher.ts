@@ -2,7 +2,7 @@ import { createDebug } from '../../common/debug.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { Telepathine } from '../../telepathine.js'
 import { loadAverage } from '../../work/routing/load.js'
-import type { Advert } from '../mapper/agent-registry.js'
+import type { AgentAdvert } from '../mapper/agent-registry.js'
 import { agentKey, Announcements, statusKey } from './announcements.js'
 
 const log = createDebug('telepathine:nanite')
@@ -12,21 +12,21 @@ export class StatusPublisher {
   readonly #peer: Telepathine
   readonly #port: PeerPort
   readonly #announcements: Announcements
-  readonly #advert: () => Advert
-  readonly #status: () => (() => unknown) | undefined
+  readonly #getAdvert: () => AgentAdvert
+  readonly #getStatusProc: () => (() => unknown) | undefined
   readonly #onStart = (): void => this.#start()
-  readonly #onStop = (): void => this.#pause()
+  readonly #onStop = (): void => this.#stopPinging()
   #cancelPing: (() => void) | undefined
   /** Whether the current advert is published. */
   #isAdvertised = false
 
   /** @param status returns the function for the status; undefined for the load average of the machine */
-  constructor(peer: Telepathine, port: PeerPort, advert: () => Advert, status: () => (() => unknown) | undefined) {
+  constructor(peer: Telepathine, port: PeerPort, advert: () => AgentAdvert, status: () => (() => unknown) | undefined) {
     this.#peer = peer
     this.#port = port
     this.#announcements = Announcements.of(peer)
-    this.#advert = advert
-    this.#status = status
+    this.#getAdvert = advert
+    this.#getStatusProc = status
     peer.on('start', this.#onStart)
     peer.on('stop', this.#onStop)
     if (port.isRunning) this.#start()
@@ -47,7 +47,7 @@ export class StatusPublisher {
   stop(): void {
     this.#peer.off('start', this.#onStart)
     this.#peer.off('stop', this.#onStop)
-    this.#pause()
+    this.#stopPinging()
     this.#retract()
   }
 
@@ -57,7 +57,7 @@ export class StatusPublisher {
     this.#ping()
   }
 
-  #pause(): void {
+  #stopPinging(): void {
     this.#cancelPing?.()
     this.#cancelPing = undefined
   }
@@ -75,20 +75,20 @@ export class StatusPublisher {
 
   #ping(): void {
     this.#cancelPing?.()
-    this.#cancelPing = this.#port.clock.after(this.#advert().pingMs, () => this.#ping())
+    this.#cancelPing = this.#port.clock.after(this.#getAdvert().pingMs, () => this.#ping())
     this.#publishAdvert()
     void this.#publishStatus()
   }
 
   #publishAdvert(): void {
-    if (!this.#isAdvertised) this.#isAdvertised = this.#publish(agentKey, this.#advert())
+    if (!this.#isAdvertised) this.#isAdvertised = this.#publish(agentKey, this.#getAdvert())
   }
 
   async #publishStatus(): Promise<void> {
     let status: unknown
     try {
-      const proc = this.#status()
-      status = proc === undefined ? this.#load() : await proc()
+      const proc = this.#getStatusProc()
+      status = proc === undefined ? this.#readLoadAverage() : await proc()
     } catch (error) {
       log('status: %O', error)
     }
@@ -96,7 +96,7 @@ export class StatusPublisher {
     if (this.#cancelPing !== undefined) this.#publish(statusKey, status)
   }
 
-  #load(): number {
+  #readLoadAverage(): number {
     return this.#port.isReal ? loadAverage() : 0
   }
 

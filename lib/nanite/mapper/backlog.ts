@@ -1,13 +1,13 @@
 import type { Clock } from '../../common/time/clock.js'
 
 /** Interval of retries, in ms. An agent that other mappers have filled does not announce its free room. */
-export const retryMs = 100
+export const retryIntervalMs = 100
 
 /** Items that need the same agents. Those that an agent refused are older, so they go first. */
-type Lane<T> = readonly [refused: Set<T>, unsent: Set<T>]
+type Lane<T> = readonly [rejected: Set<T>, unsent: Set<T>]
 
 /** Items that wait until an agent has room, in order. A lane that waits does not delay the other lanes. */
-export class Backlog<T extends { readonly lane: string }> {
+export class CapacityBacklog<T extends { readonly lane: string }> {
   /** No lane is empty. The mapper bounds the items. */
   readonly #lanes = new Map<string, Lane<T>>()
   readonly #clock: Clock
@@ -26,11 +26,11 @@ export class Backlog<T extends { readonly lane: string }> {
     return this.#lanes.has(lane)
   }
 
-  add(item: T, wasRefused: boolean): void {
+  add(item: T, wasRejected: boolean): void {
     const lane = this.#lanes.get(item.lane) ?? [new Set(), new Set()]
     this.#lanes.set(item.lane, lane)
-    lane[wasRefused ? 0 : 1].add(item)
-    this.#cancelTimer ??= this.#clock.after(retryMs, () => this.#tick())
+    lane[wasRejected ? 0 : 1].add(item)
+    this.#cancelTimer ??= this.#clock.after(retryIntervalMs, () => this.#tick())
   }
 
   /** Removes an item. Returns false if it was not waiting. */
@@ -55,14 +55,14 @@ export class Backlog<T extends { readonly lane: string }> {
     this.#cancelTimer?.()
     this.#cancelSoon?.()
     this.#cancelTimer = this.#cancelSoon = undefined
-    const items = [...this.#lanes.values()].flatMap(([refused, unsent]) => [...refused, ...unsent])
+    const items = [...this.#lanes.values()].flatMap(([rejected, unsent]) => [...rejected, ...unsent])
     this.#lanes.clear()
     return items
   }
 
   #tick(): void {
     this.#retry()
-    this.#cancelTimer = this.#lanes.size === 0 ? undefined : this.#clock.after(retryMs, () => this.#tick())
+    this.#cancelTimer = this.#lanes.size === 0 ? undefined : this.#clock.after(retryIntervalMs, () => this.#tick())
   }
 
   #retry(): void {

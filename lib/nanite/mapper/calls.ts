@@ -13,7 +13,7 @@ export interface Attempt {
 }
 
 /** Sends a request, and passes the replies to its job. @throws CallError by rejection */
-export async function ask({ work, request, to }: Attempt, job: Job): Promise<void> {
+export async function sendRequest({ work, request, to }: Attempt, job: Job): Promise<void> {
   for await (const chunk of work.stream(serviceName, request, to)) {
     const reply = decodeReply(chunk)
     if (reply === undefined) throw new TelepathineError('ERR_VALUE', `${to.target} sent an invalid reply`)
@@ -24,12 +24,12 @@ export async function ask({ work, request, to }: Attempt, job: Job): Promise<voi
 }
 
 /** Sends a push, and resolves when its action has ended. @throws CallError by rejection */
-export async function pushAndFollow({ work, request, to }: Attempt, accepted: () => void): Promise<void> {
+export async function sendTrackedPush({ work, request, to }: Attempt, onAccepted: () => void): Promise<void> {
   // A push outlives the action that makes it.
   for await (const reply of work.stream(pushServiceName, request.bytes, { ...to, detached: true })) {
     if (reply === 'done') return
     if (reply === 'accepted') {
-      accepted()
+      onAccepted()
       continue
     }
     if (typeof reply !== 'string' || !Object.hasOwn(pushFailures, reply)) break
@@ -41,9 +41,9 @@ export async function pushAndFollow({ work, request, to }: Attempt, accepted: ()
 }
 
 /** Sends a push to an agent of 1.1.0 or earlier, which confirms only its arrival. @throws CallError by rejection */
-export async function pushOnly({ work, request, to }: Attempt, accepted: () => void): Promise<void> {
+export async function sendLegacyPush({ work, request, to }: Attempt, onAccepted: () => void): Promise<void> {
   await work.push(serviceName, request, to)
-  accepted()
+  onAccepted()
 }
 
 /** Whether an agent did not begin a request, and another one may. */

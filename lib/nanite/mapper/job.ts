@@ -1,7 +1,7 @@
 import { AsyncResource } from 'node:async_hooks'
 
 /** Most intermediate results that a job keeps. */
-const statesMax = 10_000
+const maxIntermediateResults = 10_000
 
 /**
  * A request callback. It is called once, when every agent has either responded or been reported as missing. `results`
@@ -62,7 +62,7 @@ export class Job<T = unknown> {
   readonly #deps: JobDeps<T>
   /** Callbacks run in their request's async context, even when triggered by a timer that all requests share. */
   readonly #context = new AsyncResource('telepathine:job')
-  #intermediateResults = 0
+  #intermediateCount = 0
   #isCompleted = false
 
   /** @internal */
@@ -99,8 +99,9 @@ export class Job<T = unknown> {
 
   /** @internal */
   addIntermediate(agent: string, key: string, value: unknown): void {
-    if (this.#intermediateResults++ < statesMax) listOf((this.intermediate_state[agent] ??= {}), key).push(value)
-    const handler = this.#handlerOf(key)
+    if (this.#intermediateCount++ < maxIntermediateResults)
+      getOrCreateList((this.intermediate_state[agent] ??= {}), key).push(value)
+    const handler = this.#getHandler(key)
     if (handler === undefined) return
     const args = handler.length === 1 || handler.length === 2 ? [value, this] : [key, agent, value, this]
     this.#call(handler, args)
@@ -109,7 +110,7 @@ export class Job<T = unknown> {
   /** @internal */
   addResult(agent: string, result: T): void {
     this.results[agent] = result
-    this.#answered(agent)
+    this.#settleTarget(agent)
   }
 
   /** @internal The action threw an exception. */
@@ -121,10 +122,10 @@ export class Job<T = unknown> {
   /** @internal */
   addMissing(agent: string, reason: string): void {
     this.missing.push({ agent, reason })
-    this.#answered(agent)
+    this.#settleTarget(agent)
   }
 
-  #answered(agent: string): void {
+  #settleTarget(agent: string): void {
     const at = this.targets.indexOf(agent)
     if (at !== -1) this.targets.splice(at, 1)
     if (this.targets.length > 0 || this.#isCompleted) return
@@ -133,7 +134,7 @@ export class Job<T = unknown> {
     if (this.#deps.callback !== undefined) this.#call(this.#deps.callback, [this.results, this])
   }
 
-  #handlerOf(key: string): IntermediateHandler | undefined {
+  #getHandler(key: string): IntermediateHandler | undefined {
     const { handler } = this.#deps
     if (typeof handler !== 'object') return handler
     return Object.hasOwn(handler, key) ? handler[key] : handler['*']
@@ -149,7 +150,7 @@ export class Job<T = unknown> {
 }
 
 /** Returns the list of a key. Keys come from other peers, and may be `__proto__` or `constructor`. */
-function listOf(states: Record<string, unknown[]>, key: string): unknown[] {
+function getOrCreateList(states: Record<string, unknown[]>, key: string): unknown[] {
   if (!Object.hasOwn(states, key)) {
     Object.defineProperty(states, key, { value: [], enumerable: true, writable: true, configurable: true })
   }

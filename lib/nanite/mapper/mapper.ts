@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { awaited } from '../../common/time/clock.js'
-import { StallWatch } from '../../common/time/stall-watch.js'
-import { type PeerPort, portOf } from '../../peer/port.js'
+import { StallDetector } from '../../common/time/stall-watch.js'
+import { type PeerPort, getPeerPort } from '../../peer/port.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { Random } from '../../common/pure/random.js'
 import type { Telepathine } from '../../telepathine.js'
@@ -9,28 +9,28 @@ import { outsideRequest } from '../../common/async/context.js'
 import { Dispatcher, type Queue } from '../../work/index.js'
 import { EncodedValue } from '../../work/wire/payload.js'
 import { AgentRegistry, type KnownAgent } from './agent-registry.js'
-import { Courier, outOfReach } from './courier.js'
+import { DirectSender, unreachableFailure } from './courier.js'
 import { Job, type Callback } from './job.js'
-import { ErrorEvents } from '../losses.js'
+import { PeerErrorReporter } from '../losses.js'
 import { checkRoute } from '../names.js'
 import { OfflineQueue } from './offline.js'
 import {
-  graceMsDefault,
-  mapperSettings,
-  requestArguments,
-  requestSettings,
-  stopSettings,
+  defaultGraceMs,
+  parseMapperOptions,
+  parseRequestArguments,
+  parseRequestOptions,
+  parseGraceOption,
   type MapperSettings,
   type RequestSettings,
 } from '../options.js'
-import { lossOf, type Failure, type Order } from './order.js'
-import { PendingOrders, type Goal } from './pending.js'
-import { QueuedOrders } from './queued.js'
+import { toLostPushError, type DeliveryFailure, type OutgoingRequest } from './order.js'
+import { PendingRequests, type DrainGoal } from './pending.js'
+import { QueueSender } from './queued.js'
 import { AgentSelector } from './selectors.js'
 import type { Candidate, How, PushOptions, RequestOptions, StopOptions } from '../types.js'
 import { encodeRequest } from '../wire.js'
-import { OwnStop, repeatedGrace } from '../../peer/own-stop.js'
-import { partsOf } from '../../work/dispatcher.js'
+import { LayerShutdown, graceOfRepeatedStop } from '../../peer/own-stop.js'
+import { getDispatcherInternals } from '../../work/dispatcher.js'
 import { reportAborted } from '../../peer/health/aborted.js'
 
 /** Callbacks that a {@link Mapper} invokes as agents come and go. */
@@ -77,9 +77,9 @@ export interface MapperOptions {
 }
 
 /** Largest encoded request, as for the calls of a dispatcher. */
-const requestBytesMax = 64 << 20
+const maxRequestBytes = 64 << 20
 
-const mapperStopped: Failure = { code: 'ERR_STOPPED', message: 'the mapper was stopped' }
+const mapperStopped: DeliveryFailure = { code: 'ERR_STOPPED', message: 'the mapper was stopped' }
 
 /**
  * Routes requests to agents. A mapper tracks the reachable agents, their routes and their load, and selects among them
@@ -96,19 +96,19 @@ export class Mapper {
   readonly #settings: MapperSettings
   readonly #registry: AgentRegistry
   readonly #random: Random
-  readonly #reporter: ErrorEvents
-  readonly #pending: PendingOrders
-  readonly #stalls: StallWatch
-  readonly #courier: Courier
-  readonly #offline: OfflineQueue<Order>
-  readonly #queued: QueuedOrders
+  readonly #reporter: PeerErrorReporter
+  readonly #pending: PendingRequests
+  readonly #stalls: StallDetector
+  readonly #sender: DirectSender
+  readonly #offline: OfflineQueue<OutgoingRequest>
+  readonly #queued: QueueSender
   readonly #unobserve: () => void
   readonly #unregister: () => void
-  readonly #ownStop: OwnStop
+  readonly #shutdown: LayerShutdown
   #isOpen = false
   #isStopped = false
   /** What the stop waits for. */
-  #goal: Goal = 'handed over'
+  #drainGoal: DrainGoal = 'handed over'
 
   /**
    * Creates a mapper on `peer`.
@@ -116,29 +116,30 @@ export class Mapper {
    * @throws A `TelepathineError` with code `ERR_OPTION` if the peer or an option is invalid.
    */
   constructor(peer: Telepathine, options: MapperOptions = {}) {
-    this.#settings = mapperSettings(options)
-    this.#port = portOf(peer)
+    this.#settings = parseMapperOptions(options)
+    this.#port = getPeerPort(peer)
     this.#peer = peer
     const { queue, redeliveryMs, agentTimeoutMs } = this.#settings
     const { clock, random } = this.#port
-    const failed = (order: Order, agent: string, failure: Failure): void => this.#fail(order, agent, failure)
+    const failed = (outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void =>
+      this.#fail(outgoing, agent, failure)
     const work = new Dispatcher(peer, queue === undefined ? {} : { queue })
     // Pushes need no limit here, because the capacity of the agents bounds them.
     const pushes = new Dispatcher(peer, { maxPending: 10_000_000 })
-    for (const each of [work, pushes]) partsOf(each).lifecycle.detach()
+    for (const each of [work, pushes]) getDispatcherInternals(each).lifecycle.detach()
     this.#random = random.fork('nanite')
-    this.#reporter = new ErrorEvents(peer)
-    this.#pending = new PendingOrders(clock)
-    this.#queued = new QueuedOrders({ clock, work, pending: this.#pending, failed })
-    this.#offline = new OfflineQueue(clock, redeliveryMs, (order) => outsideRequest(() => this.#redeliver(order)))
+    this.#reporter = new PeerErrorReporter(peer)
+    this.#pending = new PendingRequests(clock)
+    this.#queued = new QueueSender({ clock, work, pending: this.#pending, failed })
+    this.#offline = new OfflineQueue(clock, redeliveryMs, (outgoing) => outsideRequest(() => this.#redeliver(outgoing)))
     this.#registry = new AgentRegistry(peer, this.#port, agentTimeoutMs, {
-      registered: (agent) => this.#registered(agent),
+      registered: (agent) => this.#handleRegistered(agent),
       unregistered: ({ identity }) => this.#notify('unregister', identity),
       advertised: () => this.#agentsChanged(),
       timedOut: ({ identity }) => this.#notify('timeout', identity) !== false,
     })
-    this.#stalls = new StallWatch(this.#port.pulse)
-    this.#courier = new Courier({
+    this.#stalls = new StallDetector(this.#port.coalescer)
+    this.#sender = new DirectSender({
       clock,
       stalls: this.#stalls,
       registry: this.#registry,
@@ -146,31 +147,32 @@ export class Mapper {
       requests: work,
       pushes,
       failed,
-      stranded: (order, agent, failure) => this.#stranded(order, agent, failure),
-      reopen: (order) => this.#reopen(order),
+      onUnreachable: (outgoing, agent, failure) => this.#handleUnreachable(outgoing, agent, failure),
+      reopen: (outgoing) => this.#reopen(outgoing),
     })
     this.#unobserve = this.#port.observe({
       started: () => this.#stalls.start(),
       stopping: () => {
         this.#stalls.stop()
-        queueMicrotask(() => this.#peerStopped())
+        queueMicrotask(() => this.#handlePeerStopped())
       },
     })
-    this.#unregister = this.#port.stops.add({
+    this.#unregister = this.#port.shutdown.add({
       // The callback of a pending request runs outside any handler, and may make further calls.
-      needsCalls: () => this.#pending.size > 0,
-      flush: () => (this.#pending.are('handed over') ? undefined : this.#pending.until('handed over', Infinity)),
+      hasWorkOutsideHandlers: () => this.#pending.size > 0,
+      flush: () =>
+        this.#pending.hasReached('handed over') ? undefined : this.#pending.waitUntil('handed over', Infinity),
       close: () => {
-        this.#pending.endWaits()
+        this.#pending.releaseWaiters()
         return this.stop({ grace: 0 })
       },
     })
-    this.#ownStop = new OwnStop(this.#port, {
+    this.#shutdown = new LayerShutdown(this.#port, {
       hasWork: () => this.#pending.size > 0,
-      run: () => this.#stop(),
-      abort: () => {
-        this.#pending.endWaits()
-        for (const each of [work, pushes]) partsOf(each).lifecycle.endGraces()
+      finishAndClose: () => this.#stop(),
+      abortWork: () => {
+        this.#pending.releaseWaiters()
+        for (const each of [work, pushes]) getDispatcherInternals(each).lifecycle.endGracePeriods()
       },
     })
     this.#registry.open()
@@ -236,10 +238,10 @@ export class Mapper {
     callback?: Callback<T>,
   ): string | false
   request(type: string, ...given: readonly unknown[]): string | false {
-    const { payload, how, callback } = requestArguments<Callback>(given)
-    const order = this.#order('request', type, payload, how, callback)
-    const started = this.#start(order)
-    return started === true ? order.job.token : started
+    const { payload, how, callback } = parseRequestArguments<Callback>(given)
+    const outgoing = this.#createRequest('request', type, payload, how, callback)
+    const started = this.#start(outgoing)
+    return started === true ? outgoing.job.token : started
   }
 
   /**
@@ -252,7 +254,7 @@ export class Mapper {
    *   {@link Mapper.request} throws.
    */
   push(type: string, payload: unknown = '', how?: How<PushOptions>): boolean | 'offline' {
-    return this.#start(this.#order('push', type, payload, how))
+    return this.#start(this.#createRequest('push', type, payload, how))
   }
 
   /**
@@ -261,20 +263,20 @@ export class Mapper {
    * Anything still pending is then reported with `ERR_STOPPED`.
    */
   stop(options?: StopOptions): Promise<void> {
-    if (this.#ownStop.stopped !== undefined) return this.#ownStop.stop(repeatedGrace(options))
-    const graceMs = stopSettings(options)
-    if (graceMs !== undefined) this.#goal = 'complete'
-    return this.#ownStop.stop(graceMs, graceMsDefault)
+    if (this.#shutdown.stopped !== undefined) return this.#shutdown.stop(graceOfRepeatedStop(options))
+    const graceMs = parseGraceOption(options)
+    if (graceMs !== undefined) this.#drainGoal = 'complete'
+    return this.#shutdown.stop(graceMs, defaultGraceMs)
   }
 
   /** @internal Like `stop` without `grace`, within another time. */
   stopWithin(ms: number): Promise<void> {
-    return this.#ownStop.stop(undefined, ms)
+    return this.#shutdown.stop(undefined, ms)
   }
 
   /** @internal Ends the grace of the present or a later stop. */
   endGrace(): void {
-    this.#ownStop.abort()
+    this.#shutdown.abort()
   }
 
   /** Calls {@link Mapper.stop}, to support `await using`. */
@@ -283,9 +285,10 @@ export class Mapper {
   }
 
   async #stop(): Promise<void> {
-    const [goal, { graceMs }] = [this.#goal, this.#ownStop]
+    const [goal, { graceMs }] = [this.#drainGoal, this.#shutdown]
     this.#isStopped = true
-    if (graceMs > 0 && !this.#pending.are(goal)) await awaited(this.#port.clock, this.#pending.until(goal, graceMs))
+    if (graceMs > 0 && !this.#pending.hasReached(goal))
+      await awaited(this.#port.clock, this.#pending.waitUntil(goal, graceMs))
     // A callback below may call `stop()` again, which must find this stop under way.
     await Promise.resolve()
     this.#unobserve()
@@ -293,115 +296,121 @@ export class Mapper {
     this.#stalls.stop()
     this.#registry.close()
     this.#queued.stop()
-    for (const order of this.#offline.stop()) this.#fail(order, '', mapperStopped)
-    await this.#courier.stop(mapperStopped)
+    for (const outgoing of this.#offline.stop()) this.#fail(outgoing, '', mapperStopped)
+    await this.#sender.stop(mapperStopped)
   }
 
-  #order(kind: 'request' | 'push', type: string, payload: unknown, how?: How<RequestOptions>, done?: Callback): Order {
-    const settings = requestSettings(how, kind, this.#settings)
+  #createRequest(
+    kind: 'request' | 'push',
+    type: string,
+    payload: unknown,
+    how?: How<RequestOptions>,
+    done?: Callback,
+  ): OutgoingRequest {
+    const settings = parseRequestOptions(how, kind, this.#settings)
     checkRoute(type)
     if (this.#isStopped) throw new TelepathineError('ERR_STOPPED', 'this mapper is stopped; create another')
-    const token = this.#token()
-    let request: Order['request']
+    const token = this.#createToken()
+    let request: OutgoingRequest['request']
     try {
-      request = EncodedValue.of(encodeRequest({ type, payload, token }), requestBytesMax)
+      request = EncodedValue.of(encodeRequest({ type, payload, token }), maxRequestBytes)
     } catch (error) {
       request = error instanceof TelepathineError ? error : new TelepathineError('ERR_VALUE', String(error))
     }
     const [isPush, hasCallback] = [kind === 'push', done !== undefined]
     const { timeoutMs = isPush ? Infinity : hasCallback ? settings.defaultTimeoutMs : undefined } = settings
     const dueAt = timeoutMs === undefined ? undefined : this.#port.clock.now() + timeoutMs
-    const job = this.#job(type, token, settings, done)
+    const job = this.#createJob(type, token, settings, done)
     return { isPush, hasCallback, request, settings, job, dueAt, waitsForRoom: isPush }
   }
 
-  #job(type: string, token: string, { handler }: RequestSettings, callback?: Callback): Job {
+  #createJob(type: string, token: string, { handler }: RequestSettings, callback?: Callback): Job {
     const failed = (error: unknown): void => this.#reporter.report(error)
     const job: Job = new Job({ token, type, callback, handler, failed, completed: () => this.#pending.delete(job) })
     return job
   }
 
-  #start(order: Order): true | false | 'offline' {
-    const { job, settings, request } = order
-    if (settings.persistent) this.#queued.check(settings)
-    const agents = settings.persistent ? [] : this.#courier.choose(job.type, settings)
+  #start(outgoing: OutgoingRequest): true | false | 'offline' {
+    const { job, settings, request } = outgoing
+    if (settings.persistent) this.#queued.checkPersistent(settings)
+    const agents = settings.persistent ? [] : this.#sender.choose(job.type, settings)
     if (agents.length === 0 && !settings.persistent && !settings.offlineFailsafe) return false
-    if (order.isPush && request instanceof Error) throw request
+    if (outgoing.isPush && request instanceof Error) throw request
     const isOffline = agents.length === 0 && !settings.persistent
-    const isQueued = agents.length === 0 && this.#queued.canTake(settings)
-    if (isOffline && !isQueued) this.#offline.checkRoom()
-    if (order.isPush || isOffline) this.#pending.checkRoom()
-    this.#pending.add(order)
-    if (agents.length > 0) this.#courier.deliver(order, agents)
-    else if (request instanceof Error) queueMicrotask(() => this.#fail(order, '', request as TelepathineError))
-    else if (isQueued) void this.#queued.add(order)
-    else this.#wait(order)
+    const isQueued = agents.length === 0 && this.#queued.canEnqueue(settings)
+    if (isOffline && !isQueued) this.#offline.checkCapacity()
+    if (outgoing.isPush || isOffline) this.#pending.checkCapacity()
+    this.#pending.add(outgoing)
+    if (agents.length > 0) this.#sender.deliver(outgoing, agents)
+    else if (request instanceof Error) queueMicrotask(() => this.#fail(outgoing, '', request as TelepathineError))
+    else if (isQueued) void this.#queued.add(outgoing)
+    else this.#waitForAgent(outgoing)
     return isOffline ? 'offline' : true
   }
 
   /** Makes an order wait for an agent until its deadline. */
-  #wait(order: Order): void {
-    const { job, settings, dueAt = Infinity } = order
-    order.waitsForRoom = true
+  #waitForAgent(outgoing: OutgoingRequest): void {
+    const { job, settings, dueAt = Infinity } = outgoing
+    outgoing.waitsForRoom = true
     this.#pending.setInTransit(job, false)
-    this.#offline.add(order, dueAt - this.#port.clock.now(), () => {
+    this.#offline.add(outgoing, dueAt - this.#port.clock.now(), () => {
       if (settings.timeoutMs === undefined && this.#settings.timeoutMs === undefined) {
         const remedy = 'pass the timeout option, or timeout: 0 to wait indefinitely'
         const cause = `no agent served ${job.type} within the default timeout`
         this.#port.reporter.report({ code: 'ERR_TIMEOUT', subject: 'offline timeout', cause, remedy })
       }
-      this.#fail(order, settings.target ?? '', { code: 'ERR_TIMEOUT', message: 'no agent served the route in time' })
+      this.#fail(outgoing, settings.target ?? '', { code: 'ERR_TIMEOUT', message: 'no agent served the route in time' })
     })
   }
 
   /** Sends an order that waits for an agent. Returns false if there is still none. */
-  #redeliver(order: Order): boolean {
+  #redeliver(outgoing: OutgoingRequest): boolean {
     try {
-      const agents = this.#courier.choose(order.job.type, order.settings)
+      const agents = this.#sender.choose(outgoing.job.type, outgoing.settings)
       if (agents.length === 0) return false
-      this.#pending.setInTransit(order.job, order.isPush)
-      this.#courier.deliver(order, agents)
+      this.#pending.setInTransit(outgoing.job, outgoing.isPush)
+      this.#sender.deliver(outgoing, agents)
     } catch (cause) {
-      queueMicrotask(() => this.#fail(order, '', { code: 'ERR_HANDLER', message: 'the selector threw', cause }))
+      queueMicrotask(() => this.#fail(outgoing, '', { code: 'ERR_HANDLER', message: 'the selector threw', cause }))
     }
     return true
   }
 
   /** The agent of an order has not begun it, and no other is in reach. */
-  #stranded(order: Order, agent: string, failure: Failure): void {
-    const { job, settings, hasCallback, isPush } = order
+  #handleUnreachable(outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void {
+    const { job, settings, hasCallback, isPush } = outgoing
     if (!settings.offlineFailsafe) {
-      if (!isPush || failure !== outOfReach) return this.#fail(order, agent, failure)
+      if (!isPush || failure !== unreachableFailure) return this.#fail(outgoing, agent, failure)
       // One stall or restart of the agent must not cost the whole backlog.
       job.removeTarget(agent)
-      const ms = Math.min(this.#settings.agentTimeoutMs, (order.dueAt ?? Infinity) - this.#port.clock.now())
-      return this.#offline.add(order, ms, () => this.#fail(order, agent, failure))
+      const ms = Math.min(this.#settings.agentTimeoutMs, (outgoing.dueAt ?? Infinity) - this.#port.clock.now())
+      return this.#offline.add(outgoing, ms, () => this.#fail(outgoing, agent, failure))
     }
     job.removeTarget(agent)
-    if (!hasCallback && !isPush && settings.timeoutMs === undefined) order.dueAt = undefined
-    if (this.#port.isRunning && this.#queued.canTake(settings)) void this.#queued.add(order)
-    else this.#wait(order)
+    if (!hasCallback && !isPush && settings.timeoutMs === undefined) outgoing.dueAt = undefined
+    if (this.#port.isRunning && this.#queued.canEnqueue(settings)) void this.#queued.add(outgoing)
+    else this.#waitForAgent(outgoing)
   }
 
   /** A push is pending again, after an agent had accepted it. */
-  #reopen(order: Order): Order {
-    const reopened = { ...order, job: this.#job(order.job.type, order.job.token, order.settings) }
+  #reopen(outgoing: OutgoingRequest): OutgoingRequest {
+    const reopened = { ...outgoing, job: this.#createJob(outgoing.job.type, outgoing.job.token, outgoing.settings) }
     this.#pending.add(reopened)
     return reopened
   }
 
-  #fail(order: Order, agent: string, failure: Failure): void {
-    if (!order.hasCallback) this.#reporter.report(lossOf(order, agent, failure))
+  #fail(outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void {
+    if (!outgoing.hasCallback) this.#reporter.report(toLostPushError(outgoing, agent, failure))
     else if (failure.code === 'ERR_HANDLER') this.#reporter.report(failure.cause)
-    if (order.hasCallback && failure.code === 'ERR_STOPPED') reportAborted(this.#port, 'calls', order.job.type, 1)
-    order.job.addMissing(agent, failure.code)
+    if (outgoing.hasCallback && failure.code === 'ERR_STOPPED') reportAborted(this.#port, 'calls', outgoing.job.type, 1)
+    outgoing.job.addMissing(agent, failure.code)
   }
 
   /** Offline orders stay, as the peer may start again. The process may end instead, so their number is reported. */
-  #peerStopped(): void {
+  #handlePeerStopped(): void {
     const message = `${this.identity} was stopped`
-    this.#courier.strandWaiting({ code: 'ERR_STOPPED', message })
-    this.#pending.endWaits()
+    this.#sender.abandonWaiting({ code: 'ERR_STOPPED', message })
+    this.#pending.releaseWaiters()
     const { size } = this.#offline
     if (size === 0 || this.#isStopped) return
     const remedy = 'start the peer again to send them, or call mapper.stop() to have each one reported'
@@ -409,7 +418,7 @@ export class Mapper {
     this.#reporter.report(new TelepathineError('ERR_STOPPED', `${message} while ${waiting}; ${remedy}`))
   }
 
-  #registered({ identity }: KnownAgent): void {
+  #handleRegistered({ identity }: KnownAgent): void {
     // Agents found by the constructor are reported after it has returned.
     if (this.#isOpen) this.#notify('register', identity)
     else queueMicrotask(() => this.#notify('register', identity))
@@ -418,7 +427,7 @@ export class Mapper {
 
   #agentsChanged(): void {
     this.#offline.retrySoon()
-    this.#courier.agentsChanged()
+    this.#sender.agentsChanged()
   }
 
   #notify(what: 'register' | 'unregister' | 'timeout', identity: string): unknown {
@@ -431,7 +440,7 @@ export class Mapper {
   }
 
   /** Creates a token that cannot be guessed. In a simulation it comes from the seed, so that runs are reproducible. */
-  #token(): string {
+  #createToken(): string {
     if (this.#port.isReal) return randomBytes(16).toString('hex')
     return Array.from({ length: 4 }, () =>
       this.#random

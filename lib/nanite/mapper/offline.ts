@@ -1,8 +1,8 @@
 import { TelepathineError } from '../../common/errors.js'
-import { afterLong, type Clock } from '../../common/time/clock.js'
+import { setLongTimeout, type Clock } from '../../common/time/clock.js'
 
 /** Number of waiting items at which new ones are refused. */
-const waitingMax = 10_000
+const maxWaiting = 10_000
 
 /**
  * Requests that no agent can serve at present, in order. They are retried periodically, and as soon as an agent
@@ -12,15 +12,15 @@ export class OfflineQueue<T> {
   /** The items, and the functions that cancel their timers. */
   readonly #waiting = new Map<T, () => void>()
   readonly #clock: Clock
-  readonly #everyMs: number
+  readonly #retryIntervalMs: number
   readonly #deliver: (item: T) => boolean
   #cancelTimer: (() => void) | undefined
   #cancelSoon: (() => void) | undefined
 
   /** @param deliver returns false if there is still no agent. It must not change the queue */
-  constructor(clock: Clock, everyMs: number, deliver: (item: T) => boolean) {
+  constructor(clock: Clock, retryIntervalMs: number, deliver: (item: T) => boolean) {
     this.#clock = clock
-    this.#everyMs = everyMs
+    this.#retryIntervalMs = retryIntervalMs
     this.#deliver = deliver
   }
 
@@ -29,18 +29,18 @@ export class OfflineQueue<T> {
   }
 
   /** @throws TelepathineError `ERR_OVERLOAD` if no new item may wait */
-  checkRoom(): void {
-    if (this.#waiting.size < waitingMax) return
-    throw new TelepathineError('ERR_OVERLOAD', `at most ${waitingMax} requests can wait for an agent`)
+  checkCapacity(): void {
+    if (this.#waiting.size < maxWaiting) return
+    throw new TelepathineError('ERR_OVERLOAD', `at most ${maxWaiting} requests can wait for an agent`)
   }
 
   /** Adds an item. After `ms` without a delivery, removes it and calls `expired`. */
-  add(item: T, ms: number, expired: () => void): void {
+  add(item: T, ms: number, onExpired: () => void): void {
     this.#waiting.set(
       item,
-      afterLong(this.#clock, ms, () => {
+      setLongTimeout(this.#clock, ms, () => {
         this.#waiting.delete(item)
-        expired()
+        onExpired()
       }),
     )
     this.#cancelTimer ??= this.#schedule()
@@ -62,7 +62,7 @@ export class OfflineQueue<T> {
   }
 
   #schedule(): () => void {
-    return this.#clock.after(this.#everyMs, () => {
+    return this.#clock.after(this.#retryIntervalMs, () => {
       this.#cancelTimer = undefined
       this.#retry()
       if (this.#waiting.size > 0) this.#cancelTimer ??= this.#schedule()

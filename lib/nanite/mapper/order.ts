@@ -7,7 +7,7 @@ import type { RequestSettings } from '../options.js'
 import { decodeRequest } from '../wire.js'
 
 /** A request or push in progress. */
-export interface Order {
+export interface OutgoingRequest {
   readonly isPush: boolean
   /** Whether a callback receives the outcome. Otherwise a loss is an `error` event. */
   readonly hasCallback: boolean
@@ -23,13 +23,17 @@ export interface Order {
 }
 
 /** Why an order failed at one agent. */
-export interface Failure extends Partial<Pick<CallError, 'maybeExecuted' | 'cause'>> {
+export interface DeliveryFailure extends Partial<Pick<CallError, 'maybeExecuted' | 'cause'>> {
   readonly code: ErrorCode
   readonly message: string
 }
 
 /** The report of an order without a callback. `agent` is empty if none was chosen. */
-export function lossOf({ job: { type, token }, request }: Order, agent: string, failure: Failure): LostPushError {
+export function toLostPushError(
+  { job: { type, token }, request }: OutgoingRequest,
+  agent: string,
+  failure: DeliveryFailure,
+): LostPushError {
   const { code, message, maybeExecuted = false, cause } = failure
   const payload = request instanceof EncodedValue ? decodeRequest(request.decode())?.payload : undefined
   return new LostPushError({ type, payload, token }, code, message, { peer: agent || undefined, maybeExecuted, cause })

@@ -10,7 +10,7 @@ const policies: Readonly<Record<Exclude<SelectorName, 'all'>, Policy>> = {
 }
 
 /** Most routes with a remembered position for `rr`. */
-const turnsMax = 1_024
+const maxRoundRobinRoutes = 1_024
 
 /** Whether a value is the name of a selector. */
 export function isSelectorName(name: unknown): name is SelectorName {
@@ -21,32 +21,32 @@ export function isSelectorName(name: unknown): name is SelectorName {
 export class AgentSelector {
   readonly #random: Random
   /** Number of `rr` choices, by route. */
-  readonly #turns = new Map<string, number>()
+  readonly #roundRobinCounters = new Map<string, number>()
 
   constructor(random: Random) {
     this.#random = random
   }
 
   /** Returns the chosen agents; none if there are no candidates. */
-  choose(selector: SelectorName | Selector, type: string, among: readonly KnownAgent[]): readonly KnownAgent[] {
-    if (selector === 'all') return among
-    if (typeof selector === 'function') return apply(selector, type, among)
-    const chosen = choose(policies[selector], among, this.#random, () => this.#turn(type))
+  choose(selector: SelectorName | Selector, type: string, candidates: readonly KnownAgent[]): readonly KnownAgent[] {
+    if (selector === 'all') return candidates
+    if (typeof selector === 'function') return applySelector(selector, type, candidates)
+    const chosen = choose(policies[selector], candidates, this.#random, () => this.#nextRoundRobinIndex(type))
     return chosen === undefined ? [] : [chosen]
   }
 
-  #turn(type: string): number {
-    const turn = this.#turns.get(type) ?? 0
-    if (this.#turns.size >= turnsMax) this.#turns.clear()
-    this.#turns.set(type, turn + 1)
-    return turn
+  #nextRoundRobinIndex(type: string): number {
+    const index = this.#roundRobinCounters.get(type) ?? 0
+    if (this.#roundRobinCounters.size >= maxRoundRobinRoutes) this.#roundRobinCounters.clear()
+    this.#roundRobinCounters.set(type, index + 1)
+    return index
   }
 }
 
 /** Calls a selector function. It may modify the list that it receives, and return agents that are not in it. */
-function apply(selector: Selector, type: string, among: readonly KnownAgent[]): readonly KnownAgent[] {
-  const result = selector([...among], type) ?? []
+function applySelector(selector: Selector, type: string, candidates: readonly KnownAgent[]): readonly KnownAgent[] {
+  const result = selector([...candidates], type) ?? []
   const chosen: readonly unknown[] = Array.isArray(result) ? result : [result]
   const names = new Set(chosen.map((each) => (typeof each === 'string' ? each : (each as Candidate | null)?.identity)))
-  return among.filter(({ identity }) => names.has(identity))
+  return candidates.filter(({ identity }) => names.has(identity))
 }

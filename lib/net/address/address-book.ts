@@ -1,13 +1,13 @@
-import { type Address, addressLookup, familyOf, formatAddress, parseAddress } from './address.js'
+import { type Address, createAddressMapper, ipFamily, formatAddress, parseAddress } from './address.js'
 import { type HostResolver, hostResolver } from './host-resolver.js'
 
 /** Most entries in each cache. Beyond it, the cache is cleared. */
-const cachedMax = 4_096
+const maxCacheEntries = 4_096
 
 /** Datagrams use a cached look-up of this age, in ms. */
-const freshMs = 10_000
+const lookupTtlMs = 10_000
 /** Most datagrams that wait for the look-up of one host name; further ones are lost. */
-const waitingMax = 64
+const maxWaitingDatagrams = 64
 
 /** How long an address without a route is avoided, in ms. */
 const avoidMs = 60_000
@@ -26,18 +26,18 @@ export class AddressBook {
   readonly #destinations = new Map<string, Destination | undefined>()
   /** Addresses without a route, and until when to avoid them. */
   readonly #avoided = new Map<string, number>()
-  readonly #names: HostResolver
+  readonly #resolver: HostResolver
 
   /** @throws TelepathineError `ERR_ADDRESS` for a malformed address map */
-  constructor(addressMap: Readonly<Record<string, string>>, names = hostResolver) {
-    this.#map = addressLookup(addressMap)
-    this.#names = names
+  constructor(addressMap: Readonly<Record<string, string>>, resolver = hostResolver) {
+    this.#map = createAddressMapper(addressMap)
+    this.#resolver = resolver
   }
 
   /** Returns the destination for a name; undefined if it is no address, since names also come from other peers. */
   find(to: string): Destination | undefined {
     if (this.#destinations.has(to)) return this.#destinations.get(to)
-    if (this.#destinations.size >= cachedMax) this.#destinations.clear()
+    if (this.#destinations.size >= maxCacheEntries) this.#destinations.clear()
     const destination = this.#parse(to)
     this.#destinations.set(to, destination)
     return destination
@@ -51,7 +51,7 @@ export class AddressBook {
    * have a host name.
    */
   resolve(host: string, family: 4 | 6, found: (host: string | undefined) => void): void {
-    this.#names.find(host, freshMs, waitingMax, (_error, addresses) => {
+    this.#resolver.find(host, lookupTtlMs, maxWaitingDatagrams, (_error, addresses) => {
       const ipv4 = addresses.filter((each) => each.family === 4)
       const usable = family === 4 ? ipv4 : [...ipv4, ...addresses.filter((each) => each.family === 6)]
       const now = performance.now()
@@ -62,7 +62,7 @@ export class AddressBook {
 
   /** Prefers the other addresses of a host for a while, after the system reported no route to this one. */
   avoid(address: string): void {
-    if (this.#avoided.size >= cachedMax) this.#avoided.clear()
+    if (this.#avoided.size >= maxCacheEntries) this.#avoided.clear()
     this.#avoided.set(address, performance.now() + avoidMs)
   }
 
@@ -70,7 +70,7 @@ export class AddressBook {
     try {
       const address = parseAddress(to, 1)
       const { host, port } = this.#map(address)
-      return { host, port, family: familyOf(host), name: formatAddress(address.host, address.port) }
+      return { host, port, family: ipFamily(host), name: formatAddress(address.host, address.port) }
     } catch {
       return undefined
     }

@@ -1,6 +1,6 @@
 import { isIPv4 } from 'node:net'
 import ipaddr from 'ipaddr.js'
-import { describe, excerpt, refuse } from '../../common/arguments.js'
+import { describeValue, excerpt, invalidArgument } from '../../common/arguments.js'
 import { TelepathineError } from '../../common/errors.js'
 import { redactLogin, registerKeysIn } from '../../common/secrets.js'
 
@@ -17,12 +17,12 @@ export interface Address {
  * @param portMin smallest port allowed: 0 to bind, 1 to dial
  * @throws TelepathineError `ERR_ADDRESS`
  */
-export function parseAddress(text: unknown, portMin: 0 | 1 = 0): Address {
+export function parseAddress(text: unknown, minPort: 0 | 1 = 0): Address {
   const parts = typeof text === 'string' ? /^(?:\[([^[\]]+)\]|([^:[\]]*)):(0|[1-9]\d{0,4})$/.exec(text) : null
   const port = Number(parts?.[3])
-  const host = parts?.[1] === undefined ? nameOrV4(parts?.[2] || '127.0.0.1') : v6(parts[1])
-  if (parts === null || host === undefined || port < portMin || port > 65_535) {
-    throw invalid('address', `host:port, :port or [v6]:port with a port from ${portMin} to 65535`, text)
+  const host = parts?.[1] === undefined ? parseNameOrIPv4(parts?.[2] || '127.0.0.1') : parseIPv6(parts[1])
+  if (parts === null || host === undefined || port < minPort || port > 65_535) {
+    throw invalidAddressError('address', `host:port, :port or [v6]:port with a port from ${minPort} to 65535`, text)
   }
   return { host, port }
 }
@@ -36,7 +36,7 @@ export function coercePort(given: unknown): unknown {
 export function parsePort(given: unknown): number {
   const port = coercePort(given)
   if (typeof port === 'number' && Number.isInteger(port) && port >= 0 && port <= 65_535) return port
-  throw refuse('port', given, 'an integer from 0 to 65535', 'ERR_PORT')
+  throw invalidArgument('port', given, 'an integer from 0 to 65535', 'ERR_PORT')
 }
 
 /** Formats an address with a canonical host: `127.0.0.1:9000`, `[::1]:9000`. */
@@ -50,8 +50,9 @@ export function formatAddress(host: string, port: number): string {
  * @throws TelepathineError `ERR_ADDRESS`
  */
 export function parseHost(text: unknown): string {
-  const host = typeof text === 'string' ? (v6(text.replace(/^\[(.*)\]$/, '$1')) ?? nameOrV4(text)) : undefined
-  if (host === undefined) throw invalid('host', 'an IPv4 or IPv6 address or a DNS name', text)
+  const host =
+    typeof text === 'string' ? (parseIPv6(text.replace(/^\[(.*)\]$/, '$1')) ?? parseNameOrIPv4(text)) : undefined
+  if (host === undefined) throw invalidAddressError('host', 'an IPv4 or IPv6 address or a DNS name', text)
   return host
 }
 
@@ -64,7 +65,7 @@ export function remoteHost(reported = '0.0.0.0'): string {
 }
 
 /** Returns 4 or 6 for an IP address, 0 for a DNS name. Expects a canonical host. */
-export function familyOf(host: string): 0 | 4 | 6 {
+export function ipFamily(host: string): 0 | 4 | 6 {
   if (host.includes(':')) return 6
   return isIPv4(host) ? 4 : 0
 }
@@ -85,7 +86,7 @@ export function isUnspecified(host: string): boolean {
  * `host:port`; the latter take precedence. Each address is rewritten once, not repeatedly.
  * @throws TelepathineError `ERR_ADDRESS` for a malformed entry, or one that maps a host to `host:port` or vice versa
  */
-export function addressLookup(table: Readonly<Record<string, string>>): (address: Address) => Address {
+export function createAddressMapper(table: Readonly<Record<string, string>>): (address: Address) => Address {
   const hosts = new Map<string, string>()
   const addresses = new Map<string, Address>()
   for (const [from, to] of Object.entries(table)) {
@@ -106,13 +107,13 @@ export function addressLookup(table: Readonly<Record<string, string>>): (address
 }
 
 function isHost(text: string): boolean {
-  return v6(text.replace(/^\[(.*)\]$/, '$1')) !== undefined || nameOrV4(text) !== undefined
+  return parseIPv6(text.replace(/^\[(.*)\]$/, '$1')) !== undefined || parseNameOrIPv4(text) !== undefined
 }
 
 /** The zone of a link-local address: the interface by name (`eth0.100`, `br-4f2a`) or number. */
 const zonePattern = /%[\w.@+-]{1,64}$/
 
-function v6(text: string): string | undefined {
+function parseIPv6(text: string): string | undefined {
   const zone = zonePattern.exec(text)?.[0] ?? ''
   const literal = text.slice(0, text.length - zone.length)
   if (literal.includes('%') || !ipaddr.IPv6.isValid(literal)) return undefined
@@ -121,7 +122,7 @@ function v6(text: string): string | undefined {
 }
 
 /** Follows the URL standard: a name that ends with a number must be an IPv4 address, so `1.2.3` is no DNS name. */
-function nameOrV4(text: string): string | undefined {
+function parseNameOrIPv4(text: string): string | undefined {
   if (isIPv4(text)) return text
   const name = text.toLowerCase().replace(/\.$/, '')
   const labels = name.split('.')
@@ -131,7 +132,7 @@ function nameOrV4(text: string): string | undefined {
   return /^(\d+|0x[0-9a-f]*)$/.test(labels.at(-1) ?? '') ? undefined : name
 }
 
-function invalid(what: string, rule: string, value: unknown): TelepathineError {
-  const got = typeof value === 'string' ? JSON.stringify(excerpt(redactLogin(value), 300)) : describe(value)
+function invalidAddressError(what: string, rule: string, value: unknown): TelepathineError {
+  const got = typeof value === 'string' ? JSON.stringify(excerpt(redactLogin(value), 300)) : describeValue(value)
   return new TelepathineError('ERR_ADDRESS', `${what} must be ${rule}, got ${got}`)
 }

@@ -6,27 +6,27 @@ import { shuffle } from '../../common/pure/random.js'
 export type LookupAll = (
   host: string,
   options: { readonly all: true },
-  found: (error: NodeJS.ErrnoException | null, addresses: LookupAddress[]) => void,
+  callback: (error: NodeJS.ErrnoException | null, addresses: LookupAddress[]) => void,
 ) => void
 
 /** Receives the addresses of a host name, or an error and none. */
 type HostCallback = (error: NodeJS.ErrnoException | null, addresses: readonly LookupAddress[]) => void
 
 /** Pause after a failed look-up. Doubles with each failure in a row, and is at least as long as the look-up took. */
-const pauseMsMin = 500
+const minRetryDelayMs = 500
 /** Well below the 5 s for which a restarted seed with a host name waits to be dialled. */
-const pauseMsMax = 1_500
+const maxRetryDelayMs = 1_500
 /** A look-up that fails after this time is slow. */
-const slowMs = 1_000
+const slowLookupMs = 1_000
 /** Most host names cached. Beyond it, all are dropped except those with a look-up in progress. */
-const namesMax = 4_096
+const maxCachedNames = 4_096
 
 interface HostEntry {
   error: NodeJS.ErrnoException | null
   addresses: readonly LookupAddress[]
   /** End and duration of the last look-up, and the number of failures in a row. */
   endedAt: number
-  tookMs: number
+  durationMs: number
   failures: number
   waiting: HostCallback[] | undefined
 }
@@ -39,9 +39,9 @@ interface HostEntry {
 export class HostResolver {
   readonly #lookupAll: LookupAll
   readonly #now: () => number
-  readonly #names = new Map<string, HostEntry>()
+  readonly #entries = new Map<string, HostEntry>()
   /** The slow name being looked up. */
-  #slow: HostEntry | undefined
+  #slowEntry: HostEntry | undefined
 
   constructor(lookupAll: LookupAll = lookup, now: () => number = () => performance.now()) {
     this.#lookupAll = lookupAll
@@ -52,54 +52,58 @@ export class HostResolver {
    * Looks up the addresses of a host name. Calls back at once if the cached answer is at most `ageMsMax` old. If
    * `waitingMax` callers are waiting for the same name already, the result is an error.
    */
-  find(host: string, ageMsMax: number, waitingMax: number, found: HostCallback): void {
-    const name = this.#names.get(host) ?? this.#add(host)
-    if (name === undefined) return found(notFound(host), [])
-    if (name.waiting !== undefined) {
-      if (name.waiting.length < waitingMax) name.waiting.push(found)
-      else found(notFound(host), [])
+  find(host: string, maxAgeMs: number, maxWaiting: number, callback: HostCallback): void {
+    const entry = this.#entries.get(host) ?? this.#add(host)
+    if (entry === undefined) return callback(notFoundError(host), [])
+    if (entry.waiting !== undefined) {
+      if (entry.waiting.length < maxWaiting) entry.waiting.push(callback)
+      else callback(notFoundError(host), [])
       return
     }
-    const ageMs = this.#now() - name.endedAt
-    const isSlow = name.error !== null && name.tookMs > slowMs
-    const pauseMs = Math.max(name.tookMs, Math.min(pauseMsMax, pauseMsMin * 2 ** (name.failures - 1)))
-    const mayLookUp = name.error === null ? ageMs > ageMsMax : ageMs > pauseMs && !(isSlow && this.#slow !== undefined)
-    if (!mayLookUp) return found(name.error, name.addresses)
-    if (isSlow) this.#slow = name
-    this.#lookUp(host, name, found)
+    const ageMs = this.#now() - entry.endedAt
+    const isSlow = entry.error !== null && entry.durationMs > slowLookupMs
+    const retryDelayMs = Math.max(
+      entry.durationMs,
+      Math.min(maxRetryDelayMs, minRetryDelayMs * 2 ** (entry.failures - 1)),
+    )
+    const mayLookUp =
+      entry.error === null ? ageMs > maxAgeMs : ageMs > retryDelayMs && !(isSlow && this.#slowEntry !== undefined)
+    if (!mayLookUp) return callback(entry.error, entry.addresses)
+    if (isSlow) this.#slowEntry = entry
+    this.#lookUp(host, entry, callback)
   }
 
-  #lookUp(host: string, name: HostEntry, found: HostCallback): void {
-    const began = this.#now()
-    name.waiting = [found]
+  #lookUp(host: string, entry: HostEntry, callback: HostCallback): void {
+    const startedAt = this.#now()
+    entry.waiting = [callback]
     this.#lookupAll(host, { all: true }, (error, addresses) => {
-      const waiting = name.waiting ?? []
-      name.waiting = undefined
-      name.error = error ?? (addresses.length === 0 ? notFound(host) : null)
-      name.addresses = name.error === null ? addresses : []
-      name.failures = name.error === null ? 0 : name.failures + 1
-      name.endedAt = this.#now()
-      name.tookMs = name.endedAt - began
-      if (this.#slow === name) this.#slow = undefined
-      for (const each of waiting) each(name.error, name.addresses)
+      const waiting = entry.waiting ?? []
+      entry.waiting = undefined
+      entry.error = error ?? (addresses.length === 0 ? notFoundError(host) : null)
+      entry.addresses = entry.error === null ? addresses : []
+      entry.failures = entry.error === null ? 0 : entry.failures + 1
+      entry.endedAt = this.#now()
+      entry.durationMs = entry.endedAt - startedAt
+      if (this.#slowEntry === entry) this.#slowEntry = undefined
+      for (const each of waiting) each(entry.error, entry.addresses)
     })
   }
 
   #add(host: string): HostEntry | undefined {
-    if (this.#names.size >= namesMax) {
-      for (const [each, { waiting }] of this.#names) if (waiting === undefined) this.#names.delete(each)
-      if (this.#names.size >= namesMax) return undefined
+    if (this.#entries.size >= maxCachedNames) {
+      for (const [each, { waiting }] of this.#entries) if (waiting === undefined) this.#entries.delete(each)
+      if (this.#entries.size >= maxCachedNames) return undefined
     }
-    const name: HostEntry = {
+    const entry: HostEntry = {
       error: null,
       addresses: [],
       endedAt: -Infinity,
-      tookMs: 0,
+      durationMs: 0,
       failures: 0,
       waiting: undefined,
     }
-    this.#names.set(host, name)
-    return name
+    this.#entries.set(host, entry)
+    return entry
   }
 }
 
@@ -107,12 +111,12 @@ export class HostResolver {
 export const hostResolver = new HostResolver()
 
 /** A connection may use a cached answer of this age. */
-const dialAgeMs = 1_000
+const dialCacheTtlMs = 1_000
 
 /** All IP addresses of a host name, as a connection would find them. */
-export function addressesOf(host: string, names = hostResolver): Promise<string[]> {
+export function addressesOf(host: string, resolver = hostResolver): Promise<string[]> {
   return new Promise((resolve, reject) => {
-    names.find(host, dialAgeMs, Infinity, (error, addresses) => {
+    resolver.find(host, dialCacheTtlMs, Infinity, (error, addresses) => {
       if (error === null) resolve(addresses.map(({ address }) => address))
       else reject(error)
     })
@@ -126,21 +130,21 @@ export function addressesOf(host: string, names = hostResolver): Promise<string[
  *
  * @param unit returns a random number in [0, 1)
  */
-export function shuffledLookup(unit: () => number = Math.random, names = hostResolver): LookupFunction {
-  return (host, { all, family }, found) => {
-    names.find(host, dialAgeMs, Infinity, (error, addresses) => {
+export function shuffledLookup(unit: () => number = Math.random, resolver = hostResolver): LookupFunction {
+  return (host, { all, family }, callback) => {
+    resolver.find(host, dialCacheTtlMs, Infinity, (error, addresses) => {
       const fit = family === 4 || family === 6 ? addresses.filter((each) => each.family === family) : addresses
       const [first, ...rest] = shuffle({ below: (n) => Math.floor(unit() * n) }, [...fit])
       // Sockets expect an asynchronous answer.
       process.nextTick(() => {
-        if (first === undefined) found(error ?? notFound(host), '')
-        else if (all) found(null, [first, ...rest])
-        else found(null, first.address, first.family)
+        if (first === undefined) callback(error ?? notFoundError(host), '')
+        else if (all) callback(null, [first, ...rest])
+        else callback(null, first.address, first.family)
       })
     })
   }
 }
 
-function notFound(host: string): NodeJS.ErrnoException {
+function notFoundError(host: string): NodeJS.ErrnoException {
   return Object.assign(new Error(`${host} has no address`), { code: 'ENOTFOUND' })
 }

@@ -1,26 +1,26 @@
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { type NetworkInterfaceInfo, networkInterfaces } from 'node:os'
-import { type Address, familyOf, parseHost } from './address.js'
+import { type Address, ipFamily, parseHost } from './address.js'
 
 /** What this machine knows about its own addresses. */
 export interface LocalAddresses {
   /** The IP addresses of all interfaces, in canonical form. None if the system refuses to list them. */
   all(): string[]
   /** The source address of the route to an IP address. Undefined without a route. */
-  sourceOf(target: Address): Promise<string | undefined>
+  sourceAddressFor(target: Address): Promise<string | undefined>
 }
 
 export const localAddresses: LocalAddresses = {
-  all: () => interfaceAddresses()?.map(({ address }) => plain(address)) ?? [],
+  all: () => interfaceAddresses()?.map(({ address }) => stripZone(address)) ?? [],
 
-  async sourceOf({ host, port }) {
-    const socket = createSocket(familyOf(host) === 6 ? 'udp6' : 'udp4')
+  async sourceAddressFor({ host, port }) {
+    const socket = createSocket(ipFamily(host) === 6 ? 'udp6' : 'udp4')
     try {
       // Connecting a UDP socket selects the route, and sends nothing.
       socket.connect(port, host)
       await once(socket, 'connect')
-      return plain(socket.address().address)
+      return stripZone(socket.address().address)
     } catch {
       return undefined
     } finally {
@@ -39,6 +39,6 @@ export function interfaceAddresses(): NetworkInterfaceInfo[] | undefined {
 }
 
 /** Without the name of the interface, which a link-local address ends with. */
-function plain(reported: string): string {
+function stripZone(reported: string): string {
   return parseHost(reported.replace(/%.*/, ''))
 }

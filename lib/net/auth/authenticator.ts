@@ -20,12 +20,12 @@ export interface Authenticator {
    * Returns why a connection is not authentic after the TLS handshake, or does not match the peer's `name`; undefined
    * if all is well. Called again for open connections when keys or certificates are replaced.
    */
-  objection(socket: TLSSocket, name?: string): string | undefined
+  rejectionReason(socket: TLSSocket, name?: string): string | undefined
   /**
    * Explains an error to the operator; undefined if the network failed, not TLS.
    * @param established whether the error came after the peer's hello
    */
-  explain(error: NodeJS.ErrnoException, established: boolean): string | undefined
+  explainError(error: NodeJS.ErrnoException, established: boolean): string | undefined
   /** Uses the replaced keys or certificates for new handshakes. */
   renew(): void
 }
@@ -37,10 +37,10 @@ export interface HandshakeHandlers {
 }
 
 /** Options for every dial: by default, NODE_TLS_REJECT_UNAUTHORIZED in the environment can disable verification. */
-export const strict = { rejectUnauthorized: true } as const
+export const strictTlsOptions = { rejectUnauthorized: true } as const
 
 /** Returns the code of a TLS error; undefined for a system error. Only TLS codes have an underscore, except `EAI_*`. */
-export function tlsCode(error: NodeJS.ErrnoException): string | undefined {
+export function tlsErrorCode(error: NodeJS.ErrnoException): string | undefined {
   const code = error.code ?? ''
   return code.includes('_') && !code.startsWith('EAI_') ? code : undefined
 }

@@ -2,8 +2,8 @@ import { X509Certificate } from 'node:crypto'
 import type { Socket, TcpNetConnectOpts } from 'node:net'
 import { connect, type TLSSocket } from 'node:tls'
 import { parseAddress } from '../address/address.js'
-import { type Authenticator, type HandshakeHandlers, strict, tlsCode } from './authenticator.js'
-import { type Certificates, covers } from './certificates.js'
+import { type Authenticator, type HandshakeHandlers, strictTlsOptions, tlsErrorCode } from './authenticator.js'
+import { type Certificates, isValidForHost } from './certificates.js'
 import { TlsHandshakes } from '../tcp/handshakes.js'
 
 /** Mutual TLS: accepts peers with a certificate from the cluster's authority that is valid for the peer's name. */
@@ -22,7 +22,12 @@ export class CertificateAuthenticator implements Authenticator {
 
   dial(where: TcpNetConnectOpts): TLSSocket {
     // The peer's name is in its hello, after the handshake: `objection` compares it with the certificate.
-    const tls = connect({ ...this.#certificates.context, ...where, ...strict, checkServerIdentity: () => undefined })
+    const tls = connect({
+      ...this.#certificates.context,
+      ...where,
+      ...strictTlsOptions,
+      checkServerIdentity: () => undefined,
+    })
     this.#authorities.set(tls, this.#certificates.authority)
     return tls
   }
@@ -33,7 +38,7 @@ export class CertificateAuthenticator implements Authenticator {
   }
 
   accept(socket: Socket, handlers: HandshakeHandlers): void {
-    this.#handshakes.begin(socket, {
+    this.#handshakes.start(socket, {
       accepted: (tls) => {
         if (tls.authorized) {
           this.#authorities.set(tls, this.#certificates.authority)
@@ -51,17 +56,17 @@ export class CertificateAuthenticator implements Authenticator {
     this.#handshakes.renew(this.#certificates.context)
   }
 
-  objection(socket: TLSSocket, name?: string): string | undefined {
+  rejectionReason(socket: TLSSocket, name?: string): string | undefined {
     if (this.#authorities.get(socket) !== this.#certificates.authority) return 'certificate from a previous authority'
     if (name === undefined) return undefined
     // On the dialling side, Node.js 20 returns the result of getPeerX509Certificate only once.
     const { raw } = socket.getPeerCertificate() as { raw?: Buffer }
-    if (raw !== undefined && covers(new X509Certificate(raw), parseAddress(name).host)) return undefined
+    if (raw !== undefined && isValidForHost(new X509Certificate(raw), parseAddress(name).host)) return undefined
     return `its certificate is not valid for the name ${name}`
   }
 
-  explain(error: NodeJS.ErrnoException, established: boolean): string | undefined {
-    const code = tlsCode(error)
+  explainError(error: NodeJS.ErrnoException, established: boolean): string | undefined {
+    const code = tlsErrorCode(error)
     return code !== undefined && established ? `corrupt TLS data: ${code}` : code && explain(code)
   }
 }

@@ -1,5 +1,5 @@
 import { createHash, hash, randomBytes, sign, verify, X509Certificate, type KeyObject } from 'node:crypto'
-import { type BorrowedBytes, forOneCall } from '../../common/pure/borrowed.js'
+import { type BorrowedBytes, asTransientBytes } from '../../common/pure/borrowed.js'
 import {
   hashBytes,
   saltBytes,
@@ -8,18 +8,18 @@ import {
   type Verifier,
 } from '../../gossip/signing/signature-provider.js'
 import { parseAddress } from '../address/address.js'
-import { type Certificates, covers } from './certificates.js'
-import { intermediatesMax, isValidAt, pathOf, tlsRolesOf } from './chain.js'
+import { type Certificates, isValidForHost } from './certificates.js'
+import { maxIntermediates, isValidAt, findCertificationPath, countTlsRoles } from './chain.js'
 
 /** How long before the start of its certificate an incarnation may have begun, since clocks differ. */
-const earlyMs = 24 * 3_600_000
+const clockSkewAllowanceMs = 24 * 3_600_000
 /** Up to this length, copying two parts together is cheaper than hashing them one after the other. */
-const copiedBytesMax = 4_096
+const maxCopiedBytes = 4_096
 
 /** Signs logs with the key of the peer's certificate, and verifies signers by the cluster's authority. */
 export class CertificateSignatures implements SignatureProvider {
   readonly #certificates: Certificates
-  readonly #joined = Buffer.alloc(copiedBytesMax)
+  readonly #concatBuffer = Buffer.alloc(maxCopiedBytes)
 
   constructor(certificates: Certificates) {
     this.#certificates = certificates
@@ -35,10 +35,11 @@ export class CertificateSignatures implements SignatureProvider {
     try {
       const chain = unpack(certificate)
       const [own] = chain
-      if (own === undefined || !covers(own, parseAddress(name).host)) return undefined
-      if (tlsRolesOf(own) === 0) return undefined
-      const path = pathOf(chain, this.#certificates.authorities)
-      if (path?.certificates.every((each) => isValidAt(each, incarnation, earlyMs)) !== true) return undefined
+      if (own === undefined || !isValidForHost(own, parseAddress(name).host)) return undefined
+      if (countTlsRoles(own) === 0) return undefined
+      const path = findCertificationPath(chain, this.#certificates.authorities)
+      if (path?.certificates.every((each) => isValidAt(each, incarnation, clockSkewAllowanceMs)) !== true)
+        return undefined
       const key = own.publicKey
       return (statement, signature) => verify(digestFor(key), statement, key, signature)
     } catch {
@@ -47,20 +48,23 @@ export class CertificateSignatures implements SignatureProvider {
   }
 
   hasNewAuthority(certificate: Uint8Array, wallMs: number): boolean {
-    if (this.#certificates.defect(wallMs) !== undefined) return false
+    if (this.#certificates.invalidReason(wallMs) !== undefined) return false
     const { chain, authorities } = this.#certificates
-    return pathOf(unpack(certificate), pathOf(unpack(chain), authorities)?.issuers ?? []) === undefined
+    return (
+      findCertificationPath(unpack(certificate), findCertificationPath(unpack(chain), authorities)?.issuers ?? []) ===
+      undefined
+    )
   }
 
   /** The first 16 bytes of SHA-256. */
   hash(head: BorrowedBytes, rest: Uint8Array): Uint8Array {
     const length = head.length + rest.length
-    if (length > copiedBytesMax) {
-      return createHash('sha256').update(forOneCall(head)).update(rest).digest().subarray(0, hashBytes)
+    if (length > maxCopiedBytes) {
+      return createHash('sha256').update(asTransientBytes(head)).update(rest).digest().subarray(0, hashBytes)
     }
-    this.#joined.set(head)
-    this.#joined.set(rest, head.length)
-    return hash('sha256', this.#joined.subarray(0, length), 'buffer').subarray(0, hashBytes)
+    this.#concatBuffer.set(head)
+    this.#concatBuffer.set(rest, head.length)
+    return hash('sha256', this.#concatBuffer.subarray(0, length), 'buffer').subarray(0, hashBytes)
   }
 
   salt(): Uint8Array {
@@ -72,7 +76,7 @@ export class CertificateSignatures implements SignatureProvider {
 function unpack(bytes: Uint8Array): X509Certificate[] {
   const chain: X509Certificate[] = []
   const buffer = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
-  for (let at = 0; at < buffer.length && chain.length <= intermediatesMax;) {
+  for (let at = 0; at < buffer.length && chain.length <= maxIntermediates;) {
     const end = at + 2 + buffer.readUInt16BE(at)
     chain.push(new X509Certificate(buffer.subarray(at + 2, end)))
     at = end

@@ -1,9 +1,9 @@
 import { constants, createPrivateKey, X509Certificate, type KeyObject } from 'node:crypto'
 import { createSecureContext, type SecureContextOptions } from 'node:tls'
 import { TelepathineError } from '../../common/errors.js'
-import { certificateBytesMax } from '../../gossip/signing/signature-provider.js'
-import { familyOf } from '../address/address.js'
-import { defectOf } from './chain.js'
+import { maxCertificateBytes } from '../../gossip/signing/signature-provider.js'
+import { ipFamily } from '../address/address.js'
+import { findChainError } from './chain.js'
 
 /** A peer's certificate, private key and trusted certificate authority (CA), in PEM format. */
 export interface CertificateOptions {
@@ -19,7 +19,7 @@ export interface CertificateOptions {
 export class Certificates {
   /** The peer's address; undefined until a peer with `address: 'auto'` has found it. */
   #address: string | undefined
-  #own!: X509Certificate
+  #leaf!: X509Certificate
   #context!: SecureContextOptions
   #authority = ''
   #authorities: readonly X509Certificate[] = []
@@ -38,8 +38,11 @@ export class Certificates {
    * @throws A `TelepathineError` with code `ERR_OPTION` if the certificate isn't valid for that address.
    */
   assign(address: string): void {
-    if (!covers(this.#own, address)) {
-      throw new TelepathineError('ERR_OPTION', `option tls: ${mismatch(this.#own, address)}, which address auto found`)
+    if (!isValidForHost(this.#leaf, address)) {
+      throw new TelepathineError(
+        'ERR_OPTION',
+        `option tls: ${hostMismatchMessage(this.#leaf, address)}, which address auto found`,
+      )
     }
     this.#address = address
   }
@@ -47,20 +50,21 @@ export class Certificates {
   /** Replaces all certificates. If the new ones are invalid, throws like the constructor and keeps the old ones. */
   replace(options: CertificateOptions): void {
     const [cert, key, ca] = [options.cert, options.key, options.ca].map((pem) => Buffer.from(pem))
-    const own = new X509Certificate(cert!)
-    if (this.#address !== undefined && !covers(own, this.#address)) throw new Error(mismatch(own, this.#address))
-    const authorities = split(ca!)
+    const leaf = new X509Certificate(cert!)
+    if (this.#address !== undefined && !isValidForHost(leaf, this.#address))
+      throw new Error(hostMismatchMessage(leaf, this.#address))
+    const authorities = splitPEM(ca!)
     if (!authorities.some((each) => each.ca)) throw new Error("ca is not a certificate authority's certificate")
-    const chain = pack(split(cert!))
-    if (chain.length > certificateBytesMax) {
-      throw new Error(`cert with its intermediates must be at most ${certificateBytesMax} bytes, got ${chain.length}`)
+    const chain = packChain(splitPEM(cert!))
+    if (chain.length > maxCertificateBytes) {
+      throw new Error(`cert with its intermediates must be at most ${maxCertificateBytes} bytes, got ${chain.length}`)
     }
     // Without tickets no session can be resumed after its authority was replaced.
     const secureOptions = constants.SSL_OP_NO_TICKET
     const context = { cert, key, ca, minVersion: 'TLSv1.3', maxVersion: 'TLSv1.3', secureOptions } as const
     // Throws if the key does not match, or OpenSSL refuses the certificates for another reason.
     createSecureContext(context)
-    this.#own = own
+    this.#leaf = leaf
     this.#context = context
     this.#authority = ca!.toString('base64')
     this.#authorities = authorities
@@ -73,8 +77,8 @@ export class Certificates {
    *
    * @internal
    */
-  defect(atMs: number): string | undefined {
-    return defectOf(split(this.#context.cert as Buffer), this.#authorities, atMs)
+  invalidReason(atMs: number): string | undefined {
+    return findChainError(splitPEM(this.#context.cert as Buffer), this.#authorities, atMs)
   }
 
   /** The secure context options to pass to `node:tls`. */
@@ -103,17 +107,17 @@ export class Certificates {
   }
 }
 
-function mismatch(certificate: X509Certificate, address: string): string {
+function hostMismatchMessage(certificate: X509Certificate, address: string): string {
   return `cert is valid for ${certificate.subjectAltName ?? 'no host'}, not for ${address}`
 }
 
 /** Splits a PEM text into its certificates. Other text is tried as a single certificate. */
-function split(pem: Buffer): X509Certificate[] {
+function splitPEM(pem: Buffer): X509Certificate[] {
   const texts = pem.toString('latin1').match(/-----BEGIN CERTIFICATE-----[^]*?-----END CERTIFICATE-----/g)
   return (texts ?? [pem]).map((text) => new X509Certificate(text))
 }
 
-function pack(chain: readonly X509Certificate[]): Uint8Array {
+function packChain(chain: readonly X509Certificate[]): Uint8Array {
   const parts = chain.flatMap(({ raw }) => {
     const length = Buffer.alloc(2)
     length.writeUInt16BE(raw.length)
@@ -123,7 +127,7 @@ function pack(chain: readonly X509Certificate[]): Uint8Array {
 }
 
 /** Whether a certificate is valid for a host. */
-export function covers(certificate: X509Certificate, host: string): boolean {
-  if (familyOf(host) !== 0) return certificate.checkIP(host) !== undefined
+export function isValidForHost(certificate: X509Certificate, host: string): boolean {
+  if (ipFamily(host) !== 0) return certificate.checkIP(host) !== undefined
   return certificate.checkHost(host, { subject: 'never' }) !== undefined
 }

@@ -4,7 +4,7 @@ import type { X509Certificate } from 'node:crypto'
 type Chain = readonly X509Certificate[]
 
 /** Most intermediate certificates between a peer and the authority. */
-export const intermediatesMax = 3
+export const maxIntermediates = 3
 /** The extended key usages of a TLS server and a TLS client. */
 const tlsUsages = ['1.3.6.1.5.5.7.3.1', '1.3.6.1.5.5.7.3.2']
 
@@ -16,8 +16,8 @@ export interface CertificationPath {
 }
 
 /** Checks signatures, but no dates. Undefined if the chain leads to none of the authorities. */
-export function pathOf(chain: Chain, authorities: Chain): CertificationPath | undefined {
-  for (const [i, certificate] of chain.slice(0, intermediatesMax + 1).entries()) {
+export function findCertificationPath(chain: Chain, authorities: Chain): CertificationPath | undefined {
+  for (const [i, certificate] of chain.slice(0, maxIntermediates + 1).entries()) {
     const issuers = authorities.filter((authority) => hasIssued(authority, certificate))
     if (issuers.length > 0) return { certificates: chain.slice(0, i + 1), issuers }
     const next = chain[i + 1]
@@ -27,42 +27,42 @@ export function pathOf(chain: Chain, authorities: Chain): CertificationPath | un
 }
 
 /** @param earlyMs how long before its start the certificate counts as valid */
-export function isValidAt({ validFrom, validTo }: X509Certificate, atMs: number, earlyMs = 0): boolean {
-  return atMs >= Date.parse(validFrom) - earlyMs && atMs <= Date.parse(validTo)
+export function isValidAt({ validFrom, validTo }: X509Certificate, atMs: number, skewMs = 0): boolean {
+  return atMs >= Date.parse(validFrom) - skewMs && atMs <= Date.parse(validTo)
 }
 
 /** How many of the two roles in TLS a certificate allows. A certificate without extended key usages allows both. */
-export function tlsRolesOf(certificate: X509Certificate): number {
+export function countTlsRoles(certificate: X509Certificate): number {
   const allowed = certificate.keyUsage as readonly string[] | undefined
   return tlsUsages.filter((usage) => allowed?.includes(usage) ?? true).length
 }
 
 /** Why peers that trust these authorities refuse the chain at this time; undefined if no reason is known. */
-export function defectOf(chain: Chain, authorities: Chain, atMs: number): string | undefined {
-  const own = chain[0] as X509Certificate
-  const path = pathOf(chain, authorities)
+export function findChainError(chain: Chain, authorities: Chain, atMs: number): string | undefined {
+  const leaf = chain[0] as X509Certificate
+  const path = findCertificationPath(chain, authorities)
   if (path === undefined) {
-    const rule = `chain to an authority in ca through at most ${intermediatesMax} included intermediates`
-    return `cert must ${rule}, got one issued by ${JSON.stringify(own.issuer)}`
+    const rule = `chain to an authority in ca through at most ${maxIntermediates} included intermediates`
+    return `cert must ${rule}, got one issued by ${JSON.stringify(leaf.issuer)}`
   }
   const invalid = path.certificates.find((certificate) => !isValidAt(certificate, atMs))
-  if (invalid !== undefined) return `cert must be valid now, got ${describe(invalid)}`
+  if (invalid !== undefined) return `cert must be valid now, got ${describeCertificate(invalid)}`
   const valid = authorities.filter((authority) => isValidAt(authority, atMs))
   const hasRoot = (each: X509Certificate, left: Chain): boolean =>
     left.some(
       (issuer, i) => hasIssued(issuer, each) && (hasIssued(issuer, issuer) || hasRoot(issuer, left.toSpliced(i, 1))),
     )
   if (!chain.some((certificate) => hasRoot(certificate, valid))) {
-    return `ca must chain to a root and be valid now, got ${path.issuers.map(describe).join(' and ')}`
+    return `ca must chain to a root and be valid now, got ${path.issuers.map(describeCertificate).join(' and ')}`
   }
-  if (tlsRolesOf(own) === tlsUsages.length) return undefined
-  return `cert must allow serverAuth and clientAuth, got the extended key usage ${String(own.keyUsage)}`
+  if (countTlsRoles(leaf) === tlsUsages.length) return undefined
+  return `cert must allow serverAuth and clientAuth, got the extended key usage ${String(leaf.keyUsage)}`
 }
 
 function hasIssued(issuer: X509Certificate, certificate: X509Certificate): boolean {
   return issuer.ca && certificate.checkIssued(issuer) && certificate.verify(issuer.publicKey)
 }
 
-function describe({ subject, validFrom, validTo }: X509Certificate): string {
+function describeCertificate({ subject, validFrom, validTo }: X509Certificate): string {
   return `${JSON.stringify(subject)}, valid from ${validFrom} to ${validTo}`
 }

@@ -1,8 +1,8 @@
 /** Bytes in front of a TLS record: its type, version and length. */
-const headBytes = 5
+const recordHeaderBytes = 5
 /** Largest TLS record (RFC 8446, 5.2), head included. */
-const recordBytesMax = headBytes + 16_384 + 256
-const preSharedKey = 41
+const maxRecordBytes = recordHeaderBytes + 16_384 + 256
+const pskExtensionType = 41
 
 /**
  * Whether a TLS ClientHello offers a network key, as peers do. Undefined if more bytes are needed.
@@ -12,12 +12,14 @@ const preSharedKey = 41
  */
 export function offersNetworkKey(bytes: Uint8Array): boolean | undefined {
   const record = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
-  if (record.length < headBytes) return undefined
-  const end = headBytes + record.readUInt16BE(3)
-  if (end > recordBytesMax) return false
+  if (record.length < recordHeaderBytes) return undefined
+  const end = recordHeaderBytes + record.readUInt16BE(3)
+  if (end > maxRecordBytes) return false
   if (record.length < end) return undefined
   try {
-    return identitiesOf(record.subarray(headBytes, end)).some((identity) => /^[0-9a-f]{8}$/.test(identity))
+    return parsePskIdentities(record.subarray(recordHeaderBytes, end)).some((identity) =>
+      /^[0-9a-f]{8}$/.test(identity),
+    )
   } catch (error) {
     // A length in the message points behind its end. The TLS server gives the right answer.
     if (error instanceof RangeError) return false
@@ -26,12 +28,12 @@ export function offersNetworkKey(bytes: Uint8Array): boolean | undefined {
 }
 
 /** The identities of the pre-shared keys in a ClientHello (RFC 8446, 4.1.2 and 4.2.11). */
-function identitiesOf(message: Buffer): string[] {
+function parsePskIdentities(message: Buffer): string[] {
   /** The position behind a field that begins with its length, in a number of `width` bytes. */
   const skip = (at: number, width: number): number => at + width + message.readUIntBE(at, width)
   // Type and length of the message, version, random value; then session id, cipher suites, compression methods.
   let at = skip(skip(skip(4 + 2 + 32, 1), 2), 1) + 2
-  while (message.readUInt16BE(at) !== preSharedKey) at = skip(at + 2, 2)
+  while (message.readUInt16BE(at) !== pskExtensionType) at = skip(at + 2, 2)
   const identities: string[] = []
   at += 6
   const end = at + message.readUInt16BE(at - 2)

@@ -1,7 +1,7 @@
 import { constants } from 'node:crypto'
 import type { Socket, TcpNetConnectOpts } from 'node:net'
 import { connect, createSecureContext, type SecureContextOptions, type TLSSocket } from 'node:tls'
-import { type Authenticator, type HandshakeHandlers, strict, tlsCode } from './authenticator.js'
+import { type Authenticator, type HandshakeHandlers, strictTlsOptions, tlsErrorCode } from './authenticator.js'
 import { offersNetworkKey } from './client-hello.js'
 import { TlsHandshakes } from '../tcp/handshakes.js'
 import type { Keyring, NetworkKey } from './keyring.js'
@@ -48,7 +48,7 @@ export class KeyAuthenticator implements Authenticator {
     const key = this.#keyring.first
     const tls = connect({
       ...where,
-      ...strict,
+      ...strictTlsOptions,
       secureContext: this.#context,
       pskCallback: () => ({ psk: key.connections.export(), identity: key.identity }),
       // Called only if the server presents a certificate instead of using the key.
@@ -59,22 +59,22 @@ export class KeyAuthenticator implements Authenticator {
   }
 
   accept(socket: Socket, handlers: HandshakeHandlers): void {
-    this.#handshakes.begin(socket, handlers)
+    this.#handshakes.start(socket, handlers)
   }
 
   renew(): void {
     // Each handshake reads the keyring anew.
   }
 
-  objection(socket: TLSSocket): string | undefined {
+  rejectionReason(socket: TLSSocket): string | undefined {
     // OpenSSL reports a handshake with a pre-shared key as a resumed session.
     const key = socket.isSessionReused() ? this.#keys.get(socket) : undefined
     if (key === undefined) return noCommonKey
     return this.#keyring.find(key.id) === undefined ? 'its network key was replaced' : undefined
   }
 
-  explain(error: NodeJS.ErrnoException, established: boolean): string | undefined {
-    const code = tlsCode(error)
+  explainError(error: NodeJS.ErrnoException, established: boolean): string | undefined {
+    const code = tlsErrorCode(error)
     return code !== undefined && established ? `corrupt TLS data: ${code}` : code && noCommonKey
   }
 }

@@ -1,5 +1,5 @@
 import { createSecretKey, hkdfSync, type KeyObject } from 'node:crypto'
-import { bareSecret } from '../../common/disk/text-files.js'
+import { trimSecret } from '../../common/disk/text-files.js'
 
 /** The keys derived from one pre-shared network key. Logging this object doesn't reveal them. */
 export interface NetworkKey {
@@ -34,7 +34,7 @@ const endings = ['', '\n', '\r\n', '\r', ' ']
 export class Keyring {
   readonly #cluster: string
   #keys: readonly NetworkKey[] = []
-  #given: readonly string[] = []
+  #rawKeys: readonly string[] = []
   /** The keys with other quotes and line ends. Derived when a peer first uses an unknown key. */
   #variants: readonly NetworkKey[] | undefined
 
@@ -46,8 +46,8 @@ export class Keyring {
 
   /** Replaces all keys. The first key is used to encrypt, and any of them can decrypt. */
   replace(keys: readonly string[]): void {
-    this.#given = keys
-    this.#keys = keys.map((key) => derive(key, this.#cluster))
+    this.#rawKeys = keys
+    this.#keys = keys.map((key) => deriveKeys(key, this.#cluster))
     this.#variants = undefined
   }
 
@@ -59,29 +59,31 @@ export class Keyring {
   /** Looks up a key by its ID. */
   find(id: number): NetworkKey | undefined {
     const hasId = (key: NetworkKey): boolean => key.id === id
-    return this.#keys.find(hasId) ?? this.#otherKeys().find(hasId)
+    return this.#keys.find(hasId) ?? this.#variantKeys().find(hasId)
   }
 
   /** Looks up a key by its TLS identity. */
   identified(identity: string): NetworkKey | undefined {
     const hasIdentity = (key: NetworkKey): boolean => key.identity === identity
-    return this.#keys.find(hasIdentity) ?? this.#otherKeys().find(hasIdentity)
+    return this.#keys.find(hasIdentity) ?? this.#variantKeys().find(hasIdentity)
   }
 
-  #otherKeys(): readonly NetworkKey[] {
-    return (this.#variants ??= [...new Set(this.#given.flatMap(variantsOf))].map((key) => derive(key, this.#cluster)))
+  #variantKeys(): readonly NetworkKey[] {
+    return (this.#variants ??= [...new Set(this.#rawKeys.flatMap(keyVariants))].map((key) =>
+      deriveKeys(key, this.#cluster),
+    ))
   }
 }
 
 /** The same key with every combination of quotes and line ends. */
-function variantsOf(key: string): string[] {
-  const bare = bareSecret(key, 'network')
-  return quotes.flatMap(([before, behind]) => endings.map((ending) => before + bare + behind + ending))
+function keyVariants(key: string): string[] {
+  const bare = trimSecret(key, 'network')
+  return quotes.flatMap(([before, after]) => endings.map((ending) => before + bare + after + ending))
 }
 
 const salt = 'telepathine network key, version 1'
 
-function derive(key: string, cluster: string): NetworkKey {
+function deriveKeys(key: string, cluster: string): NetworkKey {
   const bytesFor = (purpose: string, length: number): Buffer =>
     Buffer.from(hkdfSync('sha256', key, salt, `${purpose}\0${cluster}`, length))
   const id = bytesFor('id', 4)

@@ -20,19 +20,19 @@ import { ReplayFilter } from './replay-filter.js'
  */
 const magic = 0x73
 const sealVersion = versions.datagrams[1]
-const sessionAt = 6
-const counterAt = 14
-const bodyAt = 18
+const sessionOffset = 6
+const counterOffset = 14
+const bodyOffset = 18
 const timeBytes = 6
 const tagBytes = 16
 
 /** Bytes that encryption adds to a datagram. */
-export const sealBytes = bodyAt + timeBytes + tagBytes
+export const sealOverheadBytes = bodyOffset + timeBytes + tagBytes
 
 /** Largest difference between a datagram's time and our clock, in ms. A replay can succeed only within this time. */
-const freshMs = 30_000
+const maxClockSkewMs = 30_000
 
-const counterMax = 2 ** 32 - 1
+const maxCounter = 2 ** 32 - 1
 
 /** Encrypts and authenticates the datagrams of a closed cluster. */
 export class Seal {
@@ -47,54 +47,55 @@ export class Seal {
     this.#keyring = keyring
     this.#wall = wall
     // Datagrams are accepted with a time up to freshMs in the past or future.
-    this.#replays = new ReplayFilter(2 * freshMs, wall())
+    this.#replays = new ReplayFilter(2 * maxClockSkewMs, wall())
   }
 
   /** Encrypts a message, given in parts. */
   seal(parts: readonly Uint8Array[]): Buffer {
     const { id, datagrams } = this.#keyring.first
-    const header = Buffer.allocUnsafe(bodyAt + timeBytes)
+    const header = Buffer.allocUnsafe(bodyOffset + timeBytes)
     header[0] = magic
     header[1] = sealVersion
     header.writeUInt32BE(id, 2)
-    header.set(this.#session, sessionAt)
-    header.writeUInt32BE(this.#nextCounter(), counterAt)
-    header.writeUIntBE(this.#wall(), bodyAt, timeBytes)
-    const cipher = createCipheriv('aes-256-gcm', datagrams, header.subarray(sessionAt, bodyAt))
-    cipher.setAAD(header.subarray(0, sessionAt))
-    const body = cipher.update(Buffer.concat([header.subarray(bodyAt), ...parts]))
+    header.set(this.#session, sessionOffset)
+    header.writeUInt32BE(this.#nextCounter(), counterOffset)
+    header.writeUIntBE(this.#wall(), bodyOffset, timeBytes)
+    const cipher = createCipheriv('aes-256-gcm', datagrams, header.subarray(sessionOffset, bodyOffset))
+    cipher.setAAD(header.subarray(0, sessionOffset))
+    const body = cipher.update(Buffer.concat([header.subarray(bodyOffset), ...parts]))
     cipher.final()
-    return Buffer.concat([header.subarray(0, bodyAt), body, cipher.getAuthTag()])
+    return Buffer.concat([header.subarray(0, bodyOffset), body, cipher.getAuthTag()])
   }
 
   /** Decrypts a datagram, or returns the reason why it is not accepted. */
   open(bytes: Uint8Array): Uint8Array | RejectionReason {
-    if (bytes.length < sealBytes || bytes[0] !== magic) return insecure('not sealed with a network key')
-    if (bytes[1] !== sealVersion) return insecure('sealed with a different protocol version')
+    if (bytes.length < sealOverheadBytes || bytes[0] !== magic)
+      return securityRejection('not sealed with a network key')
+    if (bytes[1] !== sealVersion) return securityRejection('sealed with a different protocol version')
     const source = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
     const key = this.#keyring.find(source.readUInt32BE(2))
-    if (key === undefined) return insecure('sealed with another network key, or for another cluster')
-    const nonce = source.subarray(sessionAt, bodyAt)
+    if (key === undefined) return securityRejection('sealed with another network key, or for another cluster')
+    const nonce = source.subarray(sessionOffset, bodyOffset)
     const decipher = createDecipheriv('aes-256-gcm', key.datagrams, nonce, { authTagLength: tagBytes })
-    decipher.setAAD(source.subarray(0, sessionAt)).setAuthTag(source.subarray(-tagBytes))
-    const body = decipher.update(source.subarray(bodyAt, -tagBytes))
+    decipher.setAAD(source.subarray(0, sessionOffset)).setAuthTag(source.subarray(-tagBytes))
+    const body = decipher.update(source.subarray(bodyOffset, -tagBytes))
     try {
       decipher.final()
     } catch {
-      return insecure('sealed with a network key, but forged or corrupted')
+      return securityRejection('sealed with a network key, but forged or corrupted')
     }
     const now = this.#wall()
     const ageMs = now - body.readUIntBE(0, timeBytes)
-    if (Math.abs(ageMs) > freshMs) {
+    if (Math.abs(ageMs) > maxClockSkewMs) {
       return { cause: 'security:clock', reason: `replayed, or clocks differ: ${Math.round(Math.abs(ageMs) / 1_000)} s` }
     }
-    const session = source.toString('latin1', sessionAt, counterAt)
-    const isNew = this.#replays.isNew(session, source.readUInt32BE(counterAt), now)
+    const session = source.toString('latin1', sessionOffset, counterOffset)
+    const isNew = this.#replays.isNew(session, source.readUInt32BE(counterOffset), now)
     return isNew ? body.subarray(timeBytes) : { cause: 'security:replay', reason: 'replayed' }
   }
 
   #nextCounter(): number {
-    if (this.#counter === counterMax) {
+    if (this.#counter === maxCounter) {
       this.#session = randomBytes(8)
       this.#counter = 0
     }
@@ -102,6 +103,6 @@ export class Seal {
   }
 }
 
-function insecure(reason: string): RejectionReason {
+function securityRejection(reason: string): RejectionReason {
   return { cause: 'security', reason }
 }

@@ -6,14 +6,14 @@ import { connect, createServer, type SecureContextOptions } from 'node:tls'
  * refuses it. That covers the rules which `node:crypto` does not show, such as key usages and critical extensions.
  */
 export function trialHandshake(context: SecureContextOptions): Promise<string | undefined> {
-  const [near, far] = duplexPair()
+  const [clientEnd, serverEnd] = duplexPair()
   return new Promise<string | undefined>((resolve) => {
     const failed = ({ message }: Error): void => resolve(message)
     const server = createServer({ ...context, requestCert: true, rejectUnauthorized: false }, (socket) => {
       socket.on('error', failed)
       resolve(socket.authorized ? undefined : String(socket.authorizationError))
     })
-    server.on('tlsClientError', failed).emit('connection', far)
-    connect({ ...context, socket: near, checkServerIdentity: () => undefined }).on('error', failed)
-  }).finally(() => [near, far].forEach((end) => end.destroy()))
+    server.on('tlsClientError', failed).emit('connection', serverEnd)
+    connect({ ...context, socket: clientEnd, checkServerIdentity: () => undefined }).on('error', failed)
+  }).finally(() => [clientEnd, serverEnd].forEach((end) => end.destroy()))
 }

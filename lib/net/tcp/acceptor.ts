@@ -11,7 +11,7 @@ import type { PortServer } from '../transport.js'
 /** Receives the connections that an {@link Acceptor} has sorted. */
 export interface AcceptorHandlers {
   /** Takes a paused socket that speaks the peer protocol, from its first byte on. Calls `identified` on its hello. */
-  peer(socket: Socket, identified: () => void): void
+  peer(socket: Socket, onHello: () => void): void
   /** Takes a connection that speaks HTTP; see {@link TransportHandlers.http}. */
   http: ((socket: Socket, head: Uint8Array) => void) | undefined
   /** Takes all connections that are not from peers. Then `http` gets none. */
@@ -24,13 +24,13 @@ export interface AcceptorHandlers {
 interface DetectionHandlers<P> {
   detected(protocol: P, head: Buffer): void
   /** The first bytes are late, or the acceptor closes. */
-  undecided(head: Buffer, cause: Abandoned): void
+  undecided(head: Buffer, cause: AbandonReason): void
 }
 
 /** Why the acceptor no longer waits for the first bytes. */
-type Abandoned = 'late' | 'closing'
+type AbandonReason = 'late' | 'closing'
 
-const refusedProtocols: Record<SniffedProtocol, RejectionReason> = {
+const protocolRejections: Record<SniffedProtocol, RejectionReason> = {
   peer: { cause: 'security', reason: 'unencrypted connection without a key' },
   tls: { cause: 'security', reason: 'uses TLS, but this peer has no key' },
   http: { cause: 'protocol', reason: 'speaks HTTP' },
@@ -72,7 +72,7 @@ export class Acceptor {
     const permit = this.#admit(socket)
     if (permit === undefined) return
     this.#detect(socket, sniff, {
-      detected: (protocol, head) => this.#sort(socket, permit, protocol, head),
+      detected: (protocol, head) => this.#route(socket, permit, protocol, head),
       undecided: (head, cause) => this.#drop(socket, head, cause),
     })
   }
@@ -91,9 +91,9 @@ export class Acceptor {
       detected: (protocol, head) => {
         if (protocol === 'client') return serve(head)
         server.forget(socket)
-        socket.setKeepAlive(true, this.#limits.idleMs)
+        socket.setKeepAlive(true, this.#limits.idleTimeoutMs)
         const permit = this.#admit(socket)
-        if (permit !== undefined) this.#sort(socket, permit, protocol, head)
+        if (permit !== undefined) this.#route(socket, permit, protocol, head)
       },
       undecided: (head, cause) => {
         if (head[0] === preamble[0]) this.#drop(socket, head, cause)
@@ -122,7 +122,7 @@ export class Acceptor {
     return undefined
   }
 
-  #sort(socket: Socket, permit: ConnectionPermit, protocol: SniffedProtocol, head: Buffer): void {
+  #route(socket: Socket, permit: ConnectionPermit, protocol: SniffedProtocol, head: Buffer): void {
     if (protocol === 'http' && this.#handlers.http !== undefined) {
       this.#http.add(socket)
       socket.on('close', () => this.#http.delete(socket))
@@ -132,9 +132,9 @@ export class Acceptor {
       this.#authenticate(this.#authenticator, socket, permit)
     } else if (protocol === 'peer' && this.#authenticator === undefined) {
       socket.unshift(head)
-      this.#handlers.peer(socket, permit.identified)
+      this.#handlers.peer(socket, permit.markIdentified)
     } else {
-      const { reason, cause } = refusedProtocols[protocol]
+      const { reason, cause } = protocolRejections[protocol]
       this.#reject(socket, reason, cause)
     }
   }
@@ -144,7 +144,7 @@ export class Acceptor {
     authenticator.accept(socket, {
       accepted: (tls) => {
         this.#pending.delete(socket)
-        this.#handlers.peer(tls, permit.identified)
+        this.#handlers.peer(tls, permit.markIdentified)
       },
       rejected: (reason, cause) => this.#pending.has(socket) && this.#reject(socket, reason, cause),
     })
@@ -174,7 +174,7 @@ export class Acceptor {
       handlers.detected(protocol, head)
     }
     const end = (): void => void socket.destroy()
-    const abandon = (cause: Abandoned): void => {
+    const abandon = (cause: AbandonReason): void => {
       stop()
       socket.pause()
       handlers.undecided(head, cause)
@@ -183,7 +183,7 @@ export class Acceptor {
       if (isWaiting) abandon('late')
     }
     // After a stall of this process, bytes that arrived in time are still unread: read them first.
-    const timer = setTimeout(() => setImmediate(stopWaiting), this.#limits.helloMs).unref()
+    const timer = setTimeout(() => setImmediate(stopWaiting), this.#limits.helloTimeoutMs).unref()
     const stop = (): void => {
       isWaiting = false
       this.#pending.delete(socket)
@@ -198,8 +198,9 @@ export class Acceptor {
   }
 
   /** Port scans and health checks connect and send nothing. They are not reported. */
-  #drop(socket: Socket, head: Buffer, cause: Abandoned): void {
-    if (head.length > 0 && cause === 'late') this.#reject(socket, `no hello within ${this.#limits.helloMs} ms`, 'slow')
+  #drop(socket: Socket, head: Buffer, cause: AbandonReason): void {
+    if (head.length > 0 && cause === 'late')
+      this.#reject(socket, `no hello within ${this.#limits.helloTimeoutMs} ms`, 'slow')
     else socket.destroy()
   }
 

@@ -7,7 +7,7 @@
  * alternate. Brotli at quality 1 matches deflate's ratio in about half the time.
  */
 import type { RejectionReason } from '../../common/pure/rejection-cause.js'
-import { codeOf } from '../../common/thrown.js'
+import { errorCodeOf } from '../../common/thrown.js'
 
 /**
  * Smaller chunks are sent plain, because they would save about one packet at most. The receiver enforces this too, so
@@ -52,7 +52,7 @@ export function decompress(payload: Uint8Array, maxBytes: number): Uint8Array | 
   try {
     plain = zlib().brotliDecompressSync(payload.subarray(lengthBytes, end), { maxOutputLength })
   } catch (error) {
-    if (codeOf(error) !== 'ERR_BUFFER_TOO_LARGE') return { cause: 'malformed', reason: 'corrupt compressed chunk' }
+    if (errorCodeOf(error) !== 'ERR_BUFFER_TOO_LARGE') return { cause: 'malformed', reason: 'corrupt compressed chunk' }
     const reason = `compressed chunk of ${payload.length} bytes expands to more than ${maxOutputLength}`
     return { cause: 'size', reason }
   }

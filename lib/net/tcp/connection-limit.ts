@@ -4,7 +4,7 @@ import type { SocketLimits } from '../limits.js'
 /** Permission for one incoming connection; counts against the limits until it is released. */
 export interface ConnectionPermit {
   /** The peer has sent its hello: the connection can no longer be evicted. */
-  identified(): void
+  markIdentified(): void
   /** The connection is closed. Further calls do nothing. */
   release(): void
 }
@@ -28,18 +28,18 @@ export class ConnectionLimit {
 
   /** Returns a permit, or the reason for a refusal. `evict` is called if a newer connection takes the place. */
   acquire(host: string, evict: () => void): ConnectionPermit | string {
-    const { inboundMax, inboundPerHostMax, unidentifiedMax } = this.#limits
+    const { maxInbound, maxInboundPerHost, maxUnidentified } = this.#limits
     const fromHost = this.#hosts.get(host) ?? 0
-    if (fromHost >= inboundPerHostMax && !isLoopback(host)) {
-      return `more than ${inboundPerHostMax} connections from ${host}`
+    if (fromHost >= maxInboundPerHost && !isLoopback(host)) {
+      return `more than ${maxInboundPerHost} connections from ${host}`
     }
-    if (this.#unidentified.size >= unidentifiedMax) this.#evictOldest()
-    if (this.#total >= inboundMax) return `more than ${inboundMax} connections`
+    if (this.#unidentified.size >= maxUnidentified) this.#evictOldest()
+    if (this.#total >= maxInbound) return `more than ${maxInbound} connections`
     this.#total++
     this.#hosts.set(host, fromHost + 1)
     let isHeld = true
     const permit: ConnectionPermit = {
-      identified: () => this.#unidentified.delete(permit),
+      markIdentified: () => this.#unidentified.delete(permit),
       release: () => {
         if (!isHeld) return
         isHeld = false

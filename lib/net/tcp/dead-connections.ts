@@ -5,13 +5,13 @@ import { endianness } from 'node:os'
 import ipaddr from 'ipaddr.js'
 
 /** A connection is dead after this many retransmissions in a row: 1.4 s, or more on a slow line. */
-const retransmitsMax = 3
-const tableFiles = ['/proc/self/net/tcp', '/proc/self/net/tcp6']
-const established = '01'
-const closeWait = '08'
+const maxRetransmits = 3
+const procTcpFiles = ['/proc/self/net/tcp', '/proc/self/net/tcp6']
+const establishedState = '01'
+const closeWaitState = '08'
 
 /** The state of the bytes written to a connection, as the system reports it. */
-export interface Unacknowledged {
+export interface SendQueueState {
   /** Bytes that the remote end has not acknowledged. */
   readonly bytes: number
   /** Retransmissions in a row. */
@@ -37,16 +37,16 @@ export async function findDeadConnections<C extends UnansweredConnection>(
   return connections.filter(({ socket, unansweredMs }) => {
     const { bytes, retransmits } = unacknowledged(socket) ?? { bytes: 0, retransmits: 0 }
     // Unacknowledged bytes without retransmissions mean that the connection is slow, not dead.
-    return retransmits >= retransmitsMax || (bytes === 0 && unansweredMs >= deadMs)
+    return retransmits >= maxRetransmits || (bytes === 0 && unansweredMs >= deadMs)
   })
 }
 
 /** Reads the state of all TCP connections. Only Linux provides it, in /proc; elsewhere the result is undefined. */
-export async function readUnacknowledged(): Promise<(socket: Socket) => Unacknowledged | undefined> {
+export async function readUnacknowledged(): Promise<(socket: Socket) => SendQueueState | undefined> {
   let table = ''
-  for (const file of tableFiles) table += await readFile(file, 'latin1').catch(() => '')
+  for (const file of procTcpFiles) table += await readFile(file, 'latin1').catch(() => '')
   return (socket) => {
-    const [, , , queues, , retransmits = ''] = rowOf(socket, table)
+    const [, , , queues, , retransmits = ''] = findSocketRow(socket, table)
     return queues === undefined ? undefined : { bytes: parseInt(queues, 16), retransmits: parseInt(retransmits, 16) }
   }
 }
@@ -58,23 +58,23 @@ export async function readUnacknowledged(): Promise<(socket: Socket) => Unacknow
 export type TcpState = 'empty' | 'loaded' | 'closed' | 'broken'
 
 /** Reads the state of all connections without the event loop. Undefined if the system lists none, as outside Linux. */
-export function readStates(): ((socket: Socket) => TcpState) | undefined {
+export function readTcpStatesSync(): ((socket: Socket) => TcpState) | undefined {
   let table = ''
   try {
-    for (const file of tableFiles) table += readFileSync(file, 'latin1')
+    for (const file of procTcpFiles) table += readFileSync(file, 'latin1')
   } catch {
     // The system has no such table, or none for IPv6.
   }
   if (!/^ *\d+:/m.test(table)) return undefined
   return (socket) => {
-    const [, , state, queues = ''] = rowOf(socket, table)
-    if (state === established) return /^0+:0+$/.test(queues) ? 'empty' : 'loaded'
-    return state === closeWait && parseInt(queues, 16) === 0 ? 'closed' : 'broken'
+    const [, , state, queues = ''] = findSocketRow(socket, table)
+    if (state === establishedState) return /^0+:0+$/.test(queues) ? 'empty' : 'loaded'
+    return state === closeWaitState && parseInt(queues, 16) === 0 ? 'closed' : 'broken'
   }
 }
 
 /** A busy server has tens of thousands of lines, so only the wanted ones are parsed. */
-function rowOf({ localAddress, localPort, remoteAddress, remotePort }: Socket, table: string): string[] {
+function findSocketRow({ localAddress, localPort, remoteAddress, remotePort }: Socket, table: string): string[] {
   const at = table.indexOf(` ${socketKey(localAddress, localPort)} ${socketKey(remoteAddress, remotePort)} `)
   return at < 0 ? [] : table.slice(at + 1, table.indexOf('\n', at)).split(/\s+/)
 }

@@ -2,7 +2,7 @@ import {
   bulkBit,
   type FrameChunk,
   chunkBytes,
-  chunkBytesMax,
+  maxChunkBytes,
   compressChunk,
   encodeChunks,
   moreBit,
@@ -10,7 +10,7 @@ import {
 } from './frame.js'
 
 /** Most bytes of small frames that go out in one write. */
-const batchBytesMax = 256 * 1024
+const maxBatchBytes = 256 * 1024
 
 /** The content of one write. */
 export interface Batch {
@@ -45,8 +45,8 @@ export class FrameQueue {
   /** Bytes to send, headers included. */
   bytes = 0
   /** How many frames of each kind have been taken or dropped, without and with those of the latest batch. */
-  readonly #goneBefore = { small: 0, bulk: 0 }
-  readonly #gone = { small: 0, bulk: 0 }
+  readonly #dequeuedBeforeBatch = { small: 0, bulk: 0 }
+  readonly #dequeued = { small: 0, bulk: 0 }
   #small: QueuedChunk[] = []
   /** Index of the first small frame still to be sent. */
   #head = 0
@@ -58,7 +58,7 @@ export class FrameQueue {
   add(parts: readonly Uint8Array[], mayCompress = false): void {
     let bytes = 0
     for (const part of parts) bytes += part.length
-    if (bytes <= chunkBytesMax) this.#small.push({ header: bytes, parts, mayCompress })
+    if (bytes <= maxChunkBytes) this.#small.push({ header: bytes, parts, mayCompress })
     else this.#bulk.push({ parts, bytes, mayCompress })
     this.bytes += wireBytes(bytes)
   }
@@ -70,11 +70,11 @@ export class FrameQueue {
 
   /** Returns a function that says whether any of the present frames is queued, or in a batch that is being written. */
   mark(): (isWriting: boolean) => boolean {
-    const small = this.#gone.small + this.#small.length - this.#head
-    const bulk = this.#gone.bulk + this.#bulk.length
+    const small = this.#dequeued.small + this.#small.length - this.#head
+    const bulk = this.#dequeued.bulk + this.#bulk.length
     return (isWriting) => {
-      const gone = isWriting ? this.#goneBefore : this.#gone
-      return gone.small < small || gone.bulk < bulk
+      const dequeued = isWriting ? this.#dequeuedBeforeBatch : this.#dequeued
+      return dequeued.small < small || dequeued.bulk < bulk
     }
   }
 
@@ -83,24 +83,24 @@ export class FrameQueue {
     const chunks: QueuedChunk[] = []
     let bytes = 0
     let frames = 0
-    while (this.#head < this.#small.length && bytes < batchBytesMax) {
+    while (this.#head < this.#small.length && bytes < maxBatchBytes) {
       const chunk = this.#small[this.#head++]!
       bytes += headerBytes + chunkBytes(chunk)
       frames++
       chunks.push(chunk)
     }
-    this.#goneBefore.small = this.#gone.small
-    this.#goneBefore.bulk = this.#gone.bulk
-    this.#gone.small += frames
+    this.#dequeuedBeforeBatch.small = this.#dequeued.small
+    this.#dequeuedBeforeBatch.bulk = this.#dequeued.bulk
+    this.#dequeued.small += frames
     this.#compact()
     const first = this.#bulk[0]
     if (first !== undefined) {
-      const chunk = this.#cut(first)
+      const chunk = this.#nextBulkChunk(first)
       bytes += headerBytes + chunkBytes(chunk)
       chunks.push(chunk)
       if (this.#cursor.sent === first.bytes) {
         frames++
-        this.#gone.bulk++
+        this.#dequeued.bulk++
         this.#bulk.shift()
         this.#cursor = { sent: 0, part: 0, at: 0 }
       }
@@ -114,7 +114,7 @@ export class FrameQueue {
   /** Restarts a partly sent bulk frame from its beginning, for a new connection. */
   rewind(): void {
     const sent = this.#cursor.sent
-    this.bytes += sent + headerBytes * (sent / chunkBytesMax)
+    this.bytes += sent + headerBytes * (sent / maxChunkBytes)
     this.#cursor = { sent: 0, part: 0, at: 0 }
   }
 
@@ -130,8 +130,8 @@ export class FrameQueue {
   /** Drops all frames, and returns their number. */
   clear(): number {
     const frames = this.frames
-    this.#goneBefore.small = this.#gone.small += frames - this.#bulk.length
-    this.#goneBefore.bulk = this.#gone.bulk += this.#bulk.length
+    this.#dequeuedBeforeBatch.small = this.#dequeued.small += frames - this.#bulk.length
+    this.#dequeuedBeforeBatch.bulk = this.#dequeued.bulk += this.#bulk.length
     this.#small = []
     this.#head = 0
     this.#bulk = []
@@ -148,9 +148,9 @@ export class FrameQueue {
     this.#head = 0
   }
 
-  #cut(frame: BulkFrame): QueuedChunk {
+  #nextBulkChunk(frame: BulkFrame): QueuedChunk {
     const cursor = this.#cursor
-    const length = Math.min(chunkBytesMax, frame.bytes - cursor.sent)
+    const length = Math.min(maxChunkBytes, frame.bytes - cursor.sent)
     const parts: Uint8Array[] = []
     for (let missing = length; missing > 0;) {
       const part = frame.parts[cursor.part]!
@@ -183,5 +183,5 @@ function encodeCompressed(chunks: readonly QueuedChunk[]): Omit<Batch, 'bytes' |
 }
 
 function wireBytes(frameBytes: number): number {
-  return frameBytes + headerBytes * Math.max(1, Math.ceil(frameBytes / chunkBytesMax))
+  return frameBytes + headerBytes * Math.max(1, Math.ceil(frameBytes / maxChunkBytes))
 }

@@ -19,7 +19,7 @@ import { compress, decompress } from './compression.js'
  */
 
 /** Largest payload of a chunk, in bytes. */
-export const chunkBytesMax = 64 * 1024
+export const maxChunkBytes = 64 * 1024
 
 /** Size of a chunk header, in bytes. */
 export const headerBytes = 4
@@ -48,7 +48,7 @@ export function encodeAcks(count: number): Buffer {
 }
 
 /** Smaller parts are copied into one buffer; larger ones are written as they are. */
-const copyBytesMax = 4 * 1024
+const copyThresholdBytes = 4 * 1024
 
 /** A chunk to write. The lengths of its `parts` add up to the length in its `header`. */
 export interface FrameChunk {
@@ -77,7 +77,7 @@ export function encodeChunks(chunks: readonly FrameChunk[]): Uint8Array[] {
   let copied = 0
   for (const { parts } of chunks) {
     copied += headerBytes
-    for (const part of parts) if (part.length < copyBytesMax) copied += part.length
+    for (const part of parts) if (part.length < copyThresholdBytes) copied += part.length
   }
   const block = Buffer.allocUnsafeSlow(copied)
   const buffers: Uint8Array[] = []
@@ -86,7 +86,7 @@ export function encodeChunks(chunks: readonly FrameChunk[]): Uint8Array[] {
   for (const { header, parts } of chunks) {
     at = block.writeUInt32BE(header, at)
     for (const part of parts) {
-      if (part.length < copyBytesMax) {
+      if (part.length < copyThresholdBytes) {
         block.set(part, at)
         at += part.length
       } else {
@@ -116,9 +116,9 @@ export class FrameDecoder {
   /** The decompressed size of those that were compressed, and how much of it compression has saved. */
   decompressedBytes = 0
   savedBytes = 0
-  readonly #frame: (bytes: Uint8Array) => void
-  readonly #end: (() => void) | undefined
-  readonly #ack: (() => void) | undefined
+  readonly #onFrame: (bytes: Uint8Array) => void
+  readonly #onEnd: (() => void) | undefined
+  readonly #onAck: (() => void) | undefined
   /** The header of the current chunk, and the number of its bytes read while it is incomplete. */
   #header = 0
   #headerBytes = 0
@@ -131,9 +131,9 @@ export class FrameDecoder {
 
   constructor(limitBytes: number, frame: (bytes: Uint8Array) => void, end?: () => void, ack?: () => void) {
     this.limitBytes = limitBytes
-    this.#frame = frame
-    this.#end = end
-    this.#ack = ack
+    this.#onFrame = frame
+    this.#onEnd = end
+    this.#onAck = ack
   }
 
   /** Whether a frame is incomplete. */
@@ -162,19 +162,19 @@ export class FrameDecoder {
         }
         if (this.#header === endHeader) {
           this.#header = 0
-          this.#end?.()
+          this.#onEnd?.()
           continue
         }
         if (this.#header === ackHeader && this.allowsCompression) {
           this.#header = 0
-          this.#ack?.()
+          this.#onAck?.()
           continue
         }
         const length = this.#header & lengthMask
-        const refusal = this.#refusal(length)
-        if (refusal !== undefined) return refusal
+        const rejection = this.#validateHeader(length)
+        if (rejection !== undefined) return rejection
         if (end - at >= length) {
-          const invalid = this.#take(bytes.subarray(at, at + length))
+          const invalid = this.#onChunk(bytes.subarray(at, at + length))
           if (invalid !== undefined) return invalid
           at += length
           continue
@@ -183,20 +183,20 @@ export class FrameDecoder {
         this.#filled = 0
       }
       at += this.#fill(this.#chunk, at === 0 ? bytes : bytes.subarray(at))
-      const invalid = this.#filled === (this.#header & lengthMask) ? this.#take(this.#chunk) : undefined
+      const invalid = this.#filled === (this.#header & lengthMask) ? this.#onChunk(this.#chunk) : undefined
       if (invalid !== undefined) return invalid
     }
     return undefined
   }
 
-  #refusal(length: number): RejectionReason | undefined {
-    if (length > chunkBytesMax) return { cause: 'size', reason: `chunk of ${length} bytes, more than ${chunkBytesMax}` }
+  #validateHeader(length: number): RejectionReason | undefined {
+    if (length > maxChunkBytes) return { cause: 'size', reason: `chunk of ${length} bytes, more than ${maxChunkBytes}` }
     if ((this.#header & compressedBit) !== 0) {
       return this.allowsCompression ? undefined : { cause: 'malformed', reason: 'unexpected compressed chunk' }
     }
     const bulk = this.#header >= bulkBit
     const more = (this.#header & moreBit) !== 0
-    if (more && !(bulk && length === chunkBytesMax)) {
+    if (more && !(bulk && length === maxChunkBytes)) {
       return { cause: 'malformed', reason: 'partial chunk that is not the last' }
     }
     if (bulk && length === 0) return { cause: 'malformed', reason: 'empty chunk' }
@@ -222,33 +222,33 @@ export class FrameDecoder {
   }
 
   /** Handles the complete payload of the current chunk. */
-  #take(payload: Uint8Array): RejectionReason | undefined {
+  #onChunk(payload: Uint8Array): RejectionReason | undefined {
     this.#chunk = undefined
-    if ((this.#header & compressedBit) !== 0) return this.#takeCompressed(payload)
+    if ((this.#header & compressedBit) !== 0) return this.#onCompressedChunk(payload)
     this.#addToFrame(payload)
     return undefined
   }
 
-  #takeCompressed(payload: Uint8Array): RejectionReason | undefined {
-    const plain = decompress(payload, chunkBytesMax)
+  #onCompressedChunk(payload: Uint8Array): RejectionReason | undefined {
+    const plain = decompress(payload, maxChunkBytes)
     if ('cause' in plain) return plain
     this.#header -= compressedBit
     this.decompressedBytes += plain.length
     this.savedBytes += plain.length - payload.length
-    return this.#refusal(plain.length) ?? this.#take(plain)
+    return this.#validateHeader(plain.length) ?? this.#onChunk(plain)
   }
 
   #addToFrame(chunk: Uint8Array): void {
     const header = this.#header
     this.#header = 0
     this.chunks++
-    if (header < bulkBit) return this.#frame(chunk)
+    if (header < bulkBit) return this.#onFrame(chunk)
     this.#bulk.push(chunk)
     this.#bulkBytes += chunk.length
     if ((header & moreBit) !== 0) return
     const frame = this.#bulk.length === 1 ? chunk : Buffer.concat(this.#bulk, this.#bulkBytes)
     this.#bulk = []
     this.#bulkBytes = 0
-    this.#frame(frame)
+    this.#onFrame(frame)
   }
 }

@@ -1,6 +1,6 @@
 import type { Socket } from 'node:net'
 import { createServer, type SecureContextOptions, type Server, type TLSSocket, type TlsOptions } from 'node:tls'
-import { type HandshakeHandlers, tlsCode } from '../auth/authenticator.js'
+import { type HandshakeHandlers, tlsErrorCode } from '../auth/authenticator.js'
 
 /** The server side of TLS handshakes, on sockets that another server has accepted. */
 export class TlsHandshakes {
@@ -12,18 +12,18 @@ export class TlsHandshakes {
   /** @param explain turns a TLS error code into a reason for the operator */
   constructor(options: TlsOptions, explain: (code: string) => string) {
     this.#server = createServer(options)
-    this.#server.on('secureConnection', (socket) => this.#take(socket)?.accepted(socket))
+    this.#server.on('secureConnection', (socket) => this.#takeHandlers(socket)?.accepted(socket))
     this.#server.on('tlsClientError', (error, socket) => {
-      const handlers = this.#take(socket)
+      const handlers = this.#takeHandlers(socket)
       socket.destroy()
-      const code = tlsCode(error)
+      const code = tlsErrorCode(error)
       if (code === 'ERR_TLS_HANDSHAKE_TIMEOUT') handlers?.rejected('slow TLS handshake', 'slow')
       else if (code !== undefined) handlers?.rejected(explain(code), 'security')
     })
   }
 
   /** Starts a handshake. The client's first bytes must be at the front of the socket. */
-  begin(socket: Socket, handlers: HandshakeHandlers): void {
+  start(socket: Socket, handlers: HandshakeHandlers): void {
     const key = remoteKey(socket)
     this.#handlers.set(key, handlers)
     socket.on('close', () => {
@@ -39,7 +39,7 @@ export class TlsHandshakes {
     this.#server.setSecureContext(options)
   }
 
-  #take(socket: TLSSocket): HandshakeHandlers | undefined {
+  #takeHandlers(socket: TLSSocket): HandshakeHandlers | undefined {
     const key = remoteKey(socket)
     const handlers = this.#handlers.get(key)
     this.#handlers.delete(key)

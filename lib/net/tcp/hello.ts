@@ -7,7 +7,7 @@ import { preamble } from './sniff.js'
 const protocolVersion = versions.hello[1]
 
 /** Largest hello accepted, in bytes. */
-export const helloBytesMax = 2_048
+export const maxHelloBytes = 2_048
 
 /** Serials wrap around at this value. */
 export const serialLimit = 2 ** 30

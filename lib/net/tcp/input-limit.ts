@@ -8,8 +8,8 @@ export interface Pausable {
 /** Processes some of a connection's bytes, and returns how many bytes decompression added to them. */
 export type ReadHandler = (bytes: Buffer) => number
 
-interface Turn {
-  readonly beganAt: number
+interface IterationBudget {
+  readonly startedAt: number
   readonly allowedMs: number
   spentMs: number
 }
@@ -24,26 +24,26 @@ const pieceBytes = 16 << 10
  * Input may take this share of the time that other work took in each of the last two turns. So a busy process still
  * keeps up with its peers, and a single pause changes nothing.
  */
-const busyShare = 1 / 4
+const busyInputRatio = 1 / 4
 
 /** Input that took this multiple of its time waits a whole turn. Code that runs for the first time is that slow. */
-const overrun = 2
+const overrunFactor = 2
 
 /**
  * Limits the time that input takes in one turn of the event loop. Node.js would read up to 2 MiB of each connection.
  * Each connection is still read in each turn, so a flood on one does not delay the heartbeats on another.
  */
 export class InputLimit {
-  readonly #turnMs: number
+  readonly #baseBudgetMs: number
   readonly #now: () => number
   readonly #paused = new Set<Pausable>()
   /** The time of other work in the previous turn, if input had to wait in it. */
   #otherWorkMs = 0
   /** Undefined before the first read of a turn. */
-  #turn: Turn | undefined
+  #budget: IterationBudget | undefined
 
-  constructor(turnMs: number, now: () => number) {
-    this.#turnMs = turnMs
+  constructor(baseBudgetMs: number, now: () => number) {
+    this.#baseBudgetMs = baseBudgetMs
     this.#now = now
   }
 
@@ -53,7 +53,7 @@ export class InputLimit {
    * @param expansion the factor by which decompression can enlarge the bytes. Pieces are measured after decompression.
    */
   run(socket: Pausable, bytes: Buffer, handle: ReadHandler, expansion = 1): void {
-    const turn = (this.#turn ??= this.#beginTurn(0))
+    const budget = (this.#budget ??= this.#startIteration(0))
     let at = 0
     let savedBytes = 0
     do {
@@ -61,43 +61,43 @@ export class InputLimit {
       for (const end = at + pieceBytes; at < bytes.length && at + savedBytes < end;) {
         savedBytes += handle(bytes.subarray(at, (at += pieceBytes / expansion)))
       }
-      turn.spentMs += this.#now() - before
-    } while (at < bytes.length && savedBytes === 0 && turn.spentMs < turn.allowedMs)
-    if (savedBytes === 0 && turn.spentMs < turn.allowedMs) return
+      budget.spentMs += this.#now() - before
+    } while (at < bytes.length && savedBytes === 0 && budget.spentMs < budget.allowedMs)
+    if (savedBytes === 0 && budget.spentMs < budget.allowedMs) return
     socket.pause()
     if (at < bytes.length) socket.unshift(bytes.subarray(at))
     if (savedBytes === 0) this.#paused.add(socket)
-    else this.#resumeAfterListeners(socket, turn)
+    else this.#resumeAfterListeners(socket, budget)
   }
 
   /**
    * Map listeners run in a microtask after the read, and a whole compressed read would give them up to eight times as
    * many entries in one batch. They therefore run after each decompressed piece, and use up the time for input.
    */
-  #resumeAfterListeners(socket: Pausable, turn: Turn): void {
+  #resumeAfterListeners(socket: Pausable, budget: IterationBudget): void {
     const before = this.#now()
     void Promise.resolve().then(() => {
-      turn.spentMs += this.#now() - before
-      if (turn.spentMs < turn.allowedMs) socket.resume()
+      budget.spentMs += this.#now() - before
+      if (budget.spentMs < budget.allowedMs) socket.resume()
       else this.#paused.add(socket)
     })
   }
 
-  #beginTurn(otherWorkMs: number): Turn {
-    const allowedMs = Math.max(this.#turnMs, otherWorkMs * busyShare)
-    const turn = { beganAt: this.#now(), allowedMs, spentMs: 0 }
+  #startIteration(otherWorkMs: number): IterationBudget {
+    const allowedMs = Math.max(this.#baseBudgetMs, otherWorkMs * busyInputRatio)
+    const budget = { startedAt: this.#now(), allowedMs, spentMs: 0 }
     setImmediate(() => {
-      const restMs = this.#now() - turn.beganAt - turn.spentMs
+      const restMs = this.#now() - budget.startedAt - budget.spentMs
       // A socket that resumes now is read before any timer runs, which would lengthen the same turn.
-      if (turn.spentMs > overrun * allowedMs) setImmediate(() => this.#endTurn(restMs))
-      else this.#endTurn(restMs)
+      if (budget.spentMs > overrunFactor * allowedMs) setImmediate(() => this.#endIteration(restMs))
+      else this.#endIteration(restMs)
     })
-    return turn
+    return budget
   }
 
-  #endTurn(otherWorkMs: number): void {
+  #endIteration(otherWorkMs: number): void {
     const hasWaited = this.#paused.size > 0
-    this.#turn = hasWaited ? this.#beginTurn(Math.min(otherWorkMs, this.#otherWorkMs)) : undefined
+    this.#budget = hasWaited ? this.#startIteration(Math.min(otherWorkMs, this.#otherWorkMs)) : undefined
     this.#otherWorkMs = hasWaited ? otherWorkMs : 0
     for (const socket of this.#paused) socket.resume()
     this.#paused.clear()

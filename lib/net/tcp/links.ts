@@ -21,7 +21,7 @@ export class LinkTable {
   }
 
   /** Returns the link with exactly this name; creates it if necessary. */
-  named(name: string): PeerLink {
+  getOrCreate(name: string): PeerLink {
     let link = this.#links.get(name)
     if (link === undefined) this.#links.set(name, (link = new PeerLink(name, this.#limits, this.#traffic)))
     return link
@@ -32,17 +32,17 @@ export class LinkTable {
   }
 
   /** Merges the link of an address into that of the peer found there, and keeps the address as an alias. */
-  merge(asked: PeerLink, link: PeerLink): void {
-    asked.queue.moveTo(link.queue)
-    this.remove(asked)
-    link.aliases.push(asked.name)
-    this.#aliases.set(asked.name, link)
+  merge(dialedLink: PeerLink, link: PeerLink): void {
+    dialedLink.queue.moveTo(link.queue)
+    this.remove(dialedLink)
+    link.aliases.push(dialedLink.name)
+    this.#aliases.set(dialedLink.name, link)
   }
 
   /** Removes a link, drops its frames and closes its connections. */
   remove(link: PeerLink): void {
-    clearTimeout(link.retry)
-    link.retry = undefined
+    clearTimeout(link.retryTimer)
+    link.retryTimer = undefined
     link.discard()
     this.#links.delete(link.name)
     for (const alias of link.aliases) this.#aliases.delete(alias)

@@ -2,11 +2,11 @@ import type { Server } from 'node:net'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 
 /** A turn of the event loop that is this short leaves a connection little time to arrive unnoticed. */
-const shortTurnMs = 0.2
+const shortIterationMs = 0.2
 /** The longest wait for such a turn. */
-const quietMsMax = 250
+const maxQuietWaitMs = 250
 /** After that, the longest wait for a turn of any length without a connection. */
-const busyMsMax = 1_000
+const maxBusyWaitMs = 1_000
 
 /**
  * Closes a listening socket right after a short turn without a new connection. The system resets the connections in its
@@ -15,14 +15,14 @@ const busyMsMax = 1_000
 export async function closeWhenQuiet(server: Server): Promise<void> {
   let accepted = 0
   server.on('connection', () => accepted++)
-  const until = performance.now() + quietMsMax
+  const until = performance.now() + maxQuietWaitMs
   // Only the turns after this one include a whole poll for connections.
   await nextTurn()
   while (server.listening) {
-    const [before, beganAt] = [accepted, performance.now()]
+    const [before, startedAt] = [accepted, performance.now()]
     await nextTurn()
     const now = performance.now()
-    if (accepted === before && (now - beganAt < shortTurnMs || now >= until)) server.close()
-    else if (now >= until + busyMsMax) server.close()
+    if (accepted === before && (now - startedAt < shortIterationMs || now >= until)) server.close()
+    else if (now >= until + maxBusyWaitMs) server.close()
   }
 }

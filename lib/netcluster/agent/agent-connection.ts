@@ -3,21 +3,29 @@ import type { Socket } from 'node:net'
 import { createDebug } from '../../common/debug.js'
 import { FrameDecoder } from '../../net/tcp/frame.js'
 import { type BatchTarget, encodeFrames, type MessageBatch } from '../server/message-batch.js'
-import { channelOf, decodeNote, encodeCount, encodeNote, frameBytesMax, kinds, messageParts } from '../packet.js'
-import { Tally } from '../server/tally.js'
+import {
+  readChannel,
+  decodeHandshake,
+  encodeCount,
+  encodeHandshake,
+  maxFrameBytes,
+  frameKinds,
+  parseMessageOffsets,
+} from '../packet.js'
+import { MessageCountFile } from '../server/tally.js'
 
 const log = createDebug('telepathine:netcluster')
 
 /** Version of the protocol between agents and servers. */
 export const protocol = 1
 /** Time to receive the hello of an agent. */
-const helloMs = 5_000
+const helloTimeoutMs = 5_000
 /** Unacknowledged bytes of an agent above which no more is read from it. */
 const windowBytes = 1024 * 1024
 /** An agent that reads nothing for this time is stalled, and no longer slows down others. */
-const stallMs = 1_000
+const stallTimeoutMs = 1_000
 /** Largest backlog of a stalled agent. It misses messages beyond that, and receives their number. */
-const backlogBytesMax = 16 * 1024 * 1024
+const maxBacklogBytes = 16 * 1024 * 1024
 
 /** Handles the events of an {@link AgentConnection}. */
 export interface AgentConnectionHandlers {
@@ -73,14 +81,14 @@ export class AgentConnection implements BatchTarget {
   readonly closed: Promise<void>
   readonly #socket: Socket
   readonly #handlers: AgentConnectionHandlers
-  readonly #decoder = new FrameDecoder(frameBytesMax, (frame) => this.#receive(frame))
+  readonly #decoder = new FrameDecoder(maxFrameBytes, (frame) => this.#receive(frame))
   readonly #since = new Date()
   readonly #socketdir: string | undefined
   /** Undefined for an agent of a release that does not read it. */
-  #tally: Tally | undefined
+  #countFile: MessageCountFile | undefined
   #pid = 0
   #hasJoined = false
-  #fault: string | undefined
+  #protocolError: string | undefined
   /** Before the hello it limits the time for it, afterwards it detects a stall. */
   #timer: NodeJS.Timeout
   /** Messages from the bytes being decoded. */
@@ -89,9 +97,9 @@ export class AgentConnection implements BatchTarget {
   #sent = 0
   #missed = 0
   /** Messages for the agent: sent, missed, and responses. */
-  #due = 0
+  #totalMessages = 0
   /** Those of them that the system has not taken, neither as a message nor in a number of missed ones. */
-  #owed = 0
+  #unflushedMessages = 0
   /** Writes that the system has not taken yet. */
   readonly #pendingWrites: PendingWrite[] = []
   #backlogBytes = 0
@@ -101,7 +109,7 @@ export class AgentConnection implements BatchTarget {
   /** Bytes from the agent that receivers have not taken. */
   #unacknowledgedBytes = 0
   /** The batches of the agent that are not counted as delivered, the oldest first. */
-  readonly #tracked: { readonly messages: number; isDelivered: boolean }[] = []
+  readonly #unacknowledgedBatches: { readonly messages: number; isDelivered: boolean }[] = []
   /** Delivered messages for which the acknowledgement is still to be sent. */
   #deliveredMessages = 0
   #isAcknowledging = false
@@ -113,10 +121,10 @@ export class AgentConnection implements BatchTarget {
     this.#socket = socket
     this.channel = channel
     this.#handlers = handlers
-    this.#timer = setTimeout(() => this.destroy(), helloMs)
+    this.#timer = setTimeout(() => this.destroy(), helloTimeoutMs)
     socket.on('data', (bytes: Buffer) => this.#read(bytes))
     socket.on('error', (error) => log('%s of %s: %s', this.uuid, channel, error.message))
-    this.closed = new Promise((resolve) => socket.on('close', () => resolve(this.#closed())))
+    this.closed = new Promise((resolve) => socket.on('close', () => resolve(this.#handleClose())))
   }
 
   get info(): ClientInfo {
@@ -134,14 +142,14 @@ export class AgentConnection implements BatchTarget {
   }
 
   /** The number of messages for the agent that it would lose if the connection ended now. */
-  get owed(): number {
-    return this.#owed
+  get unflushedMessages(): number {
+    return this.#unflushedMessages
   }
 
   deliver(batch: MessageBatch): void {
     if (!this.#socket.writable) return
     const { buffers, bytes, messages } = batch
-    if (this.#unreportedMisses > 0 || this.#backlogBytes > backlogBytesMax) {
+    if (this.#unreportedMisses > 0 || this.#backlogBytes > maxBacklogBytes) {
       this.#unreportedMisses += messages
       this.#missed += messages
     } else {
@@ -149,14 +157,14 @@ export class AgentConnection implements BatchTarget {
       const held = this.#isStalled ? undefined : batch.retain()
       this.#write(buffers, { bytes, messages, release: held && (() => held.release()) })
     }
-    this.#count(messages)
+    this.#countOutgoing(messages)
   }
 
   /** Sends a message to this agent alone. */
   reply(frame: Uint8Array): void {
     if (!this.#socket.writable) return
     this.#send(frame, 1)
-    this.#count(1)
+    this.#countOutgoing(1)
   }
 
   /** Starts to read from the agent. */
@@ -173,37 +181,37 @@ export class AgentConnection implements BatchTarget {
   }
 
   destroy(): void {
-    if (this.#owed > 0) this.#tally?.write(this.#due)
-    this.#tally?.close({ isNeeded: this.#owed > 0 })
+    if (this.#unflushedMessages > 0) this.#countFile?.write(this.#totalMessages)
+    this.#countFile?.close({ isNeeded: this.#unflushedMessages > 0 })
     this.#socket.destroy()
   }
 
-  #count(messages: number): void {
-    this.#due += messages
-    this.#owed += messages
-    if (this.#socket.writableLength > 0 || this.#unreportedMisses > 0) this.#tally?.write(this.#due)
+  #countOutgoing(messages: number): void {
+    this.#totalMessages += messages
+    this.#unflushedMessages += messages
+    if (this.#socket.writableLength > 0 || this.#unreportedMisses > 0) this.#countFile?.write(this.#totalMessages)
   }
 
   /** Disconnects an agent that sends requests but never reads the answers. */
   #send(frame: Uint8Array, messages = 0, release?: () => void): void {
-    if (this.#backlogBytes > 2 * backlogBytesMax) return this.destroy()
+    if (this.#backlogBytes > 2 * maxBacklogBytes) return this.destroy()
     this.#write(encodeFrames([frame]), { bytes: frame.length, messages, release })
   }
 
   #endIfSettled(): void {
-    if (!this.#isEnding || this.#tracked.length > 0 || !this.#socket.writable) return
+    if (!this.#isEnding || this.#unacknowledgedBatches.length > 0 || !this.#socket.writable) return
     this.#reportMisses()
-    if (this.#deliveredMessages > 0) this.#send(encodeCount(kinds.acknowledged, this.#deliveredMessages))
+    if (this.#deliveredMessages > 0) this.#send(encodeCount(frameKinds.acknowledged, this.#deliveredMessages))
     this.#deliveredMessages = 0
-    this.#send(Uint8Array.of(kinds.closing))
+    this.#send(Uint8Array.of(frameKinds.closing))
     this.#socket.end()
   }
 
   #read(bytes: Buffer): void {
     if (this.#isEnding) return
-    const fault = this.#decoder.push(bytes) ?? this.#fault
-    if (fault !== undefined) {
-      log('%s of %s is disconnected: %s', this.uuid, this.channel, fault)
+    const protocolError = this.#decoder.push(bytes) ?? this.#protocolError
+    if (protocolError !== undefined) {
+      log('%s of %s is disconnected: %s', this.uuid, this.channel, protocolError)
       return this.destroy()
     }
     const messages = this.#messages
@@ -219,13 +227,14 @@ export class AgentConnection implements BatchTarget {
     this.#unacknowledgedBytes += bytes
     if (this.#unacknowledgedBytes > windowBytes) this.#socket.pause()
     const batch = { messages: messages.length, isDelivered: false }
-    this.#tracked.push(batch)
+    this.#unacknowledgedBatches.push(batch)
     return () => {
       this.#unacknowledgedBytes -= bytes
       if (this.#unacknowledgedBytes <= windowBytes / 2) this.#socket.resume()
       batch.isDelivered = true
       // An acknowledgement counts from the oldest message, and a later batch may have had faster receivers.
-      while (this.#tracked[0]?.isDelivered === true) this.#deliveredMessages += this.#tracked.shift()!.messages
+      while (this.#unacknowledgedBatches[0]?.isDelivered === true)
+        this.#deliveredMessages += this.#unacknowledgedBatches.shift()!.messages
       this.#endIfSettled()
       if (this.#isAcknowledging) return
       this.#isAcknowledging = true
@@ -239,29 +248,30 @@ export class AgentConnection implements BatchTarget {
     this.#isAcknowledging = count > 0 && this.#socket.writable
     if (!this.#isAcknowledging) return
     this.#deliveredMessages = 0
-    this.#send(encodeCount(kinds.acknowledged, count), 0, () => this.#acknowledge())
+    this.#send(encodeCount(frameKinds.acknowledged, count), 0, () => this.#acknowledge())
   }
 
   #receive(frame: Uint8Array): void {
     if (!this.#hasJoined) return this.#join(frame)
-    const parts = messageParts(frame)
-    if (parts === undefined) this.#fault = 'not a message'
-    else if (channelOf(frame, parts.channelEnd) !== this.channel) this.#fault = 'a message for a different channel'
+    const parts = parseMessageOffsets(frame)
+    if (parts === undefined) this.#protocolError = 'not a message'
+    else if (readChannel(frame, parts.channelEnd) !== this.channel)
+      this.#protocolError = 'a message for a different channel'
     else this.#messages.push(frame)
   }
 
   #join(frame: Uint8Array): void {
-    const hello = decodeNote(kinds.hello, frame)
+    const hello = decodeHandshake(frameKinds.hello, frame)
     if (hello === undefined || hello['protocol'] !== protocol || hello['channel'] !== this.channel) {
-      this.#fault = 'no hello for this protocol and channel'
+      this.#protocolError = 'no hello for this protocol and channel'
       return
     }
     this.#hasJoined = true
     this.#pid = typeof hello['pid'] === 'number' ? hello['pid'] : 0
-    if (hello['readsTally'] === true) this.#tally = new Tally(this.#socketdir, this.uuid)
+    if (hello['readsTally'] === true) this.#countFile = new MessageCountFile(this.#socketdir, this.uuid)
     clearTimeout(this.#timer)
-    this.#timer = setTimeout(() => this.#stall(), stallMs)
-    this.#send(encodeNote(kinds.welcome, { protocol, uuid: this.uuid }))
+    this.#timer = setTimeout(() => this.#markStalled(), stallTimeoutMs)
+    this.#send(encodeHandshake(frameKinds.welcome, { protocol, uuid: this.uuid }))
     this.#handlers.joined(this)
   }
 
@@ -271,15 +281,15 @@ export class AgentConnection implements BatchTarget {
     if (this.#pendingWrites.length === 1) this.#timer.refresh()
     this.#socket.cork()
     for (const buffer of buffers.slice(0, -1)) this.#socket.write(buffer)
-    this.#socket.write(buffers.at(-1) ?? '', () => this.#written())
+    this.#socket.write(buffers.at(-1) ?? '', () => this.#handleWritten())
     this.#socket.uncork()
   }
 
-  #written(): void {
+  #handleWritten(): void {
     const written = this.#pendingWrites.shift()
     if (written === undefined) return
     this.#backlogBytes -= written.bytes
-    this.#owed -= written.messages
+    this.#unflushedMessages -= written.messages
     written.release?.()
     if (this.#pendingWrites.length > 0) return void this.#timer.refresh()
     this.#isStalled = false
@@ -290,11 +300,11 @@ export class AgentConnection implements BatchTarget {
     const misses = this.#unreportedMisses
     if (misses === 0 || !this.#socket.writable) return
     this.#unreportedMisses = 0
-    this.#send(encodeCount(kinds.missed, misses), misses)
+    this.#send(encodeCount(frameKinds.missed, misses), misses)
   }
 
   /** Releases all pending batches, so that their senders no longer wait for this agent. */
-  #stall(): void {
+  #markStalled(): void {
     if (this.#pendingWrites.length === 0 || this.#socket.destroyed) return
     this.#isStalled = true
     log('%s of %s is stalled', this.uuid, this.channel)
@@ -309,9 +319,9 @@ export class AgentConnection implements BatchTarget {
     }
   }
 
-  #closed(): void {
+  #handleClose(): void {
     clearTimeout(this.#timer)
-    this.#tally?.close({ isNeeded: false })
+    this.#countFile?.close({ isNeeded: false })
     this.#releaseAll()
     this.#handlers.left(this)
   }

@@ -1,4 +1,4 @@
-import { refuse } from '../../common/arguments.js'
+import { invalidArgument } from '../../common/arguments.js'
 import { dropOldest } from '../../common/pure/bounded.js'
 import type { NCPacket } from '../packet.js'
 import { eventMatcher, type Matcher } from '../pattern.js'
@@ -6,7 +6,7 @@ import { eventMatcher, type Matcher } from '../pattern.js'
 /** Receives each packet whose event matches the pattern. */
 export type NCListener = (packet: NCPacket) => unknown
 
-interface Entry {
+interface ListenerEntry {
   readonly pattern: string | RegExp
   readonly listener: NCListener
   readonly matches: Matcher
@@ -14,69 +14,71 @@ interface Entry {
 }
 
 /** Most event names in the cache of matching listeners. */
-const cachedMax = 1_024
+const maxCachedEvents = 1_024
 
 /** Listeners by pattern, called in the order of their registration. */
-export class Listeners {
-  #entries: readonly Entry[] = []
-  readonly #byEvent = new Map<string, readonly Entry[]>()
+export class PatternListeners {
+  #entries: readonly ListenerEntry[] = []
+  readonly #byEvent = new Map<string, readonly ListenerEntry[]>()
 
   /** @throws TelepathineError `ERR_KEY` for an invalid pattern, `ERR_OPTION` for an invalid listener */
   add(pattern: string | RegExp, listener: NCListener, { once = false } = {}): void {
     const matches = eventMatcher(pattern)
     if (typeof listener !== 'function') {
-      throw refuse('listener', listener, 'a function')
+      throw invalidArgument('listener', listener, 'a function')
     }
-    this.#change([...this.#entries, { pattern, listener, matches, once }])
+    this.#setEntries([...this.#entries, { pattern, listener, matches, once }])
   }
 
   /** Removes the last listener that was added with this pattern. */
   remove(pattern: string | RegExp, listener: NCListener): void {
-    const found = this.#entries.findLast((entry) => entry.listener === listener && isSame(entry.pattern, pattern))
-    if (found !== undefined) this.#drop(found)
+    const found = this.#entries.findLast(
+      (entry) => entry.listener === listener && isSamePattern(entry.pattern, pattern),
+    )
+    if (found !== undefined) this.#removeEntry(found)
   }
 
   /** Whether an event has any listeners. */
   has(event: string): boolean {
-    return this.#of(event).length > 0
+    return this.#matching(event).length > 0
   }
 
   /** Calls the listeners of a packet. Exceptions and rejected promises go to `failed`. */
-  call(packet: NCPacket, failed: (error: unknown) => void): void {
-    for (const entry of this.#of(packet.event)) {
+  call(packet: NCPacket, onError: (error: unknown) => void): void {
+    for (const entry of this.#matching(packet.event)) {
       if (entry.once) {
         if (!this.#entries.includes(entry)) continue
-        this.#drop(entry)
+        this.#removeEntry(entry)
       }
       try {
         const result = entry.listener(packet)
-        if (result instanceof Promise) result.catch(failed)
+        if (result instanceof Promise) result.catch(onError)
       } catch (error) {
-        failed(error)
+        onError(error)
       }
     }
   }
 
-  #of(event: string): readonly Entry[] {
+  #matching(event: string): readonly ListenerEntry[] {
     let entries = this.#byEvent.get(event)
     if (entries === undefined) {
       entries = this.#entries.filter((entry) => entry.matches(event))
       this.#byEvent.set(event, entries)
-      dropOldest(this.#byEvent, cachedMax)
+      dropOldest(this.#byEvent, maxCachedEvents)
     }
     return entries
   }
 
-  #drop(entry: Entry): void {
-    this.#change(this.#entries.filter((other) => other !== entry))
+  #removeEntry(entry: ListenerEntry): void {
+    this.#setEntries(this.#entries.filter((other) => other !== entry))
   }
 
-  #change(entries: readonly Entry[]): void {
+  #setEntries(entries: readonly ListenerEntry[]): void {
     this.#entries = entries
     this.#byEvent.clear()
   }
 }
 
-function isSame(one: string | RegExp, other: string | RegExp): boolean {
+function isSamePattern(one: string | RegExp, other: string | RegExp): boolean {
   return typeof one === typeof other && String(one) === String(other)
 }

@@ -5,29 +5,29 @@ import { SendBuffer } from '../../common/send-buffer.js'
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { TelepathineError } from '../../common/errors.js'
 import { reportToAll } from '../../common/warnings.js'
-import { SocketFolder } from '../folder.js'
+import { SocketDirectory } from '../folder.js'
 import { socketPath } from '../names.js'
 import { ServerConnection } from '../server/server-connection.js'
-import { Tally } from '../server/tally.js'
+import { MessageCountFile } from '../server/tally.js'
 
 const log = createDebug('telepathine:netcluster')
 
 /** Pause before the next attempt to connect. Doubles with each failure, up to the maximum. */
-const retryMsMin = 20
-const retryMsMax = 250
+const minRetryDelayMs = 20
+const maxRetryDelayMs = 250
 /**
  * How long messages wait after a reconnection. The other agents reconnect within their longest pause, and would miss
  * messages that are sent earlier.
  */
-const regroupMs = 2 * retryMsMax
+const reconnectHoldMs = 2 * maxRetryDelayMs
 /** A server that is away for longer is not just restarting. */
-const absentMs = 3_000
+const reportDownAfterMs = 3_000
 /** Most unacknowledged bytes. They are in doubt if the server dies. */
 const windowBytes = 1024 * 1024
 /** Backlog from which the sender should pause, in bytes. */
 const highWaterBytes = 1024 * 1024
 /** How long `close` waits for acknowledgements. */
-const closeMs = 2_000
+const closeTimeoutMs = 2_000
 
 /** Handles the events of a {@link PersistentConnection}. */
 export interface PersistentConnectionHandlers {
@@ -51,36 +51,36 @@ export class PersistentConnection {
   readonly #socketdir: string | undefined
   readonly #handlers: PersistentConnectionHandlers
   readonly #buffer: SendBuffer
-  readonly #bufferBytesMax: number
+  readonly #maxBufferBytes: number
   /** Ends the attempts to connect. */
-  readonly #ending = new AbortController()
+  readonly #connectController = new AbortController()
   #connection: ServerConnection | undefined
   #hasConnected = false
   /** Whether `close` was called. Waiting messages are still sent, but none is received. */
   #isClosing = false
   /** Whether `connected` was reported for the present connection. */
-  #isAnnounced = false
+  #isConnectReported = false
   /** Whether the server has announced its stop on the present connection. */
   #isServerClosing = false
   /** Messages of the present connection that arrived or were reported as missed. */
-  #counted = 0
+  #accountedMessages = 0
   /** Whether `send` has returned false, and no `drained` has followed. */
-  #owesDrain = false
+  #needsDrain = false
   #isFlushScheduled = false
   /** Whether messages wait for the other agents to reconnect. */
-  #isRegrouping = false
-  #regroupTimer: NodeJS.Timeout | undefined
+  #isHoldingSends = false
+  #holdTimer: NodeJS.Timeout | undefined
 
   constructor(
     channel: string,
     socketdir: string | undefined,
-    bufferBytesMax: number,
+    maxBufferBytes: number,
     handlers: PersistentConnectionHandlers,
   ) {
     this.channel = channel
     this.#socketdir = socketdir
-    this.#buffer = new SendBuffer({ bytesMax: bufferBytesMax })
-    this.#bufferBytesMax = bufferBytesMax
+    this.#buffer = new SendBuffer({ maxBytes: maxBufferBytes })
+    this.#maxBufferBytes = maxBufferBytes
     this.#handlers = handlers
   }
 
@@ -91,29 +91,29 @@ export class PersistentConnection {
 
   /** Connects; see {@link ServerConnection.open} for errors. */
   async open(): Promise<void> {
-    await new SocketFolder(this.#socketdir).verify()
+    await new SocketDirectory(this.#socketdir).verify()
     const path = socketPath(this.#socketdir, this.channel)
-    this.#counted = 0
+    this.#accountedMessages = 0
     this.#isServerClosing = false
     this.#connection = await ServerConnection.open(
       path,
       this.channel,
       {
         message: (frame) => {
-          this.#counted++
+          this.#accountedMessages++
           if (!this.#isClosing) this.#handlers.message(frame)
         },
-        acknowledged: (messages) => this.#acknowledged(messages),
-        missed: (messages) => this.#missed(messages),
+        acknowledged: (messages) => this.#handleAcknowledged(messages),
+        missed: (messages) => this.#handleMissed(messages),
         closing: () => (this.#isServerClosing = true),
-        closed: () => this.#closed(),
+        closed: () => this.#handleClose(),
       },
-      this.#ending.signal,
+      this.#connectController.signal,
     )
-    if (this.#ending.signal.aborted) return this.#connection.destroy()
+    if (this.#connectController.signal.aborted) return this.#connection.destroy()
     this.#hasConnected = true
-    this.#isAnnounced = !this.#isClosing
-    if (this.#isAnnounced) this.#handlers.connected(this.#connection.uuid)
+    this.#isConnectReported = !this.#isClosing
+    if (this.#isConnectReported) this.#handlers.connected(this.#connection.uuid)
     this.#flush()
   }
 
@@ -124,7 +124,7 @@ export class PersistentConnection {
   send(frame: BorrowedBytes): boolean {
     if (!this.#buffer.add(frame)) {
       const waiting = `${this.#buffer.size} messages (${this.#buffer.bytes} bytes) are waiting for the server`
-      throw new TelepathineError('ERR_OVERLOAD', `${waiting}, and the limit is ${this.#bufferBytesMax} bytes`)
+      throw new TelepathineError('ERR_OVERLOAD', `${waiting}, and the limit is ${this.#maxBufferBytes} bytes`)
     }
     if (!this.#isFlushScheduled) {
       this.#isFlushScheduled = true
@@ -133,7 +133,7 @@ export class PersistentConnection {
         this.#flush()
       })
     }
-    this.#owesDrain ||= !this.#hasRoom
+    this.#needsDrain ||= !this.#hasRoom
     return this.#hasRoom
   }
 
@@ -143,53 +143,53 @@ export class PersistentConnection {
    */
   async close(): Promise<void> {
     this.#isClosing = true
-    if (this.#hasConnected && !this.#buffer.isEmpty) await this.#buffer.flushed(systemClock, closeMs)
-    this.#ending.abort()
-    clearTimeout(this.#regroupTimer)
+    if (this.#hasConnected && !this.#buffer.isEmpty) await this.#buffer.flushed(systemClock, closeTimeoutMs)
+    this.#connectController.abort()
+    clearTimeout(this.#holdTimer)
     this.#connection?.destroy()
     this.#reportUndelivered(this.#buffer.takeAll())
   }
 
   get #hasRoom(): boolean {
-    return this.#buffer.bytes <= Math.min(highWaterBytes, this.#bufferBytesMax / 2)
+    return this.#buffer.bytes <= Math.min(highWaterBytes, this.#maxBufferBytes / 2)
   }
 
   #flush(): void {
     const connection = this.#connection
-    if (connection === undefined || connection.busy || this.#isRegrouping) return
+    if (connection === undefined || connection.busy || this.#isHoldingSends) return
     const frames = this.#buffer.nextBatch(windowBytes, windowBytes)
     if (frames.length > 0) connection.write(frames, () => this.#flush())
   }
 
-  #acknowledged(messages: number): void {
+  #handleAcknowledged(messages: number): void {
     this.#buffer.acknowledge(messages)
     this.#flush()
-    this.#reportRoom()
+    this.#emitDrainIfNeeded()
   }
 
-  #missed(messages: number): void {
-    this.#counted += messages
+  #handleMissed(messages: number): void {
+    this.#accountedMessages += messages
     if (messages > 0 && !this.#isClosing) this.#handlers.missed(messages)
   }
 
-  #closed(): void {
-    const due = new Tally(this.#socketdir, this.#connection?.uuid ?? '').take()
+  #handleClose(): void {
+    const expectedTotal = new MessageCountFile(this.#socketdir, this.#connection?.uuid ?? '').readAndDelete()
     this.#connection = undefined
-    this.#isRegrouping = true
-    clearTimeout(this.#regroupTimer)
+    this.#isHoldingSends = true
+    clearTimeout(this.#holdTimer)
     if (this.#isServerClosing) this.#buffer.rewind()
-    const inDoubt = this.#buffer.takeSent()
-    this.#missed(Math.max(0, due - this.#counted))
-    if (this.#isAnnounced) this.#handlers.disconnected()
-    this.#isAnnounced = false
-    this.#reportUndelivered(inDoubt)
-    this.#reportRoom()
+    const unacknowledged = this.#buffer.takeSent()
+    this.#handleMissed(Math.max(0, expectedTotal - this.#accountedMessages))
+    if (this.#isConnectReported) this.#handlers.disconnected()
+    this.#isConnectReported = false
+    this.#reportUndelivered(unacknowledged)
+    this.#emitDrainIfNeeded()
     void this.#reconnect()
   }
 
-  #reportRoom(): void {
-    if (!this.#owesDrain || !this.#hasRoom || this.#ending.signal.aborted) return
-    this.#owesDrain = false
+  #emitDrainIfNeeded(): void {
+    if (!this.#needsDrain || !this.#hasRoom || this.#connectController.signal.aborted) return
+    this.#needsDrain = false
     this.#handlers.drained()
   }
 
@@ -199,17 +199,17 @@ export class PersistentConnection {
   }
 
   async #reconnect(): Promise<void> {
-    const { signal } = this.#ending
-    let reportAt = systemClock.now() + absentMs
-    for (let pauseMs = retryMsMin; !signal.aborted; pauseMs = Math.min(retryMsMax, 2 * pauseMs)) {
-      await sleep(pauseMs * (0.75 + Math.random() / 4), undefined, { signal }).catch(() => undefined)
+    const { signal } = this.#connectController
+    let reportAt = systemClock.now() + reportDownAfterMs
+    for (let delayMs = minRetryDelayMs; !signal.aborted; delayMs = Math.min(maxRetryDelayMs, 2 * delayMs)) {
+      await sleep(delayMs * (0.75 + Math.random() / 4), undefined, { signal }).catch(() => undefined)
       if (signal.aborted) return
       try {
         await this.open()
-        this.#regroupTimer = setTimeout(() => {
-          this.#isRegrouping = false
+        this.#holdTimer = setTimeout(() => {
+          this.#isHoldingSends = false
           this.#flush()
-        }, regroupMs).unref()
+        }, reconnectHoldMs).unref()
         return
       } catch (error) {
         log('%s', error)

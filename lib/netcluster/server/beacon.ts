@@ -11,7 +11,7 @@ export interface Beacon {
 }
 
 /** Larger datagrams are ignored. */
-const beaconBytesMax = 1_024
+const maxBeaconBytes = 1_024
 const plainMagic = Buffer.from('NCB0')
 const encryptedMagic = Buffer.from('NCB1')
 const nonceBytes = 12
@@ -37,24 +37,24 @@ export class BeaconCodec {
   }
 
   encode(beacon: Beacon): Buffer {
-    const text = Buffer.from(JSON.stringify(beacon))
+    const json = Buffer.from(JSON.stringify(beacon))
     const [key] = this.#keys
-    if (key === undefined) return Buffer.concat([plainMagic, text])
+    if (key === undefined) return Buffer.concat([plainMagic, json])
     const nonce = randomBytes(nonceBytes)
     const cipher = createCipheriv('aes-256-gcm', key, nonce).setAAD(encryptedMagic)
-    return Buffer.concat([encryptedMagic, nonce, cipher.update(text), cipher.final(), cipher.getAuthTag()])
+    return Buffer.concat([encryptedMagic, nonce, cipher.update(json), cipher.final(), cipher.getAuthTag()])
   }
 
   /** Returns undefined for bytes that are no beacon, or not encrypted with one of the keys. */
   decode(bytes: Uint8Array): Beacon | undefined {
-    if (bytes.length > beaconBytesMax) return undefined
+    if (bytes.length > maxBeaconBytes) return undefined
     const magic = this.#keys.length === 0 ? plainMagic : encryptedMagic
     if (!magic.equals(bytes.subarray(0, magic.length))) return undefined
     const body = bytes.subarray(magic.length)
-    if (this.#keys.length === 0) return parse(body)
+    if (this.#keys.length === 0) return parseBeacon(body)
     for (const key of this.#keys) {
-      const text = decrypt(key, body)
-      if (text !== undefined) return parse(text)
+      const json = decrypt(key, body)
+      if (json !== undefined) return parseBeacon(json)
     }
     return undefined
   }
@@ -71,9 +71,9 @@ function decrypt(key: Buffer, body: Uint8Array): Uint8Array | undefined {
   }
 }
 
-function parse(text: Uint8Array): Beacon | undefined {
+function parseBeacon(json: Uint8Array): Beacon | undefined {
   try {
-    const { cluster, port, session } = JSON.parse(Buffer.from(text).toString()) as Record<string, unknown>
+    const { cluster, port, session } = JSON.parse(Buffer.from(json).toString()) as Record<string, unknown>
     const isPort = Number.isInteger(port) && Number(port) >= 1 && Number(port) <= 65_535
     if (typeof cluster !== 'string' || !isPort || typeof session !== 'string') return undefined
     return { cluster, port: Number(port), session }

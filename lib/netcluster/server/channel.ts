@@ -1,17 +1,17 @@
 import { createServer, type Server } from 'node:net'
 import { createDebug } from '../../common/debug.js'
 import { AgentConnection, type AgentConnectionHandlers } from '../agent/agent-connection.js'
-import { listenAt } from '../folder.js'
+import { listenOnSocket } from '../folder.js'
 import type { MessageBatch } from './message-batch.js'
 import { socketPath } from '../names.js'
-import { lost } from './losses.js'
+import { reportLostMessages } from './losses.js'
 
 const log = createDebug('telepathine:netcluster')
 
 /** Most agents on one channel. */
-const agentsMax = 4_096
+const maxAgents = 4_096
 /** How long `close` waits for the agents to read their messages. */
-const closeMs = 5_000
+const closeTimeoutMs = 5_000
 
 /** Handles the events of a {@link Channel}. */
 export interface ChannelHandlers extends Pick<AgentConnectionHandlers, 'received'> {
@@ -47,7 +47,7 @@ export class Channel {
       if (this.#isActive) connection.resume()
     })
     this.#server.on('error', (error) => log('%s: %s', name, error.message))
-    this.#server.maxConnections = agentsMax
+    this.#server.maxConnections = maxAgents
   }
 
   /** Starts to read from the agents. */
@@ -62,7 +62,7 @@ export class Channel {
    */
   static async open(name: string, socketdir: string | undefined, handlers: ChannelHandlers): Promise<Channel> {
     const channel = new Channel(name, socketdir, handlers)
-    await listenAt(channel.#server, socketPath(socketdir, name))
+    await listenOnSocket(channel.#server, socketPath(socketdir, name))
     return channel
   }
 
@@ -75,22 +75,22 @@ export class Channel {
   async close(): Promise<void> {
     const closed = new Promise<void>((done) => this.#server.close(() => done()))
     for (const connection of this.#connections) connection.end()
-    const overdue = setTimeout(() => this.#giveUp(), closeMs)
+    const overdue = setTimeout(() => this.#forceClose(), closeTimeoutMs)
     await Promise.all([closed, ...[...this.#connections].map((connection) => connection.closed)])
     clearTimeout(overdue)
   }
 
-  #giveUp(): void {
+  #forceClose(): void {
     for (const connection of this.#connections) {
       const {
-        owed,
+        unflushedMessages,
         info: { pid },
       } = connection
       connection.destroy()
-      if (owed === 0) continue
+      if (unflushedMessages === 0) continue
       const agent = `the agent of process ${pid} on channel ${this.name}`
-      const message = `up to ${owed} messages were lost: ${agent} did not read them within ${closeMs} ms of shutdown`
-      this.#failed(lost('ERR_TIMEOUT', owed, message))
+      const message = `up to ${unflushedMessages} messages were lost: ${agent} did not read them within ${closeTimeoutMs} ms of shutdown`
+      this.#failed(reportLostMessages('ERR_TIMEOUT', unflushedMessages, message))
     }
   }
 }

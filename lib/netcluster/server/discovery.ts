@@ -7,12 +7,12 @@ import { type Beacon, BeaconCodec } from './beacon.js'
 const log = createDebug('telepathine:netcluster')
 
 /** Pause after the first beacon. Doubles with each further one, up to the maximum. */
-const beaconMsMin = 500
-const beaconMsMax = 30_000
+const minBeaconIntervalMs = 500
+const maxBeaconIntervalMs = 30_000
 /** Delay of the answer to a new server. */
-const answerMs = 100
+const responseDelayMs = 100
 /** Most servers found by multicast. Bounds the connections that an attacker in the group can cause. */
-const foundMax = 256
+const maxDiscoveredServers = 256
 
 export interface DiscoveryOptions {
   /** Multicast group and its port. */
@@ -34,17 +34,17 @@ export interface DiscoveryOptions {
  * Finds the other servers of a network by UDP multicast. Each server announces its address: rarely after a while, and
  * at once when a new server appears. The servers then communicate over connections of their own.
  */
-export class Discovery {
+export class MulticastDiscovery {
   readonly #options: DiscoveryOptions
   readonly #codec: BeaconCodec
   readonly #socket: Socket
   /** Known sessions. Bounded by {@link foundMax}; the oldest are forgotten. */
   readonly #sessions = new Set<string>()
   /** Addresses found. Bounded by {@link foundMax}. Servers beyond it can still connect to us. */
-  readonly #found = new Set<string>()
-  #pauseMs = beaconMsMin
+  readonly #addresses = new Set<string>()
+  #intervalMs = minBeaconIntervalMs
   /** Unix time of the next beacon, in ms. */
-  #due = 0
+  #nextBeaconAt = 0
   #timer: NodeJS.Timeout | undefined
 
   private constructor(options: DiscoveryOptions) {
@@ -55,8 +55,8 @@ export class Discovery {
   }
 
   /** Joins the multicast group. Rejects with the system's error if there is no multicast. */
-  static async open(options: DiscoveryOptions): Promise<Discovery> {
-    const discovery = new Discovery(options)
+  static async open(options: DiscoveryOptions): Promise<MulticastDiscovery> {
+    const discovery = new MulticastDiscovery(options)
     const socket = discovery.#socket
     try {
       await new Promise<void>((bound, failed) => {
@@ -92,13 +92,13 @@ export class Discovery {
   #announce(): void {
     const { port, group, beacon } = this.#options
     this.#socket.send(this.#codec.encode(beacon), port, group, (error) => error && log('multicast: %s', error.message))
-    this.#announceIn(this.#pauseMs)
-    this.#pauseMs = Math.min(beaconMsMax, 2 * this.#pauseMs)
+    this.#announceIn(this.#intervalMs)
+    this.#intervalMs = Math.min(maxBeaconIntervalMs, 2 * this.#intervalMs)
   }
 
   #announceIn(ms: number): void {
     clearTimeout(this.#timer)
-    this.#due = Date.now() + ms
+    this.#nextBeaconAt = Date.now() + ms
     this.#timer = setTimeout(() => this.#announce(), ms)
     this.#timer.unref()
   }
@@ -109,14 +109,14 @@ export class Discovery {
     if (beacon === undefined || beacon.cluster !== own.cluster || beacon.session === own.session) return
     if (this.#sessions.has(beacon.session)) return
     this.#sessions.add(beacon.session)
-    dropOldest(this.#sessions, foundMax)
+    dropOldest(this.#sessions, maxDiscoveredServers)
     const address = formatAddress(from.address, beacon.port)
-    if (!this.#found.has(address) && this.#found.size < foundMax) {
-      this.#found.add(address)
+    if (!this.#addresses.has(address) && this.#addresses.size < maxDiscoveredServers) {
+      this.#addresses.add(address)
       this.#options.found(address)
     }
     // Answer a new server soon, but send at most one beacon per `answerMs`.
-    this.#pauseMs = beaconMsMin
-    if (this.#due > Date.now() + answerMs) this.#announceIn(answerMs)
+    this.#intervalMs = minBeaconIntervalMs
+    if (this.#nextBeaconAt > Date.now() + responseDelayMs) this.#announceIn(responseDelayMs)
   }
 }

@@ -2,8 +2,21 @@ import { TelepathineError } from '../../common/errors.js'
 import { reportToAll } from '../../common/warnings.js'
 
 /** Reports lost messages, and returns the error for the server's event `error`. */
-export function lost(code: 'ERR_TIMEOUT' | 'ERR_OVERLOAD', count: number, message: string, cause?: unknown): Error {
+export function reportLostMessages(
+  code: 'ERR_TIMEOUT' | 'ERR_OVERLOAD',
+  count: number,
+  message: string,
+  cause?: unknown,
+): Error {
   const remedy = 'send less, or look for a slow agent or server'
-  reportToAll({ code, subject: 'netcluster server', cause: message, remedy, lost: 'messages', count, isHeard: true })
+  reportToAll({
+    code,
+    subject: 'netcluster server',
+    cause: message,
+    remedy,
+    reportLostMessages: 'messages',
+    count,
+    isHandled: true,
+  })
   return new TelepathineError(code, message, cause === undefined ? undefined : { cause })
 }

@@ -1,4 +1,4 @@
-import { bulkBit, type FrameChunk, chunkBytesMax, encodeChunks, moreBit } from '../../net/tcp/frame.js'
+import { bulkBit, type FrameChunk, maxChunkBytes, encodeChunks, moreBit } from '../../net/tcp/frame.js'
 
 /** A receiver of messages: the connection of an agent, or the network. */
 export interface BatchTarget {
@@ -16,14 +16,14 @@ export class MessageBatch {
   readonly bytes: number
   /** Number of messages. */
   readonly messages: number
-  readonly #delivered: () => void
+  readonly #onDelivered: () => void
   #references = 1
 
-  constructor(frames: readonly Uint8Array[], delivered: () => void) {
+  constructor(frames: readonly Uint8Array[], onDelivered: () => void) {
     this.buffers = encodeFrames(frames)
     this.bytes = this.buffers.reduce((sum, buffer) => sum + buffer.length, 0)
     this.messages = frames.length
-    this.#delivered = delivered
+    this.#onDelivered = onDelivered
   }
 
   /** Adds a reference. */
@@ -34,20 +34,20 @@ export class MessageBatch {
 
   /** Removes a reference. The creator has the first one, and releases it after passing the batch to all receivers. */
   release(): void {
-    if (--this.#references === 0) this.#delivered()
+    if (--this.#references === 0) this.#onDelivered()
   }
 }
 
 /** Encodes frames for the wire. */
 export function encodeFrames(frames: readonly Uint8Array[]): Uint8Array[] {
-  return encodeChunks(frames.flatMap(cut))
+  return encodeChunks(frames.flatMap(splitIntoChunks))
 }
 
-function cut(frame: Uint8Array): FrameChunk | FrameChunk[] {
-  if (frame.length <= chunkBytesMax) return { header: frame.length, parts: [frame] }
+function splitIntoChunks(frame: Uint8Array): FrameChunk | FrameChunk[] {
+  if (frame.length <= maxChunkBytes) return { header: frame.length, parts: [frame] }
   const chunks: FrameChunk[] = []
-  for (let at = 0; at < frame.length; at += chunkBytesMax) {
-    const part = frame.subarray(at, at + chunkBytesMax)
+  for (let at = 0; at < frame.length; at += maxChunkBytes) {
+    const part = frame.subarray(at, at + maxChunkBytes)
     const more = at + part.length < frame.length ? moreBit : 0
     chunks.push({ header: bulkBit + more + part.length, parts: [part] })
   }

@@ -1,6 +1,6 @@
 import { randomUUID } from 'node:crypto'
-import { aliveTimers } from '../../common/async/timers.js'
-import { within } from '../../common/async/wait.js'
+import { refSystemTimers } from '../../common/async/timers.js'
+import { raceTimeout } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
 import { dropOldest } from '../../common/pure/bounded.js'
 import { warnOnce } from '../../common/warnings.js'
@@ -8,34 +8,34 @@ import { formatAddress, parseAddress } from '../../net/address/address.js'
 import { interfaceAddresses } from '../../net/address/local-addresses.js'
 import { FrameDecoder } from '../../net/tcp/frame.js'
 import { Telepathine } from '../../index.js'
-import { portOf } from '../../peer/port.js'
+import { getPeerPort } from '../../peer/port.js'
 import type { ServerSettings } from '../config.js'
-import { Discovery } from './discovery.js'
+import { MulticastDiscovery } from './discovery.js'
 import type { BatchTarget, MessageBatch } from './message-batch.js'
-import { frameBytesMax, messageParts } from '../packet.js'
-import { isSession, RemoteServer, type Session } from './remote-server.js'
-import { lost } from './losses.js'
+import { maxFrameBytes, parseMessageOffsets } from '../packet.js'
+import { isServerSession, RemoteServer, type ServerSession } from './remote-server.js'
+import { reportLostMessages } from './losses.js'
 
 const log = createDebug('telepathine:netcluster')
 
 /** The keys and the events that servers use in the cluster. */
 const sessionKey = 'netcluster:session'
 /** The number of messages so far, with the id of the own session. */
-const sentKey = 'netcluster:sent'
+const sentCountKey = 'netcluster:sent'
 /** With the name of a server appended: the number of messages before its welcome, with the id of its session. */
-const welcomeKey = 'netcluster:welcomed:'
+const welcomeKeyPrefix = 'netcluster:welcomed:'
 const welcomeEvent = 'netcluster:welcome'
 const batchEvent = 'netcluster:batch'
 /** Lifetime of an event. Lost events are repaired during this time. */
-const eventMs = 20_000
+const eventTtlMs = 20_000
 /** How long the start waits for a welcome from another server. */
-const welcomeMs = 2_000
+const welcomeTimeoutMs = 2_000
 /** Time after a batch at which the count is published, and after which a refused write is repeated. */
-const publishMs = 100
+const publishDelayMs = 100
 /** Most forgotten servers whose counts are kept, in case they were only cut off. */
-const forgottenMax = 1_024
+const maxForgottenServers = 1_024
 /** Largest batch: the largest message and others that arrived with it. */
-const batchBytesMax = frameBytesMax + 1024 * 1024
+const maxBatchBytes = maxFrameBytes + 1024 * 1024
 
 /** Handles the events of a {@link ServerNetwork}. */
 export interface NetworkHandlers {
@@ -46,7 +46,7 @@ export interface NetworkHandlers {
 }
 
 /** The value of a key with a number of messages. */
-type Count = readonly [session: string, messages: number]
+type MessageCount = readonly [session: string, messages: number]
 
 /**
  * Connects a server with those of other machines. Each server is a peer of a cluster, and sends a batch of messages as
@@ -62,22 +62,22 @@ type Count = readonly [session: string, messages: number]
 export class ServerNetwork implements BatchTarget {
   readonly #settings: ServerSettings
   readonly #handlers: NetworkHandlers
-  readonly #session: Session = { id: randomUUID(), since: Date.now(), counts: true }
+  readonly #session: ServerSession = { id: randomUUID(), since: Date.now(), counts: true }
   readonly #peer: Telepathine
-  #discovery: Discovery | undefined
+  #discovery: MulticastDiscovery | undefined
   /** The other servers, by peer name. Bounded by the number of known peers. */
   readonly #servers = new Map<string, RemoteServer>()
-  /** Servers whose peers were forgotten, by the id of their session. Bounded by {@link forgottenMax}. */
+  /** Servers whose peers were forgotten, by the id of their session. Bounded by {@link maxForgottenMembers}. */
   readonly #forgotten = new Map<string, RemoteServer>()
   /** The welcomes that the peer has not accepted yet, by peer name. */
-  readonly #welcomes = new Map<string, Count>()
+  readonly #pendingWelcomes = new Map<string, MessageCount>()
   /** Batches that are sent, but retained until the peer's backlog is small. */
   readonly #retained: MessageBatch[] = []
   /** Messages that the peer refused, and that are not reported yet. */
-  #lost = 0
+  #unreportedLosses = 0
   #lossCause: unknown
   /** All messages for the network, also lost ones. */
-  #sent = 0
+  #sentCount = 0
   #publishTimer: NodeJS.Timeout | undefined
   #isClosed = false
   #onWelcome: () => void = () => undefined
@@ -85,27 +85,27 @@ export class ServerNetwork implements BatchTarget {
   private constructor(settings: ServerSettings, handlers: NetworkHandlers) {
     const { listen } = settings
     const { host, port } =
-      listen === undefined ? { host: firstAddress() ?? '127.0.0.1', port: 0 } : parseAddress(listen)
+      listen === undefined ? { host: firstExternalAddress() ?? '127.0.0.1', port: 0 } : parseAddress(listen)
     this.#settings = settings
     this.#handlers = handlers
     this.#peer = new Telepathine(port, settings.seeds, {
       address: host,
       cluster: settings.cluster,
-      maxValueBytes: batchBytesMax,
+      maxValueBytes: maxBatchBytes,
       ...(settings.network === undefined ? {} : { network: settings.network }),
     })
-    portOf(this.#peer).ownKeys('netcluster:')
+    getPeerPort(this.#peer).registerLayerPrefix('netcluster:')
     this.#peer.on('drain', () => this.#retained.splice(0).forEach((batch) => batch.release()))
     this.#peer.on('peer:forgotten', (name) => this.#forget(name))
     this.#peer.on('events:missed', (name, count) => {
       if (this.#servers.get(name)?.session.counts === true) return
       const message = `missed ${count} batches of one or more messages from the server ${name}`
-      handlers.failed(lost('ERR_OVERLOAD', count, message))
+      handlers.failed(reportLostMessages('ERR_OVERLOAD', count, message))
     })
     this.#peer.know(sessionKey, (name, session) => this.#welcome(name, session))
-    this.#peer.know(sentKey, (name, count) => this.#receiveCount(name, count))
-    this.#peer.know(`${welcomeKey}*`, (name, count) => {
-      if (isCount(count)) this.#receiveWelcome(name, ...count)
+    this.#peer.know(sentCountKey, (name, count) => this.#receiveCount(name, count))
+    this.#peer.know(`${welcomeKeyPrefix}*`, (name, count) => {
+      if (isMessageCount(count)) this.#receiveWelcome(name, ...count)
     })
     this.#peer.hear<string>(welcomeEvent, (id, name) => this.#receiveWelcome(name, id, undefined))
     this.#peer.hear<Uint8Array>(batchEvent, (batch, name) => this.#receiveBatch(name, batch))
@@ -133,13 +133,13 @@ export class ServerNetwork implements BatchTarget {
 
   deliver(batch: MessageBatch): void {
     this.#sendWelcomes()
-    this.#sent += batch.messages
+    this.#sentCount += batch.messages
     this.#publishLater()
     try {
-      const hasRoom = this.#peer.say(batchEvent, Buffer.concat(batch.buffers), eventMs)
+      const hasRoom = this.#peer.say(batchEvent, Buffer.concat(batch.buffers), eventTtlMs)
       if (!hasRoom) this.#retained.push(batch.retain())
     } catch (error) {
-      this.#lost += batch.messages
+      this.#unreportedLosses += batch.messages
       this.#lossCause = error
       // No timer follows, and a reload may still route messages here.
       if (this.#isClosed) this.#reportLost()
@@ -158,7 +158,7 @@ export class ServerNetwork implements BatchTarget {
     const { seeds, addr, port, cluster, network } = this.#settings
     await this.#peer.start().ready()
     this.#peer.on('error', (error) => this.#handlers.failed(error))
-    portOf(this.#peer).publishStart()
+    getPeerPort(this.#peer).publishStart()
     this.#peer.set(sessionKey, this.#session)
     const own = parseAddress(this.#peer.name)
     const beacon = { cluster, port: own.port, session: this.#session.id }
@@ -167,7 +167,7 @@ export class ServerNetwork implements BatchTarget {
       this.#peer.addPeer(address)
     }
     try {
-      this.#discovery = await Discovery.open({ group: addr, port, host: own.host, network, beacon, found })
+      this.#discovery = await MulticastDiscovery.open({ group: addr, port, host: own.host, network, beacon, found })
     } catch (error) {
       log('no multicast on %s: %s', own.host, error)
       if (seeds.length === 0) this.#handlers.failed(error as Error)
@@ -175,31 +175,31 @@ export class ServerNetwork implements BatchTarget {
   }
 
   /** Resolves when another server has welcomed this one, after 2 s at most. Without seeds it resolves at once. */
-  async welcomed(): Promise<void> {
-    const isAlone = this.#settings.seeds.every((seed) => canonical(seed) === this.#peer.name)
-    if (isAlone || [...this.#servers.values()].some((server) => server.isWelcoming)) return
-    await within(aliveTimers, welcomeMs, new Promise<void>((done) => (this.#onWelcome = done)))
+  async waitForWelcome(): Promise<void> {
+    const isAlone = this.#settings.seeds.every((seed) => normalizeAddress(seed) === this.#peer.name)
+    if (isAlone || [...this.#servers.values()].some((server) => server.hasWelcomed)) return
+    await raceTimeout(refSystemTimers, welcomeTimeoutMs, new Promise<void>((done) => (this.#onWelcome = done)))
   }
 
   /** Welcomes a new session of another server. */
   #welcome(name: string, session: unknown): void {
-    if (!isSession(session) || this.#servers.get(name)?.session.id === session.id) return
-    const port = portOf(this.#peer)
-    const isYounger = port.startOf(name) > port.startOf(this.#peer.name)
-    this.#servers.set(name, this.#forgotten.get(session.id) ?? new RemoteServer(session, isYounger))
+    if (!isServerSession(session) || this.#servers.get(name)?.session.id === session.id) return
+    const port = getPeerPort(this.#peer)
+    const startedLater = port.startOf(name) > port.startOf(this.#peer.name)
+    this.#servers.set(name, this.#forgotten.get(session.id) ?? new RemoteServer(session, startedLater))
     this.#forgotten.delete(session.id)
-    this.#welcomes.set(name, [session.id, this.#sent])
+    this.#pendingWelcomes.set(name, [session.id, this.#sentCount])
     this.#sendWelcomes()
   }
 
   #sendWelcomes(): void {
-    for (const [name, count] of this.#welcomes) {
+    for (const [name, count] of this.#pendingWelcomes) {
       const isSent = this.#tryToWrite(() => {
-        this.#peer.set(welcomeKey + keyPart(name), count)
-        this.#peer.say(welcomeEvent, count[0], eventMs)
+        this.#peer.set(welcomeKeyPrefix + escapeForKey(name), count)
+        this.#peer.say(welcomeEvent, count[0], eventTtlMs)
       })
       if (!isSent) return
-      this.#welcomes.delete(name)
+      this.#pendingWelcomes.delete(name)
     }
   }
 
@@ -207,21 +207,21 @@ export class ServerNetwork implements BatchTarget {
     const server = this.#servers.get(name)
     if (server === undefined) return
     this.#servers.delete(name)
-    this.#welcomes.delete(name)
+    this.#pendingWelcomes.delete(name)
     this.#forgotten.set(server.session.id, server)
-    dropOldest(this.#forgotten, forgottenMax)
-    this.#tryToWrite(() => this.#peer.delete(welcomeKey + keyPart(name)))
+    dropOldest(this.#forgotten, maxForgottenServers)
+    this.#tryToWrite(() => this.#peer.delete(welcomeKeyPrefix + escapeForKey(name)))
   }
 
   #publishLater(): void {
-    if (!this.#isClosed) this.#publishTimer ??= setTimeout(() => this.#publish(), publishMs)
+    if (!this.#isClosed) this.#publishTimer ??= setTimeout(() => this.#publish(), publishDelayMs)
   }
 
   #publish(): void {
     clearTimeout(this.#publishTimer)
     this.#publishTimer = undefined
     this.#sendWelcomes()
-    this.#tryToWrite(() => this.#peer.set(sentKey, [this.#session.id, this.#sent] satisfies Count))
+    this.#tryToWrite(() => this.#peer.set(sentCountKey, [this.#session.id, this.#sentCount] satisfies MessageCount))
     this.#reportLost()
   }
 
@@ -238,55 +238,57 @@ export class ServerNetwork implements BatchTarget {
   }
 
   #reportLost(): void {
-    if (this.#lost === 0) return
-    const count = this.#lost
+    if (this.#unreportedLosses === 0) return
+    const count = this.#unreportedLosses
     const message = `${count} messages were not sent to the network`
-    this.#lost = 0
-    this.#handlers.failed(lost('ERR_OVERLOAD', count, message, this.#lossCause))
+    this.#unreportedLosses = 0
+    this.#handlers.failed(reportLostMessages('ERR_OVERLOAD', count, message, this.#lossCause))
   }
 
   #receiveWelcome(name: string, id: string, sent: number | undefined): void {
     const server = this.#servers.get(name)
     if (id !== this.#session.id || server === undefined) return
-    server.welcomed(sent)
+    server.recordWelcome(sent)
     log('welcomed by %s', name)
     this.#onWelcome()
   }
 
   #receiveCount(name: string, count: unknown): void {
     const server = this.#servers.get(name)
-    const missed = isCount(count) && count[0] === server?.session.id ? server.missedOf(count[1]) : 0
+    const missed = isMessageCount(count) && count[0] === server?.session.id ? server.takeMissedCount(count[1]) : 0
     if (missed === 0) return
-    this.#handlers.failed(lost('ERR_OVERLOAD', missed, `missed ${missed} messages from the server ${name}`))
+    this.#handlers.failed(
+      reportLostMessages('ERR_OVERLOAD', missed, `missed ${missed} messages from the server ${name}`),
+    )
   }
 
   #receiveBatch(name: string, batch: Uint8Array): void {
     const server = this.#servers.get(name)
-    if (server?.isCurrent !== true || !(batch instanceof Uint8Array)) {
+    if (server?.sendsNewMessages !== true || !(batch instanceof Uint8Array)) {
       return log('ignored messages that %s sent before its welcome', name)
     }
     const messages: Uint8Array[] = []
-    const decoder = new FrameDecoder(frameBytesMax, (frame) => messages.push(frame))
-    const fault = decoder.push(batch)
-    if (fault !== undefined || decoder.pending || !messages.every(messageParts)) {
+    const decoder = new FrameDecoder(maxFrameBytes, (frame) => messages.push(frame))
+    const decodeError = decoder.push(batch)
+    if (decodeError !== undefined || decoder.pending || !messages.every(parseMessageOffsets)) {
       return log('ignored invalid messages from %s', name)
     }
-    server.received(messages.length)
+    server.recordReceived(messages.length)
     this.#handlers.received(messages)
   }
 }
 
-function isCount(value: unknown): value is Count {
+function isMessageCount(value: unknown): value is MessageCount {
   return Array.isArray(value) && typeof value[0] === 'string' && Number.isSafeInteger(value[1])
 }
 
 /** A peer's name without the delimiter of keys. */
-function keyPart(name: string): string {
+function escapeForKey(name: string): string {
   return encodeURIComponent(name)
 }
 
 /** The first IPv4 address of this machine in a network; undefined while it has none. */
-export function firstAddress(): string | undefined {
+export function firstExternalAddress(): string | undefined {
   const all = interfaceAddresses()
   if (all === undefined) {
     const cause = 'this process cannot list the network interfaces, so the server listens on 127.0.0.1'
@@ -295,7 +297,7 @@ export function firstAddress(): string | undefined {
   return all?.find(({ family, internal }) => family === 'IPv4' && !internal)?.address
 }
 
-function canonical(seed: string): string {
+function normalizeAddress(seed: string): string {
   const { host, port } = parseAddress(seed)
   return formatAddress(host, port)
 }

@@ -1,5 +1,5 @@
 /** A run of a server, from start to stop. */
-export interface Session {
+export interface ServerSession {
   readonly id: string
   /** Start in unix time, ms. Releases up to 1.2.0 compare it with their own. */
   readonly since: number
@@ -8,56 +8,56 @@ export interface Session {
 }
 
 /** Whether a value from the network is a session. */
-export function isSession(value: unknown): value is Session {
-  const { id, since } = Object(value) as Partial<Session>
+export function isServerSession(value: unknown): value is ServerSession {
+  const { id, since } = Object(value) as Partial<ServerSession>
   return typeof id === 'string' && Number.isFinite(since)
 }
 
 /** A session of another server, and the count of its messages that are meant for this server. */
 export class RemoteServer {
-  readonly session: Session
-  #isWelcoming = false
+  readonly session: ServerSession
+  #hasWelcomed = false
   /**
    * How many of the other server's messages predate its welcome, have arrived, or were reported as missed. Undefined
    * while unknown.
    */
-  #counted: number | undefined
-  readonly #isYounger: boolean
+  #accountedMessages: number | undefined
+  readonly #startedLater: boolean
 
   /** @param isYounger whether the other server started after this server */
-  constructor(session: Session, isYounger: boolean) {
+  constructor(session: ServerSession, startedLater: boolean) {
     this.session = session
-    this.#isYounger = isYounger
-    if (this.#isYounger) this.#counted = 0
+    this.#startedLater = startedLater
+    if (this.#startedLater) this.#accountedMessages = 0
   }
 
   /** Whether the other server has welcomed this server. */
-  get isWelcoming(): boolean {
-    return this.#isWelcoming
+  get hasWelcomed(): boolean {
+    return this.#hasWelcomed
   }
 
   /** Whether the other server's messages from now on were sent after this server started. */
-  get isCurrent(): boolean {
-    return this.#isYounger || this.#isWelcoming
+  get sendsNewMessages(): boolean {
+    return this.#startedLater || this.#hasWelcomed
   }
 
   /** Records the other server's welcome. `sent` is the number of its earlier messages, if it counts them. */
-  welcomed(sent: number | undefined): void {
-    this.#isWelcoming = true
-    this.#counted ??= sent
+  recordWelcome(sent: number | undefined): void {
+    this.#hasWelcomed = true
+    this.#accountedMessages ??= sent
   }
 
-  received(messages: number): void {
-    if (this.#counted !== undefined) this.#counted += messages
+  recordReceived(messages: number): void {
+    if (this.#accountedMessages !== undefined) this.#accountedMessages += messages
   }
 
   /**
    * Takes the total that the other server has sent. Returns the number of messages that are newly known to be missed.
    */
-  missedOf(sent: number): number {
-    if (this.#counted === undefined || sent <= this.#counted) return 0
-    const missed = sent - this.#counted
-    this.#counted = sent
+  takeMissedCount(sent: number): number {
+    if (this.#accountedMessages === undefined || sent <= this.#accountedMessages) return 0
+    const missed = sent - this.#accountedMessages
+    this.#accountedMessages = sent
     return missed
   }
 }

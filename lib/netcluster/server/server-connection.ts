@@ -6,10 +6,10 @@ import { redactError } from '../../common/secrets.js'
 import { FrameDecoder } from '../../net/tcp/frame.js'
 import { protocol } from '../agent/agent-connection.js'
 import { encodeFrames } from './message-batch.js'
-import { decodeCount, decodeNote, encodeNote, frameBytesMax, kinds } from '../packet.js'
+import { decodeCount, decodeHandshake, encodeHandshake, maxFrameBytes, frameKinds } from '../packet.js'
 
 /** Time for the server to answer. */
-const welcomeMs = 5_000
+const welcomeTimeoutMs = 5_000
 
 /** Handles the events of a {@link ServerConnection}. */
 export interface ServerConnectionHandlers {
@@ -33,15 +33,15 @@ type WriteCallback = (error?: Error | null) => void
  */
 class ReadToEndSocket extends Socket {
   override _write(chunk: unknown, encoding: BufferEncoding, done: WriteCallback): void {
-    super._write(chunk, encoding, (error) => done(unlessClosed(error)))
+    super._write(chunk, encoding, (error) => done(ignoreClosedError(error)))
   }
 
   override _writev(chunks: { chunk: unknown; encoding: BufferEncoding }[], done: WriteCallback): void {
-    super._writev?.(chunks, (error) => done(unlessClosed(error)))
+    super._writev?.(chunks, (error) => done(ignoreClosedError(error)))
   }
 }
 
-function unlessClosed(error: NodeJS.ErrnoException | null | undefined): Error | null | undefined {
+function ignoreClosedError(error: NodeJS.ErrnoException | null | undefined): Error | null | undefined {
   return error?.code === 'EPIPE' || error?.code === 'ECONNRESET' ? undefined : error
 }
 
@@ -80,37 +80,37 @@ export class ServerConnection {
         if (connection === undefined) failed(error)
       }
       const aborted = (): void => fail(new TelepathineError('ERR_STOPPED', `channel ${channel}: disconnected`))
-      const late = `channel ${channel}: the server at ${path} did not respond within ${welcomeMs} ms`
-      const timer = setTimeout(() => fail(new TelepathineError('ERR_TIMEOUT', late)), welcomeMs)
+      const timeoutMessage = `channel ${channel}: the server at ${path} did not respond within ${welcomeTimeoutMs} ms`
+      const timer = setTimeout(() => fail(new TelepathineError('ERR_TIMEOUT', timeoutMessage)), welcomeTimeoutMs)
       signal.addEventListener('abort', aborted)
       if (signal.aborted) aborted()
       const welcome = (frame: Uint8Array): void => {
-        const note = decodeNote(kinds.welcome, frame)
-        if (note?.['protocol'] !== protocol) {
-          return fail(refused(channel, `the process at ${path} is not a compatible netcluster server`))
+        const handshake = decodeHandshake(frameKinds.welcome, frame)
+        if (handshake?.['protocol'] !== protocol) {
+          return fail(deniedError(channel, `the process at ${path} is not a compatible netcluster server`))
         }
         clearTimeout(timer)
         signal.removeEventListener('abort', aborted)
-        connection = new ServerConnection(socket, String(note['uuid']))
+        connection = new ServerConnection(socket, String(handshake['uuid']))
         opened(connection)
       }
-      const decoder = new FrameDecoder(frameBytesMax, (frame) => {
+      const decoder = new FrameDecoder(maxFrameBytes, (frame) => {
         if (socket.destroyed) return
         if (connection === undefined) return welcome(frame)
-        if (frame[0] === kinds.message) handlers.message(frame)
-        else if (frame[0] === kinds.acknowledged) handlers.acknowledged(decodeCount(frame))
-        else if (frame[0] === kinds.missed) handlers.missed(decodeCount(frame))
-        else if (frame[0] === kinds.closing) handlers.closing()
+        if (frame[0] === frameKinds.message) handlers.message(frame)
+        else if (frame[0] === frameKinds.acknowledged) handlers.acknowledged(decodeCount(frame))
+        else if (frame[0] === frameKinds.missed) handlers.missed(decodeCount(frame))
+        else if (frame[0] === frameKinds.closing) handlers.closing()
       })
-      const hello = encodeNote(kinds.hello, { protocol, channel, pid: process.pid, readsTally: true })
+      const hello = encodeHandshake(frameKinds.hello, { protocol, channel, pid: process.pid, readsTally: true })
       socket.on('connect', () => encodeFrames([hello]).forEach((buffer) => socket.write(buffer)))
       socket.on('data', (bytes) => {
-        const fault = decoder.push(bytes)
-        if (fault !== undefined) fail(refused(channel, fault.reason))
+        const decodeError = decoder.push(bytes)
+        if (decodeError !== undefined) fail(deniedError(channel, decodeError.reason))
       })
-      socket.on('error', (error: NodeJS.ErrnoException) => fail(withPath(error, channel, path)))
+      socket.on('error', (error: NodeJS.ErrnoException) => fail(connectError(error, channel, path)))
       socket.on('close', () => {
-        if (connection === undefined) fail(refused(channel, `${path} was closed immediately`))
+        if (connection === undefined) fail(deniedError(channel, `${path} was closed immediately`))
         else handlers.closed()
       })
     })
@@ -140,11 +140,11 @@ export class ServerConnection {
   }
 }
 
-function refused(channel: string, why: string): TelepathineError {
-  return redactedError('ERR_DENIED', `channel ${channel}: ${why}`)
+function deniedError(channel: string, reason: string): TelepathineError {
+  return redactedError('ERR_DENIED', `channel ${channel}: ${reason}`)
 }
 
-function withPath(error: NodeJS.ErrnoException, channel: string, path: string): Error {
+function connectError(error: NodeJS.ErrnoException, channel: string, path: string): Error {
   const message = `channel ${channel}: no server is listening at ${path} (${error.message})`
   return redactError(Object.assign(new Error(message, { cause: error }), { code: error.code }))
 }

@@ -3,23 +3,23 @@ import { resolve } from 'node:path'
 import { outsideRequest } from '../../common/async/context.js'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
-import { warnUnheard } from '../../common/warnings.js'
+import { warnUnhandledError } from '../../common/warnings.js'
 import { throwRedacted } from '../../common/secrets.js'
 import type { AgentConnection } from '../agent/agent-connection.js'
 import { Channel } from './channel.js'
 import { checkConfig, defaultConfig, type NCConfig, type ServerSettings } from '../config.js'
-import { Control } from './control.js'
-import { SocketFolder } from '../folder.js'
+import { ControlHandler } from './control.js'
+import { SocketDirectory } from '../folder.js'
 import { type BatchTarget, MessageBatch } from './message-batch.js'
 import { controlChannel, defaultSocketDir } from '../names.js'
-import { firstAddress, ServerNetwork } from './network.js'
-import { channelOf, decodePacket, formatPacket, messageParts } from '../packet.js'
-import { routesOf } from '../routes.js'
+import { firstExternalAddress, ServerNetwork } from './network.js'
+import { readChannel, decodePacket, formatPacket, parseMessageOffsets } from '../packet.js'
+import { buildRoutes } from '../routes.js'
 
 const log = createDebug('telepathine:netcluster')
 
 /** Interval at which a server on loopback looks for an address of its machine. */
-const addressCheckMs = 1_000
+const addressPollIntervalMs = 1_000
 
 /** The events emitted by an {@link NCServer}. */
 export interface NCServerEvents {
@@ -43,9 +43,9 @@ export interface NCServerEvents {
 export class NCServer extends EventEmitter<NCServerEvents> {
   /** The configuration to use at startup. To reconfigure a running server, call {@link NCServer.reload}. */
   config: NCConfig = defaultConfig
-  readonly #control = new Control({
-    showConfig: () => withoutSecret(this.config),
-    agentsOf: (channel) => this.#channels.get(channel)?.agents,
+  readonly #control = new ControlHandler({
+    showConfig: () => redactNetworkKey(this.config),
+    getAgents: (channel) => this.#channels.get(channel)?.agents,
     reload: (config) => this.reload(config),
   })
   readonly #channels = new Map<string, Channel>()
@@ -69,8 +69,8 @@ export class NCServer extends EventEmitter<NCServerEvents> {
   start(callback?: (error?: Error) => unknown): Promise<void> {
     const started = this.#enqueue(async () => {
       if (this.#settings !== undefined) return
-      await this.#apply(this.config)
-      await this.#network?.welcomed()
+      await this.#applyConfig(this.config)
+      await this.#network?.waitForWelcome()
     })
     if (callback === undefined) return started
     return started.then(
@@ -88,7 +88,7 @@ export class NCServer extends EventEmitter<NCServerEvents> {
   reload(config: NCConfig): Promise<void> {
     return this.#enqueue(async () => {
       if (this.#settings === undefined) throw new TelepathineError('ERR_STOPPED', 'reload: the server is not running')
-      await this.#apply(config)
+      await this.#applyConfig(config)
     })
   }
 
@@ -130,14 +130,14 @@ export class NCServer extends EventEmitter<NCServerEvents> {
     return changed
   }
 
-  async #apply(config: NCConfig): Promise<void> {
+  async #applyConfig(config: NCConfig): Promise<void> {
     const settings = checkConfig(config)
     const before = this.#settings
     if (before !== undefined && before.socketdir !== settings.socketdir) {
       throw new TelepathineError('ERR_OPTION', 'configuration: socketdir must not change while the server runs')
     }
     const added = [...settings.channels.keys()].filter((name) => !this.#channels.has(name))
-    const opened = await this.#open(added, settings.socketdir)
+    const opened = await this.#openChannels(added, settings.socketdir)
     try {
       await this.#changeNetwork(before, settings)
     } catch (error) {
@@ -150,21 +150,21 @@ export class NCServer extends EventEmitter<NCServerEvents> {
     this.config = config
     this.#settings = settings
     this.#updateRoutes(settings)
-    this.#awaitAddress(settings)
+    this.#pollForExternalAddress(settings)
     for (const channel of opened) channel.activate()
     await Promise.all(removed.map((channel) => channel.close()))
     log('serving %s', [...this.#channels.keys()].join(', '))
   }
 
   /** Opens all channels, or none. */
-  #open(names: readonly string[], socketdir: string | undefined): Promise<Channel[]> {
-    return new SocketFolder(socketdir).exclusively(async () => {
+  #openChannels(names: readonly string[], socketdir: string | undefined): Promise<Channel[]> {
+    return new SocketDirectory(socketdir).withLock(async () => {
       const opened: Channel[] = []
       try {
         for (const name of names) {
           opened.push(
             await Channel.open(name, socketdir, {
-              received: (agent, messages) => this.#fromAgent(agent, messages),
+              received: (agent, messages) => this.#routeFromAgent(agent, messages),
               failed: (error) => this.#report(error),
             }),
           )
@@ -179,7 +179,7 @@ export class NCServer extends EventEmitter<NCServerEvents> {
 
   /** Joins the network in `settings` if it differs from the current network. Returns to the old network on an error. */
   async #changeNetwork(before: ServerSettings | undefined, settings: ServerSettings): Promise<void> {
-    if (before !== undefined && networkOf(before) === networkOf(settings)) return
+    if (before !== undefined && networkFingerprint(before) === networkFingerprint(settings)) return
     await this.#network?.close()
     this.#network = undefined
     try {
@@ -195,7 +195,7 @@ export class NCServer extends EventEmitter<NCServerEvents> {
    * Rejoins the network once the machine has an address. A server that started without an address listens on loopback,
    * where no other machine can reach it.
    */
-  #awaitAddress(settings: ServerSettings): void {
+  #pollForExternalAddress(settings: ServerSettings): void {
     clearInterval(this.#addressCheck)
     if (!settings.connecttonet || settings.listen !== undefined) return
     if (this.address !== undefined && !this.address.startsWith('127.0.0.1:')) return
@@ -207,34 +207,34 @@ export class NCServer extends EventEmitter<NCServerEvents> {
         this.#network = await this.#join(settings)
       } finally {
         this.#updateRoutes(settings)
-        this.#awaitAddress(settings)
+        this.#pollForExternalAddress(settings)
       }
     }
     this.#addressCheck = setInterval(() => {
-      if (firstAddress() === undefined) return
+      if (firstExternalAddress() === undefined) return
       clearInterval(this.#addressCheck)
       this.#enqueue(move).catch((error: Error) => this.#report(error))
-    }, addressCheckMs).unref()
+    }, addressPollIntervalMs).unref()
   }
 
   async #join(settings: ServerSettings): Promise<ServerNetwork | undefined> {
     if (!settings.connecttonet) return undefined
     return ServerNetwork.open(settings, {
-      received: (messages) => this.#fromNetwork(messages),
+      received: (messages) => this.#routeFromNetwork(messages),
       failed: (error) => this.#report(error),
     })
   }
 
   #updateRoutes(settings: ServerSettings): void {
     this.#routes = new Map(
-      [...routesOf(settings.channels)].map(([name, targets]) => {
+      [...buildRoutes(settings.channels)].map(([name, targets]) => {
         const channels = targets.map((target) => this.#channels.get(target)).filter((channel) => channel !== undefined)
         return [name, { channels, network: settings.channels.get(name)?.propagatetonet ? this.#network : undefined }]
       }),
     )
   }
 
-  #fromAgent(agent: AgentConnection, messages: readonly Uint8Array[]): void {
+  #routeFromAgent(agent: AgentConnection, messages: readonly Uint8Array[]): void {
     if (this.#settings?.channels.get(agent.channel)?.dumptoconsole) print(messages)
     const batch = new MessageBatch(messages, agent.track(messages))
     const route = this.#routes.get(agent.channel)
@@ -246,7 +246,7 @@ export class NCServer extends EventEmitter<NCServerEvents> {
   }
 
   /** Delivers messages by the rules of their channel, but neither to `control` nor back to the network. */
-  #fromNetwork(messages: readonly Uint8Array[]): void {
+  #routeFromNetwork(messages: readonly Uint8Array[]): void {
     if (this.#settings?.dumpnet) print(messages)
     for (const [name, group] of groupByChannel(messages)) {
       if (name === controlChannel) continue
@@ -259,7 +259,7 @@ export class NCServer extends EventEmitter<NCServerEvents> {
   #report(error: Error): void {
     log('%s', error.message)
     if (this.listenerCount('error') > 0) this.emit('error', error)
-    else warnUnheard(error)
+    else warnUnhandledError(error)
   }
 }
 
@@ -267,7 +267,7 @@ export class NCServer extends EventEmitter<NCServerEvents> {
 function groupByChannel(messages: readonly Uint8Array[]): [channel: string, messages: Uint8Array[]][] {
   const groups: [string, Uint8Array[]][] = []
   for (const message of messages) {
-    const channel = channelOf(message, messageParts(message)?.channelEnd ?? 0)
+    const channel = readChannel(message, parseMessageOffsets(message)?.channelEnd ?? 0)
     const last = groups.at(-1)
     if (last?.[0] === channel) last[1].push(message)
     else groups.push([channel, [message]])
@@ -276,12 +276,12 @@ function groupByChannel(messages: readonly Uint8Array[]): [channel: string, mess
 }
 
 /** A string that differs between different networks. */
-function networkOf({ connecttonet, addr, port, seeds, listen, cluster, network }: ServerSettings): string {
+function networkFingerprint({ connecttonet, addr, port, seeds, listen, cluster, network }: ServerSettings): string {
   return connecttonet ? JSON.stringify([addr, port, seeds, listen, cluster, network]) : ''
 }
 
 /** The configuration for `showconfig`. */
-function withoutSecret(config: NCConfig): object {
+function redactNetworkKey(config: NCConfig): object {
   return config.network === undefined ? config : { ...config, network: '(secret)' }
 }
 

@@ -6,7 +6,7 @@ import { defaultSocketDir } from '../names.js'
 
 const log = createDebug('telepathine:netcluster')
 
-const tallyBytes = 6
+const countBytes = 6
 
 /**
  * The number of messages that the server has had for one connection, in a file beside the sockets.
@@ -15,9 +15,9 @@ const tallyBytes = 6
  * the server writes the tally whenever the socket does not take a message. When the connection ends, the agent compares
  * it with its own count. On Windows there is no folder, and no tally.
  */
-export class Tally {
+export class MessageCountFile {
   readonly #path: string
-  #file: number | undefined
+  #fd: number | undefined
   #isWritable = process.platform !== 'win32'
 
   /** @param uuid of the connection */
@@ -28,11 +28,11 @@ export class Tally {
   /** Writes the count. It is synchronous, because the messages may be confirmed to their sender next. */
   write(count: number): void {
     if (!this.#isWritable) return
-    const bytes = Buffer.alloc(tallyBytes)
-    bytes.writeUIntBE(count, 0, tallyBytes)
+    const bytes = Buffer.alloc(countBytes)
+    bytes.writeUIntBE(count, 0, countBytes)
     try {
-      this.#file ??= openSync(this.#path, 'w', 0o600)
-      writeSync(this.#file, bytes, 0, tallyBytes, 0)
+      this.#fd ??= openSync(this.#path, 'w', 0o600)
+      writeSync(this.#fd, bytes, 0, countBytes, 0)
     } catch (error) {
       const effect = 'if this server is killed, a slow agent will not learn how many messages it missed'
       warnOnce('tally', `cannot write to socketdir (${String(error)}): ${effect}`)
@@ -42,18 +42,18 @@ export class Tally {
   /** Ends the writing. The file stays only if the agent still needs it. */
   close({ isNeeded }: { isNeeded: boolean }): void {
     this.#isWritable = false
-    if (this.#file === undefined) return
-    closeSync(this.#file)
-    this.#file = undefined
-    if (!isNeeded) this.take()
+    if (this.#fd === undefined) return
+    closeSync(this.#fd)
+    this.#fd = undefined
+    if (!isNeeded) this.readAndDelete()
   }
 
   /** Returns the count and removes the file; 0 without one. */
-  take(): number {
+  readAndDelete(): number {
     try {
       const bytes = readFileSync(this.#path)
       rmSync(this.#path, { force: true })
-      return bytes.length === tallyBytes ? bytes.readUIntBE(0, tallyBytes) : 0
+      return bytes.length === countBytes ? bytes.readUIntBE(0, countBytes) : 0
     } catch (error) {
       log('cannot read the tally: %s', (error as Error).message)
       return 0

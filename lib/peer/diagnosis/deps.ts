@@ -4,7 +4,7 @@ import type { Reporter } from '../../common/warnings.js'
 import type { GossipView } from '../../gossip/views.js'
 import type { Transport } from '../../net/transport.js'
 import type { Problems } from '../health/problems.js'
-import type { SeedRefusals } from '../health/seed-refusals.js'
+import type { SeedRejections } from '../health/seed-refusals.js'
 
 /** What the checks use of their peer. */
 export interface CheckDeps {
@@ -13,7 +13,7 @@ export interface CheckDeps {
   readonly transport: Transport
   readonly problems: Problems
   readonly reporter: Reporter
-  readonly refusals: Pick<SeedRefusals, 'obstacle'>
+  readonly seedRejections: Pick<SeedRejections, 'notReadyReason'>
   /** The `SeedDiscovery` of the peer, which this folder cannot import. */
   readonly seeds: {
     readonly result: SeedResult | undefined
@@ -25,9 +25,9 @@ export interface CheckDeps {
 }
 
 /** A condition that is checked every second is cleared once it hasn't been seen for this long. */
-export const conditionLastsMs = 3_000
+export const conditionTtlMs = 3_000
 
 /** Names the first few: `a, b, c and 2 more`. */
-export function firstFew(texts: readonly string[], count = 3): string {
-  return `${texts.slice(0, count).join(', ')}${texts.length > count ? ` and ${texts.length - count} more` : ''}`
+export function formatShortList(items: readonly string[], count = 3): string {
+  return `${items.slice(0, count).join(', ')}${items.length > count ? ` and ${items.length - count} more` : ''}`
 }

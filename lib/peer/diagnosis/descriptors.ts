@@ -3,7 +3,7 @@ import type { CheckDeps } from './deps.js'
 
 const subject = 'file descriptors'
 /** A busy server frees a descriptor now and then, so the problem outlasts a few successful checks. */
-const lastsMs = 15_000
+const problemTtlMs = 15_000
 
 const explanations = {
   EMFILE: {
@@ -19,10 +19,10 @@ const explanations = {
 /** Reports a lack of file descriptors, which the other checks would mistake for a wrong key, address or firewall. */
 export function checkDescriptors({ transport, problems }: CheckDeps): void {
   const code = transport.descriptorShortage?.()
-  if (code !== undefined) problems.report({ kind: 'limit', subject, ...explanations[code] }, lastsMs)
+  if (code !== undefined) problems.report({ kind: 'limit', subject, ...explanations[code] }, problemTtlMs)
 }
 
 /** Finds the report of {@link checkDescriptors} among a peer's problems. */
-export function shortageIn(problems: readonly Problem[]): Problem | undefined {
+export function findDescriptorShortage(problems: readonly Problem[]): Problem | undefined {
   return problems.find((problem) => problem.kind === 'limit' && problem.subject === subject)
 }

@@ -1,23 +1,23 @@
 import type { RejectionCause } from '../../common/pure/rejection-cause.js'
-import type { Pulse } from '../../common/time/pulse.js'
+import type { TimerCoalescer } from '../../common/time/pulse.js'
 import { printWarning } from '../../common/warnings.js'
 import type { Notice } from '../../gossip/effects.js'
 import type { LinkDown } from '../../net/transport.js'
 import type { Problem } from '../health/problems.js'
-import { checkDescriptors, shortageIn } from './descriptors.js'
+import { checkDescriptors, findDescriptorShortage } from './descriptors.js'
 import { LagCheck } from './lag.js'
 import { LimitCheck } from './limits.js'
 import { MissedEventCheck } from './missed-events.js'
 import type { CheckDeps } from './deps.js'
 import { PathCheck } from './paths.js'
-import { RefusalCheck } from './refusals.js'
+import { RejectionCheck } from './refusals.js'
 import { advertKey, advertName, decodeProblems, encodeProblems } from './reports.js'
 import { SeedCheck } from './seeds.js'
-import { StandstillCheck } from './standstill.js'
+import { StalledReplicationCheck } from './standstill.js'
 
 /** What a {@link Diagnosis} uses of its peer. */
 export interface DiagnosisDeps extends CheckDeps {
-  readonly pulse: Pulse
+  readonly coalescer: TimerCoalescer
   /** False for a simulated peer. */
   readonly isReal: boolean
   /** See `PeerPort.advertise`. */
@@ -27,27 +27,27 @@ export interface DiagnosisDeps extends CheckDeps {
 interface Checks {
   readonly seeds: SeedCheck
   readonly paths: PathCheck
-  readonly standstill: StandstillCheck
+  readonly replication: StalledReplicationCheck
   readonly lag: LagCheck
-  readonly refusals: RefusalCheck
+  readonly rejections: RejectionCheck
   readonly limits: LimitCheck
   readonly missed: MissedEventCheck
 }
 
 /** Interval of the checks. */
-const checkMs = 1_000
+const checkIntervalMs = 1_000
 /**
  * This long without a check or heartbeat means a stall of about two seconds, after which other peers suspect this peer.
  */
-const stallMsMin = 2_500
+const stallThresholdMs = 2_500
 /** After a stall, the datagrams that waited in the socket are read within this time. */
-const backlogMs = 2_000
+const backlogReadMs = 2_000
 
 /** Looks for problems while a peer runs, and exchanges them with the other peers. */
 export class Diagnosis {
   readonly #deps: DiagnosisDeps
   /** The problems of other peers. Only peers with problems have an entry. */
-  readonly #reported = new Map<string, readonly Problem[]>()
+  readonly #remoteProblems = new Map<string, readonly Problem[]>()
   #publishedRevision = 0
   #isAdvertised = false
   /** The subjects of the warnings that were printed. */
@@ -57,42 +57,42 @@ export class Diagnosis {
   #cancel: (() => void) | undefined
   #dueAt = Infinity
   #checkedAt = Infinity
-  #wokeAt = -Infinity
+  #resumedAt = -Infinity
 
   constructor(deps: DiagnosisDeps) {
     this.#deps = deps
   }
 
   /** The problems of this peer, or those that another live peer has reported. */
-  of(peer: string): readonly Problem[] {
+  problemsOf(peer: string): readonly Problem[] {
     const { view, problems } = this.#deps
-    if (peer === view.name) return problems.standing
-    const reported = this.#reported.get(peer)
+    if (peer === view.name) return problems.active
+    const reported = this.#remoteProblems.get(peer)
     const state = reported && view.peer(peer)?.state
     return reported && (state === 'alive' || state === 'suspect') ? reported : []
   }
 
   /** Whether a local stall explains a rejection, because the datagram went stale in the socket buffer. */
-  explains(cause: RejectionCause): boolean {
+  isCausedByStall(cause: RejectionCause): boolean {
     if (cause !== 'security:clock') return false
     const now = this.#deps.clock.now()
-    return this.#stillMs(now) >= stallMsMin || now < this.#wokeAt + backlogMs
+    return this.#inactiveMs(now) >= stallThresholdMs || now < this.#resumedAt + backlogReadMs
   }
 
   started(): void {
     const deps = this.#deps
-    deps.problems.isWatching = true
+    deps.problems.isEnabled = true
     const lacksDescriptors = (peer: string): boolean => this.#lacksDescriptors(peer)
     this.#checks = {
       seeds: new SeedCheck(deps),
-      paths: new PathCheck(deps, () => this.#complainants(), lacksDescriptors),
-      standstill: new StandstillCheck(deps, lacksDescriptors),
+      paths: new PathCheck(deps, () => this.#peersUnableToReachUs(), lacksDescriptors),
+      replication: new StalledReplicationCheck(deps, lacksDescriptors),
       lag: new LagCheck(deps),
-      refusals: new RefusalCheck(deps),
+      rejections: new RejectionCheck(deps),
       limits: new LimitCheck(deps),
-      missed: new MissedEventCheck(deps, (peer) => this.of(peer)),
+      missed: new MissedEventCheck(deps, (peer) => this.problemsOf(peer)),
     }
-    this.#arm()
+    this.#scheduleCheck()
   }
 
   stopping(): void {
@@ -101,19 +101,19 @@ export class Diagnosis {
     this.#dueAt = this.#checkedAt = Infinity
     this.#checks?.missed.check()
     this.#checks = undefined
-    problems.isWatching = false
+    problems.isEnabled = false
     problems.clear()
     // Publishes the empty list, because the local log survives a shutdown and would show old problems after a restart.
     this.#publish()
-    this.#reported.clear()
+    this.#remoteProblems.clear()
   }
 
   notices(batch: readonly Notice[]): void {
     for (const notice of batch) {
-      this.#takeReport(notice)
-      if (notice.kind === 'peer:start') this.#checks?.seeds.met(notice.peer)
-      else if (notice.kind === 'peer:stop') this.#checks?.seeds.lost(notice.peer, notice.reason)
-      else if (notice.kind === 'founded') this.#checks?.seeds.founded(notice.unanswered)
+      this.#applyRemoteProblems(notice)
+      if (notice.kind === 'peer:start') this.#checks?.seeds.onPeerStart(notice.peer)
+      else if (notice.kind === 'peer:stop') this.#checks?.seeds.onPeerStop(notice.peer, notice.reason)
+      else if (notice.kind === 'founded') this.#checks?.seeds.onFounded(notice.unanswered)
       else if (notice.kind === 'missed') this.#checks?.missed.add(notice.peer)
     }
   }
@@ -121,20 +121,20 @@ export class Diagnosis {
   linkDown(peer: string, how: LinkDown): void {
     if (how === 'closed') return
     if (how === 'unreachable') checkDescriptors(this.#deps)
-    this.#checks?.seeds.failed(peer, how)
-    this.#checks?.paths.doubt(peer)
+    this.#checks?.seeds.onDialFailed(peer, how)
+    this.#checks?.paths.probe(peer)
   }
 
   /** A message or connection was refused, at either end. */
   rejected(address: string, reason: string, cause: RejectionCause): void {
-    this.#checks?.seeds.rejected(address, reason)
+    this.#checks?.seeds.onRejected(address, reason)
     if ((cause === 'blocked' || cause === 'security:closed') && this.#lacksDescriptors(address)) return
-    this.#checks?.refusals.add(address, reason, cause)
+    this.#checks?.rejections.add(address, reason, cause)
   }
 
   /** Whether connections to a peer fail because either side has run out of file descriptors. */
   #lacksDescriptors(peer: string): boolean {
-    return shortageIn([...this.#deps.problems.standing, ...this.of(peer)]) !== undefined
+    return findDescriptorShortage([...this.#deps.problems.active, ...this.problemsOf(peer)]) !== undefined
   }
 
   /** Publishes the problems of this peer if they have changed. */
@@ -142,7 +142,7 @@ export class Diagnosis {
     const deps = this.#deps
     const { revision } = deps.problems
     if (revision === this.#publishedRevision) return
-    const value = encodeProblems(deps.problems.standing)
+    const value = encodeProblems(deps.problems.active)
     try {
       if ((value !== undefined || this.#isAdvertised) && !deps.advertise(advertName, value)) return
       this.#isAdvertised = value !== undefined
@@ -153,39 +153,40 @@ export class Diagnosis {
     this.#publishedRevision = revision
   }
 
-  #takeReport(notice: Notice): void {
-    if (notice.kind === 'set' && notice.key === advertKey) this.#reported.set(notice.peer, decodeProblems(notice.value))
+  #applyRemoteProblems(notice: Notice): void {
+    if (notice.kind === 'set' && notice.key === advertKey)
+      this.#remoteProblems.set(notice.peer, decodeProblems(notice.value))
     else if (notice.kind === 'peer:forgotten' || (notice.kind === 'delete' && notice.key === advertKey)) {
-      this.#reported.delete(notice.peer)
+      this.#remoteProblems.delete(notice.peer)
     }
   }
 
-  #arm(): void {
-    const { clock, pulse } = this.#deps
+  #scheduleCheck(): void {
+    const { clock, coalescer } = this.#deps
     const now = clock.now()
     this.#checkedAt = now
     // Checks keep a fixed rhythm even if one runs a little early or late, because they measure time in intervals.
-    this.#dueAt = (Math.abs(now - this.#dueAt) < checkMs / 2 ? this.#dueAt : now) + checkMs
-    this.#cancel = pulse.after(this.#dueAt - now, () => this.#check())
+    this.#dueAt = (Math.abs(now - this.#dueAt) < checkIntervalMs / 2 ? this.#dueAt : now) + checkIntervalMs
+    this.#cancel = coalescer.after(this.#dueAt - now, () => this.#check())
   }
 
   #check(): void {
     const { clock, problems } = this.#deps
     const now = clock.now()
-    const stillMs = this.#stillMs(now)
+    const inactiveMs = this.#inactiveMs(now)
     const checks = this.#checks
-    this.#arm()
-    if (stillMs >= stallMsMin) {
+    this.#scheduleCheck()
+    if (inactiveMs >= stallThresholdMs) {
       // The other checks are skipped: they would blame the network for input that this process has not read yet.
       // A process that stalls again and again may never reach the other branch.
       if (problems.counts.stall > 0) checks?.missed.check()
-      this.#stalled(stillMs, now)
+      this.#reportStall(inactiveMs, now)
     } else {
       checkDescriptors(this.#deps)
-      checks?.seeds.check(checkMs)
+      checks?.seeds.check(checkIntervalMs)
       this.#warnWithoutLogger()
-      checks?.paths.check(checkMs)
-      checks?.standstill.check(checkMs)
+      checks?.paths.check(checkIntervalMs)
+      checks?.replication.check(checkIntervalMs)
       checks?.lag.check(now)
       checks?.limits.check(now)
       checks?.missed.check()
@@ -197,7 +198,7 @@ export class Diagnosis {
   /** Prints why the peer can't connect. Metrics and the dashboard already show that as a problem. */
   #warnWithoutLogger(): void {
     if (!this.#deps.isReal || this.#deps.problems.hasLogger) return
-    const shortage = shortageIn(this.#deps.problems.standing)
+    const shortage = findDescriptorShortage(this.#deps.problems.active)
     const warning = shortage ? ({ ...shortage, code: 'ERR_OVERLOAD' } as const) : this.#checks?.seeds.warning()
     if (warning === undefined || this.#warned.has(warning.subject)) return
     this.#warned.add(warning.subject)
@@ -205,16 +206,16 @@ export class Diagnosis {
   }
 
   /** Time since this process was last seen running. */
-  #stillMs(now: number): number {
-    return now - Math.max(this.#checkedAt, this.#deps.pulse.beatAt)
+  #inactiveMs(now: number): number {
+    return now - Math.max(this.#checkedAt, this.#deps.coalescer.lastAwakeAt)
   }
 
-  #stalled(stillMs: number, now: number): void {
+  #reportStall(inactiveMs: number, now: number): void {
     const { problems } = this.#deps
     // On average, the stall began halfway between two heartbeats.
-    const seconds = Math.round((stillMs - checkMs / 4) / 1_000)
-    this.#wokeAt = now
-    problems.postpone(stillMs)
+    const seconds = Math.round((inactiveMs - checkIntervalMs / 4) / 1_000)
+    this.#resumedAt = now
+    problems.extendAll(inactiveMs)
     problems.report({
       kind: 'stall',
       // The subject names the order of magnitude, so that a much longer stall is reported as a new problem.
@@ -227,10 +228,10 @@ export class Diagnosis {
   }
 
   /** The live peers that cannot reach this one. */
-  #complainants(): string[] {
+  #peersUnableToReachUs(): string[] {
     const { name } = this.#deps.view
-    return [...this.#reported.keys()].filter((peer) =>
-      this.of(peer).some(({ kind, subject }) => kind === 'address' && subject === name),
+    return [...this.#remoteProblems.keys()].filter((peer) =>
+      this.problemsOf(peer).some(({ kind, subject }) => kind === 'address' && subject === name),
     )
   }
 }

@@ -1,13 +1,13 @@
-import { type CheckDeps, conditionLastsMs, firstFew } from './deps.js'
+import { type CheckDeps, conditionTtlMs, formatShortList } from './deps.js'
 
 /** How long lag must last before it is reported. Bursts and short outages clear up sooner. */
-const patienceMs = 5_000
+const reportAfterMs = 5_000
 
 /** Finds the peers that stay behind this peer's updates, and notices when this peer stays behind others. */
 export class LagCheck {
   readonly #deps: CheckDeps
   /** Since when each peer has lagged, this one included. */
-  #since = new Map<string, number>()
+  #laggingSince = new Map<string, number>()
 
   constructor(deps: CheckDeps) {
     this.#deps = deps
@@ -16,20 +16,21 @@ export class LagCheck {
   check(now: number): void {
     const { view } = this.#deps
     const lags = view.lags(now)
-    if (lags === undefined && this.#since.size === 0) return
+    if (lags === undefined && this.#laggingSince.size === 0) return
     const { readers = [], owners = [] } = lags ?? {}
     // A joining peer is expected to lag during its initial sync.
     const peers = owners.length > 0 && view.hasJoined ? [view.name, ...readers] : readers
-    this.#since = new Map(peers.map((peer) => [peer, this.#since.get(peer) ?? now]))
-    for (const [peer, since] of this.#since) {
-      if (now < since + patienceMs) continue
-      if (peer === view.name) this.#report(peer, `this peer is lagging behind the updates from ${firstFew(owners)}`)
+    this.#laggingSince = new Map(peers.map((peer) => [peer, this.#laggingSince.get(peer) ?? now]))
+    for (const [peer, since] of this.#laggingSince) {
+      if (now < since + reportAfterMs) continue
+      if (peer === view.name)
+        this.#report(peer, `this peer is lagging behind the updates from ${formatShortList(owners)}`)
       else this.#report(peer, `${peer} is lagging behind this peer's updates`)
     }
   }
 
   #report(subject: string, cause: string): void {
     const remedy = "if this persists, write less, or check the lagging peer's bandwidth and event loop"
-    this.#deps.problems.report({ kind: 'lag', subject, cause, remedy }, conditionLastsMs)
+    this.#deps.problems.report({ kind: 'lag', subject, cause, remedy }, conditionTtlMs)
   }
 }

@@ -5,13 +5,13 @@ import { blockedRemedy } from '../health/seed-refusals.js'
 import type { CheckDeps } from './deps.js'
 
 /** A rejection is reported once it has recurred for this long, because a killed peer can abort a handshake or two. */
-const recursMs = 3_000
+const reportAfterMs = 3_000
 /** A misconfigured peer tries again sooner than this. */
-const lastsMs = 15_000
-const sourcesMax = 256
+const problemTtlMs = 15_000
+const maxSources = 256
 
 /** Turns rejections that recur into problems: another key, another cluster, a wrong clock, a limit. */
-export class RefusalCheck {
+export class RejectionCheck {
   readonly #deps: CheckDeps
   /** By kind and host. */
   readonly #sources = new Map<string, { readonly firstAt: number; lastAt: number }>()
@@ -30,11 +30,11 @@ export class RefusalCheck {
     const now = clock.now()
     const key = `${finding.kind} ${host}`
     const known = this.#sources.get(key)
-    const source = known !== undefined && now < known.lastAt + lastsMs ? known : { firstAt: now, lastAt: now }
+    const source = known !== undefined && now < known.lastAt + problemTtlMs ? known : { firstAt: now, lastAt: now }
     source.lastAt = now
     this.#sources.set(key, source)
-    dropOldest(this.#sources, sourcesMax)
-    if (now >= source.firstAt + recursMs) problems.report(finding, lastsMs)
+    dropOldest(this.#sources, maxSources)
+    if (now >= source.firstAt + reportAfterMs) problems.report(finding, problemTtlMs)
   }
 
   #explain(host: string, reason: string, cause: RejectionCause): Finding | undefined {

@@ -1,25 +1,25 @@
 /** The form in which peers exchange their problems. */
 import { systemKey } from '../names.js'
-import { perKindMax, type Problem, problemKinds, textLengthMax } from '../health/problems.js'
+import { maxProblemsPerKind, type Problem, problemKinds, maxProblemTextLength } from '../health/problems.js'
 
 /** The advert with a peer's problems, as JSON. Earlier releases pass it on unread. */
 export const advertName = 'health'
 export const advertKey = systemKey(advertName)
 /** Larger adverts of other peers are ignored, and the own one leaves out problems to fit. */
-const advertBytesMax = 16 << 10
+const maxAdvertBytes = 16 << 10
 
 export function encodeProblems(problems: readonly Problem[]): Uint8Array | undefined {
   if (problems.length === 0) return undefined
   const bytes = new TextEncoder().encode(JSON.stringify(problems))
-  return bytes.length <= advertBytesMax ? bytes : encodeProblems(problems.slice(0, -1))
+  return bytes.length <= maxAdvertBytes ? bytes : encodeProblems(problems.slice(0, -1))
 }
 
 export function decodeProblems(bytes: Uint8Array): Problem[] {
   try {
-    const list: unknown = bytes.length > advertBytesMax ? [] : JSON.parse(new TextDecoder().decode(bytes))
+    const list: unknown = bytes.length > maxAdvertBytes ? [] : JSON.parse(new TextDecoder().decode(bytes))
     return (list as Problem[])
       .filter(isProblem)
-      .slice(0, perKindMax * problemKinds.length)
+      .slice(0, maxProblemsPerKind * problemKinds.length)
       .map(({ kind, subject, cause, remedy, since }) => ({ kind, subject, cause, remedy, since }))
   } catch {
     return []
@@ -27,6 +27,6 @@ export function decodeProblems(bytes: Uint8Array): Problem[] {
 }
 
 function isProblem({ kind, subject, cause, remedy, since }: Problem): boolean {
-  const isText = (text: unknown): boolean => typeof text === 'string' && text.length <= textLengthMax
-  return [kind, subject, cause, remedy].every(isText) && Number.isFinite(since)
+  const isValidString = (text: unknown): boolean => typeof text === 'string' && text.length <= maxProblemTextLength
+  return [kind, subject, cause, remedy].every(isValidString) && Number.isFinite(since)
 }

@@ -1,17 +1,17 @@
-import { type CheckDeps, conditionLastsMs, firstFew } from './deps.js'
+import { type CheckDeps, conditionTtlMs, formatShortList } from './deps.js'
 
 /** Repairs and the replacement of a dead connection take a few seconds. */
-const patienceMs = 15_000
+const reportAfterMs = 15_000
 
 /** Something that this peer expects from another. */
-interface Wait {
+interface PendingTransfer {
   /** The time without progress in which the other peer's heartbeats have arrived. */
   ms: number
   /** The other peer's latest heartbeat, and the time since. */
   beat: number
   silentMs: number
   /** Whether the delay is known to be a fault. */
-  isFault: boolean
+  isAbnormal: boolean
 }
 
 /**
@@ -20,55 +20,55 @@ interface Wait {
  * Missing entries of a log are requested by datagram, so their absence is a fault. A request over the connection may
  * wait behind a long upload. A missing answer therefore counts only once that connection has failed.
  */
-export class StandstillCheck {
+export class StalledReplicationCheck {
   readonly #deps: CheckDeps
   readonly #lacksDescriptors: (peer: string) => boolean
-  readonly #waits = new Map<string, Wait>()
+  readonly #transfers = new Map<string, PendingTransfer>()
 
   constructor(deps: CheckDeps, lacksDescriptors: (peer: string) => boolean) {
     this.#deps = deps
     this.#lacksDescriptors = lacksDescriptors
   }
 
-  check(passedMs: number): void {
+  check(elapsedMs: number): void {
     const { view, transport } = this.#deps
     const awaited = view.awaited()
     if (awaited === undefined || transport.progressOf === undefined) {
-      if (this.#waits.size > 0) this.#waits.clear()
+      if (this.#transfers.size > 0) this.#transfers.clear()
       return
     }
     const isReceiving = (peer: string): boolean => transport.progressOf?.(peer) === 'receiving'
     const { leads, askedPeers } = awaited
     const moving = new Set(leads.filter((it) => isReceiving(it.partner) || isReceiving(it.owner)).map(({ id }) => id))
-    const before = new Map(this.#waits)
+    const before = new Map(this.#transfers)
     const stuck = new Set<string>()
-    const follow = (key: string, peer: string, { isFault }: { isFault: boolean }): void => {
-      const wait = before.get(key) ?? { ms: 0, beat: 0, silentMs: 0, isFault }
-      this.#waits.set(key, wait)
-      wait.isFault ||= isFault
-      if (this.#isOverdue(wait, peer, passedMs)) stuck.add(peer)
+    const track = (key: string, peer: string, { isAbnormal }: { isAbnormal: boolean }): void => {
+      const transfer = before.get(key) ?? { ms: 0, beat: 0, silentMs: 0, isAbnormal }
+      this.#transfers.set(key, transfer)
+      transfer.isAbnormal ||= isAbnormal
+      if (this.#isOverdue(transfer, peer, elapsedMs)) stuck.add(peer)
     }
-    this.#waits.clear()
+    this.#transfers.clear()
     for (const { partner, id, version } of leads) {
-      if (!moving.has(id)) follow(`${partner} ${id} ${version}`, partner, { isFault: true })
+      if (!moving.has(id)) track(`${partner} ${id} ${version}`, partner, { isAbnormal: true })
     }
     for (const peer of askedPeers)
-      if (!isReceiving(peer)) follow(peer, peer, { isFault: transport.progressOf(peer) === 'failing' })
+      if (!isReceiving(peer)) track(peer, peer, { isAbnormal: transport.progressOf(peer) === 'failing' })
     if (stuck.size > 0) this.#report([...stuck])
   }
 
   /** A blocked process sends no heartbeats either, so only the time between regular heartbeats counts. */
-  #isOverdue(wait: Wait, peer: string, passedMs: number): boolean {
+  #isOverdue(transfer: PendingTransfer, peer: string, elapsedMs: number): boolean {
     const { view } = this.#deps
     const beat = view.peer(peer)?.beat ?? 0
-    wait.silentMs += passedMs
-    if (beat !== wait.beat) {
+    transfer.silentMs += elapsedMs
+    if (beat !== transfer.beat) {
       // An observer gets every second heartbeat.
-      wait.ms += Math.min(wait.silentMs, 2 * view.config.heartbeatIntervalMs + passedMs)
-      wait.silentMs = 0
-      wait.beat = beat
+      transfer.ms += Math.min(transfer.silentMs, 2 * view.config.heartbeatIntervalMs + elapsedMs)
+      transfer.silentMs = 0
+      transfer.beat = beat
     }
-    return wait.isFault && wait.ms >= patienceMs
+    return transfer.isAbnormal && transfer.ms >= reportAfterMs
   }
 
   #report(peers: readonly string[]): void {
@@ -79,12 +79,12 @@ export class StandstillCheck {
       {
         kind: 'tcp',
         subject: '',
-        cause: `heartbeats from ${firstFew(peers)} arrive, but state and other large messages do not get through`,
+        cause: `heartbeats from ${formatShortList(peers)} arrive, but state and other large messages do not get through`,
         remedy: peers.every(this.#lacksDescriptors)
           ? 'raise the file descriptor limit of the peer that reports EMFILE'
           : 'check that firewalls allow TCP in both directions, and that the MTU fits the path, as in a tunnel',
       },
-      conditionLastsMs,
+      conditionTtlMs,
     )
   }
 }

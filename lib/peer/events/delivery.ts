@@ -11,7 +11,7 @@ import type { Announcer } from './emitter.js'
 import type { PeerLifecycle } from '../lifecycle.js'
 import { userKey } from '../names.js'
 import { type ClusterState, undecodable } from '../state.js'
-import { stampBytes, type Stamps } from '../stamps.js'
+import { stampBytes, type HybridLogicalClock } from '../stamps.js'
 import { Topics, type Subscription } from './topics.js'
 
 /** A handler of the user; its arguments depend on the method that added it. */
@@ -24,20 +24,20 @@ export interface DeliveryDeps {
   readonly gossip: Gossip
   readonly clock: Clock
   readonly state: ClusterState
-  readonly stamps: Stamps
+  readonly stamps: HybridLogicalClock
   /** A handler may stop the peer: the rest of a batch is not delivered then. */
   readonly lifecycle: PeerLifecycle
   /** The stamp of the latest deletion of a believed key, or 0 if none is remembered. */
-  deletionOf(key: string): number
+  deletionStamp(key: string): number
   /** Called when a local key has changed. */
-  wrote(): void
+  onLocalWrite(): void
   rejected(from: string, reason: string, cause: RejectionCause): void
 }
 
 /** Delivers what other peers did to the user's handlers, to the listeners of the emitter, and to observers. */
 export class Delivery {
   /** Handlers of `hear`, called with `(data, fromPeer, event)`. */
-  readonly hears = new Topics<Handler>()
+  readonly hearHandlers = new Topics<Handler>()
   /** Handlers of `know`, called with `(peer, value, key, expiresAt)`. */
   readonly knows = new Topics<Handler>()
   readonly beliefs: Beliefs
@@ -54,15 +54,15 @@ export class Delivery {
       clock,
       isRunning: () => deps.lifecycle.isRunning,
       delayJoined: () => deps.lifecycle.delayJoined(),
-      deletionOf: (key) => deps.deletionOf(key),
-      wrote: () => deps.wrote(),
-      adopted: (handlers, peer, key, value, deadline) => {
+      deletionStamp: (key) => deps.deletionStamp(key),
+      onLocalWrite: () => deps.onLocalWrite(),
+      onAdopted: (handlers, peer, key, value, deadline) => {
         const decoded = state.decode(peer, value, stampBytes)
         if (decoded === undecodable) return
         // One request's `believe` or `set` can run other requests' handlers, which must not see its async context.
         outsideRequest(() => this.#call(handlers, key, [peer, decoded, key, state.unixTime(deadline)]))
       },
-      failed: (error) => deps.announcer.report(error),
+      onError: (error) => deps.announcer.report(error),
     })
   }
 
@@ -74,7 +74,7 @@ export class Delivery {
     let ignoresKeys: boolean | undefined
     for (const notice of all) {
       if (notice.kind === 'set' && (ignoresKeys ??= lifecycle.isRunning && this.#hasNoKeyHandler())) {
-        if (userKey(notice.key) !== undefined) stamps.see(notice.value)
+        if (userKey(notice.key) !== undefined) stamps.observe(notice.value)
         continue
       }
       ignoresKeys = undefined
@@ -91,7 +91,13 @@ export class Delivery {
   }
 
   /** Reports a key of another peer. */
-  set(peer: string, key: string, value: unknown, expiresAt: number | undefined, knows = this.knows.find(key)): void {
+  emitSet(
+    peer: string,
+    key: string,
+    value: unknown,
+    expiresAt: number | undefined,
+    knows = this.knows.find(key),
+  ): void {
     const { announcer } = this.#deps
     this.#call(knows, key, [peer, value, key, expiresAt])
     announcer.announce('set', peer, key, value, expiresAt)
@@ -99,7 +105,7 @@ export class Delivery {
   }
 
   /** Reports to observers that `set` and `say` return false, or true again. */
-  backpressure(state: BackpressureMessage['state']): void {
+  publishBackpressure(state: BackpressureMessage['state']): void {
     if (channel.backpressure.hasSubscribers) channel.backpressure.publish({ self: this.#deps.gossip.view.name, state })
   }
 
@@ -140,19 +146,19 @@ export class Delivery {
       case 'rejected':
         return this.#deps.rejected(notice.from, notice.reason, notice.cause)
       case 'drain':
-        this.backpressure('drained')
-        this.beliefs.settle()
+        this.publishBackpressure('drained')
+        this.beliefs.retryPostponed()
         return void announcer.announce('drain')
       case 'joined':
-        return this.#deps.lifecycle.hasJoined()
+        return this.#deps.lifecycle.markJoined()
       case 'founded':
         return
       case 'incomplete':
         return this.#deliverIncomplete(notice)
       case 'omitted':
-        return this.beliefs.omitted(key, notice.head)
+        return this.beliefs.onValueOmitted(key, notice.head)
       case 'reunited':
-        return this.beliefs.reunited(notice.peer, notice.apartMs)
+        return this.beliefs.onPeerReturned(notice.peer, notice.apartMs)
       default:
         return kind satisfies never
     }
@@ -169,21 +175,21 @@ export class Delivery {
 
   #deliverSet(peer: string, key: string, value: Uint8Array, deadline: number | undefined): void {
     const { announcer, state, stamps } = this.#deps
-    stamps.see(value)
-    this.beliefs.take(peer, key, value, deadline)
+    stamps.observe(value)
+    this.beliefs.onRemoteSet(peer, key, value, deadline)
     const knows = this.knows.find(key)
     if (knows.length === 0 && !announcer.isHeard('set') && !announcer.isWanted('set', key)) return
     const decoded = state.decode(peer, value, stampBytes)
-    if (decoded !== undecodable) this.set(peer, key, decoded, state.unixTime(deadline), knows)
+    if (decoded !== undecodable) this.emitSet(peer, key, decoded, state.unixTime(deadline), knows)
   }
 
   #deliverEvent(peer: string, event: string, value: Uint8Array): void {
     const { announcer, state } = this.#deps
-    const heard = this.hears.find(event)
-    if (heard.length === 0 && !announcer.isWanted('say')) return
+    const handlers = this.hearHandlers.find(event)
+    if (handlers.length === 0 && !announcer.isWanted('say')) return
     const data = state.decode(peer, value, 0)
     if (data === undecodable) return
-    this.#call(heard, event, [data, peer, event])
+    this.#call(handlers, event, [data, peer, event])
     announcer.announceIn('say', event, data, peer)
   }
 

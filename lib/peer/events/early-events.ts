@@ -13,12 +13,12 @@ interface EarlyEvent {
 
 /** Keeps events from before the start of a peer. An incarnation begins with keys only, so they are sent in it. */
 export class EarlyEvents {
-  readonly #bytesMax: number
+  readonly #maxBytes: number
   #events: EarlyEvent[] = []
   #bytes = 0
 
-  constructor(bytesMax: number) {
-    this.#bytesMax = bytesMax
+  constructor(maxBytes: number) {
+    this.#maxBytes = maxBytes
   }
 
   get isEmpty(): boolean {
@@ -32,7 +32,7 @@ export class EarlyEvents {
   /** @throws TelepathineError `ERR_OVERLOAD` when all together are too large */
   add(event: Omit<EarlyEvent, 'data'>, bytes: BorrowedBytes): void {
     const size = this.#bytes + bytes.length
-    if (size > this.#bytesMax) {
+    if (size > this.#maxBytes) {
       const cause = `${size} bytes of events are waiting for the peer to start, which exceeds maxEventBytes`
       throw new TelepathineError('ERR_OVERLOAD', `${cause}; await ready() first`)
     }

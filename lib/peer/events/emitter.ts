@@ -13,9 +13,9 @@ import type {
 import { toError } from '../../common/thrown.js'
 import { createDebug } from '../../common/debug.js'
 import { isThenable } from '../../common/arguments.js'
-import { type Reporter, warnUnheard } from '../../common/warnings.js'
+import { type Reporter, warnUnhandledError } from '../../common/warnings.js'
 import { redact } from '../../common/secrets.js'
-import { joined, ListenerBranch, pathOf } from './listeners.js'
+import { joinPath, ListenerBranch, toPath } from './listeners.js'
 
 const log = createDebug('telepathine:peer')
 
@@ -75,12 +75,12 @@ export class Emitter extends Base {
 
   /** Returns `true` if a single-segment event name has a listener. */
   protected isHeard(name: string): boolean {
-    return this.#listening(name).length > 0 || this.listenersAny().length > 0
+    return this.#cachedListeners(name).length > 0 || this.listenersAny().length > 0
   }
 
   /** Calls the listeners for a single-segment event name. Returns `true` if there were any. */
   protected announce(name: string, ...values: readonly unknown[]): boolean {
-    return this.#callAll(this.#listening(name), name, values)
+    return this.#callAll(this.#cachedListeners(name), name, values)
   }
 
   /** Calls the listeners for `family:name`. The name can contain any characters. */
@@ -94,9 +94,9 @@ export class Emitter extends Base {
     this.event = name
     try {
       const result = handler.apply(this, values as never[])
-      if (isThenable(result)) result.then(undefined, (error: unknown) => this.#reportFrom(name, error))
+      if (isThenable(result)) result.then(undefined, (error: unknown) => this.#reportHandlerError(name, error))
     } catch (error) {
-      this.#reportFrom(name, error)
+      this.#reportHandlerError(name, error)
     }
   }
 
@@ -104,11 +104,11 @@ export class Emitter extends Base {
   protected report(cause: unknown): void {
     const error = toError(cause)
     log('error: %O', error)
-    if (!this.announce('error', error)) warnUnheard(error, this.#reporter)
+    if (!this.announce('error', error)) warnUnhandledError(error, this.#reporter)
   }
 
-  #reportFrom(name: string, error: unknown): void {
-    if (name === 'error') warnUnheard(toError(error), this.#reporter)
+  #reportHandlerError(name: string, error: unknown): void {
+    if (name === 'error') warnUnhandledError(toError(error), this.#reporter)
     else this.report(error)
   }
 
@@ -119,7 +119,7 @@ export class Emitter extends Base {
     return any.length + listeners.length > 0
   }
 
-  #listening(name: string): readonly ListenerFn[] {
+  #cachedListeners(name: string): readonly ListenerFn[] {
     let found = this.#cached.get(name)
     if (!found) this.#cached.set(name, (found = this.listeners([name])))
     return found
@@ -148,10 +148,10 @@ export class Emitter extends Base {
     }
     // `off` finds a wrapper by its property `listener`, as in Node.js
     const stored = times === Infinity && call === listener ? listener : Object.assign(counted, { listener })
-    const branch = this.#tree.grow(pathOf(name))
+    const branch = this.#tree.getOrCreate(toPath(name))
     branch.listeners[way](stored)
     this.#cached.clear()
-    this.#warnOfLeak(branch)
+    this.#warnIfLeaking(branch)
     if (!given.objectify) return this
     const off = (): Listener => {
       this.#remove(name, stored)
@@ -164,10 +164,10 @@ export class Emitter extends Base {
   /** Removes a listener from exactly this name or pattern. Returns whether it was there. */
   #remove(name: event | eventNS, listener: ListenerFn): boolean {
     this.#cached.clear()
-    return this.#tree.get(pathOf(name))?.remove(listener) ?? false
+    return this.#tree.get(toPath(name))?.remove(listener) ?? false
   }
 
-  #warnOfLeak(branch: ListenerBranch): void {
+  #warnIfLeaking(branch: ListenerBranch): void {
     const count = branch.listeners.length
     const limit = this.getMaxListeners()
     if (branch.hasWarned || !(limit > 0 && count > limit)) return
@@ -179,7 +179,7 @@ export class Emitter extends Base {
 
   /** Calls the listeners for the user's `emit`, and returns their results. Their errors go to the caller. */
   #emit(name: event | eventNS, values: unknown[]): unknown[] {
-    const text = joined(name) as string
+    const text = joinPath(name) as string
     const call = (listener: ListenerFn, given: unknown[]): unknown => {
       this.event = text
       return listener.apply(this, given)
@@ -291,13 +291,13 @@ export class Emitter extends Base {
    * no listeners.
    */
   override emit(name: event | eventNS, ...values: unknown[]): boolean {
-    return this.#emit(name, values).length > 0 || (joined(name) === 'error' && super.emit(name, ...values))
+    return this.#emit(name, values).length > 0 || (joinPath(name) === 'error' && super.emit(name, ...values))
   }
 
   /** Emits an event like `emit`, and resolves to the listeners' results. */
   override emitAsync(name: event | eventNS, ...values: Parameters<ListenerFn>): ReturnType<EventEmitter2['emitAsync']> {
     const results = this.#emit(name, values)
-    return results.length === 0 && joined(name) === 'error' ? super.emitAsync(name, ...values) : Promise.all(results)
+    return results.length === 0 && joinPath(name) === 'error' ? super.emitAsync(name, ...values) : Promise.all(results)
   }
 
   /**
@@ -307,7 +307,7 @@ export class Emitter extends Base {
   override off(name: event | eventNS, listener: ListenerFn): this {
     if (typeof listener !== 'function') return super.off(name, listener)
     if (this.#remove(name, listener)) return this
-    for (const branch of this.#tree.matching(pathOf(name), 'given')) branch.remove(listener)
+    for (const branch of this.#tree.matching(toPath(name), 'given')) branch.remove(listener)
     return this
   }
 
@@ -322,7 +322,7 @@ export class Emitter extends Base {
    */
   override removeAllListeners(name?: event | eventNS): this {
     this.#cached.clear()
-    for (const branch of this.#tree.matching(pathOf(name === undefined ? '**' : name), 'given')) branch.clear()
+    for (const branch of this.#tree.matching(toPath(name === undefined ? '**' : name), 'given')) branch.clear()
     return this
   }
 
@@ -331,12 +331,12 @@ export class Emitter extends Base {
    * is set or if it contains a symbol.
    */
   override eventNames(nsAsArray?: boolean): (event | eventNS)[] {
-    return this.#tree.paths().map((path) => (nsAsArray ? path : joined(path)))
+    return this.#tree.paths().map((path) => (nsAsArray ? path : joinPath(path)))
   }
 
   /** Returns the listeners for an event, including wildcard listeners. */
   override listeners(name?: event | eventNS): ListenerFn[] {
-    return name === undefined ? super.listeners() : this.#tree.find(pathOf(name), 'both')
+    return name === undefined ? super.listeners() : this.#tree.find(toPath(name), 'both')
   }
 
   /** Returns the number of listeners for an event, including wildcard listeners. */

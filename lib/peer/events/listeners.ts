@@ -4,7 +4,7 @@ import type { event, eventNS, ListenerFn } from 'eventemitter2'
 export type Path = readonly event[]
 
 /** Where `*` and `**` are wildcards: in the names of the listeners, in the given name, or in both. */
-type Wildcards = 'stored' | 'given' | 'both'
+type WildcardMode = 'stored' | 'given' | 'both'
 
 /**
  * The listeners of one name, and the branches of all longer names. An emitter holds the root.
@@ -41,7 +41,7 @@ export class ListenerBranch {
   }
 
   /** As {@link get}, but creates the branch if it is missing. */
-  grow(path: Path): ListenerBranch {
+  getOrCreate(path: Path): ListenerBranch {
     return path.reduce<ListenerBranch>((parent, segment) => {
       const child = parent.#children?.get(segment) ?? new ListenerBranch(parent, segment)
       parent.#children = (parent.#children ?? new Map<event, ListenerBranch>()).set(segment, child)
@@ -80,20 +80,20 @@ export class ListenerBranch {
   }
 
   /** The matching branches with listeners. The order is EventEmitter2's: literal segments, then `*`, then `**`. */
-  matching(path: Path, wildcards: Wildcards): Set<ListenerBranch> {
+  matching(path: Path, wildcards: WildcardMode): Set<ListenerBranch> {
     const found = new Set<ListenerBranch>()
     this.#collect(path, 0, wildcards, found)
     return found
   }
 
   /** The listeners of the matching branches, in a list that later changes do not affect. */
-  find(path: Path, wildcards: Wildcards): ListenerFn[] {
+  find(path: Path, wildcards: WildcardMode): ListenerFn[] {
     const found: ListenerFn[] = []
     for (const { listeners } of this.matching(path, wildcards)) for (const listener of listeners) found.push(listener)
     return found
   }
 
-  #collect(path: Path, at: number, wildcards: Wildcards, found: Set<ListenerBranch>): void {
+  #collect(path: Path, at: number, wildcards: WildcardMode, found: Set<ListenerBranch>): void {
     const segment = path[at]
     const children = this.#children
     if (segment === undefined) {
@@ -126,7 +126,7 @@ export class ListenerBranch {
   }
 }
 
-export function pathOf(name: event | eventNS): Path {
+export function toPath(name: event | eventNS): Path {
   if (typeof name === 'symbol') return [name]
   if (typeof name === 'string') return name.split(':')
   // JavaScript programs also put numbers into the list
@@ -134,6 +134,6 @@ export function pathOf(name: event | eventNS): Path {
 }
 
 /** Joins a list of segments, unless it has a symbol. */
-export function joined(name: event | eventNS): event | eventNS {
+export function joinPath(name: event | eventNS): event | eventNS {
   return Array.isArray(name) && !name.some((segment) => typeof segment === 'symbol') ? name.join(':') : name
 }

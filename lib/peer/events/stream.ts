@@ -13,16 +13,16 @@ export interface StreamOptions {
   buffer?: number | undefined
 }
 
-const bufferDefault = 1_024
+const defaultBufferSize = 1_024
 
 /** Readers of {@link StreamOptions}, for each call that returns a stream. */
 export const streamOptions = {
-  watch: readerFor('watch()'),
-  listen: readerFor('listen()'),
-  map: readerFor('map.watch()'),
+  watch: createOptionReader('watch()'),
+  listen: createOptionReader('listen()'),
+  map: createOptionReader('map.watch()'),
 }
 
-function readerFor(call: string): OptionReader<StreamOptions> {
+function createOptionReader(call: string): OptionReader<StreamOptions> {
   return new OptionReader<StreamOptions>(['signal', 'buffer'], { warnsIn: call })
 }
 
@@ -33,7 +33,7 @@ function readerFor(call: string): OptionReader<StreamOptions> {
 export class Stream<T> implements AsyncIterableIterator<T> {
   /** The number of items dropped because the reader was too slow. */
   missed = 0
-  readonly #bufferMax: number
+  readonly #maxBufferSize: number
   readonly #queue = new IteratorQueue<T>()
   readonly #close: () => void
 
@@ -47,8 +47,8 @@ export class Stream<T> implements AsyncIterableIterator<T> {
     subscribe: (push: (item: T) => void) => () => void,
     closed: (stream: Stream<T>) => void = () => undefined,
   ) {
-    const { signal, buffer = bufferDefault } = options
-    this.#bufferMax = checkInteger('buffer', buffer, 1, 1_000_000)
+    const { signal, buffer = defaultBufferSize } = options
+    this.#maxBufferSize = checkInteger('buffer', buffer, 1, 1_000_000)
     checkSignal(signal)
     const abort = (): void => void this.return()
     const unsubscribe = subscribe((item) => this.#push(item))
@@ -102,7 +102,7 @@ export class Stream<T> implements AsyncIterableIterator<T> {
 
   #push(item: T): void {
     const { unread } = this.#queue
-    if (unread.length === this.#bufferMax) {
+    if (unread.length === this.#maxBufferSize) {
       unread.shift()
       this.missed++
     }
@@ -113,16 +113,16 @@ export class Stream<T> implements AsyncIterableIterator<T> {
 /** The open streams of a peer, which end when it stops. */
 export class Streams {
   readonly #open = new Set<Pick<Stream<unknown>, 'end' | 'isAwaited'>>()
-  readonly #awaitsStart: (method: string, isWaiting: () => boolean) => void
+  readonly #warnIfNeverStarted: (method: string, isWaiting: () => boolean) => void
 
-  constructor(awaitsStart: (method: string, isWaiting: () => boolean) => void) {
-    this.#awaitsStart = awaitsStart
+  constructor(warnIfNeverStarted: (method: string, isWaiting: () => boolean) => void) {
+    this.#warnIfNeverStarted = warnIfNeverStarted
   }
 
   open<T>(options: StreamOptions, subscribe: (push: (item: T) => void) => () => void): Stream<T> {
     const stream = new Stream<T>(options, subscribe, (ended) => this.#open.delete(ended))
     if (!stream.hasEnded) this.#open.add(stream)
-    this.#awaitsStart('watch() or listen()', () => [...this.#open].some(({ isAwaited }) => isAwaited))
+    this.#warnIfNeverStarted('watch() or listen()', () => [...this.#open].some(({ isAwaited }) => isAwaited))
     return stream
   }
 

@@ -7,21 +7,22 @@
  */
 export class Topics<Handler> {
   /** Its children are whole names, without wildcards. */
-  readonly #exact = new Branch<Handler>(undefined, '')
-  readonly #wild = new Branch<Handler>(undefined, '')
+  readonly #exactRoot = new Branch<Handler>(undefined, '')
+  readonly #wildcardRoot = new Branch<Handler>(undefined, '')
   #serial = 0
   /** Counts the segments that lookups have read. */
   #step = 0
 
   /** Whether there is no handler. */
   get isEmpty(): boolean {
-    return this.#exact.children === undefined && this.#wild.children === undefined
+    return this.#exactRoot.children === undefined && this.#wildcardRoot.children === undefined
   }
 
   /** Adds a handler; returns a function that removes it. */
   add(pattern: string, handler: Handler): () => void {
     const branch =
-      segmentsOf(pattern)?.reduce((parent, segment) => parent.child(segment), this.#wild) ?? this.#exact.child(pattern)
+      parsePattern(pattern)?.reduce((parent, segment) => parent.child(segment), this.#wildcardRoot) ??
+      this.#exactRoot.child(pattern)
     const subscription: Subscription<Handler> = { handler, serial: this.#serial++, active: true }
     branch.add(subscription)
     return () => {
@@ -35,8 +36,8 @@ export class Topics<Handler> {
    * handler removed since then is no longer `active`.
    */
   find(name: string): readonly Subscription<Handler>[] {
-    const exact = this.#exact.children?.get(name)?.subscriptions ?? none
-    if (this.#wild.children === undefined) return exact
+    const exact = this.#exactRoot.children?.get(name)?.subscriptions ?? none
+    if (this.#wildcardRoot.children === undefined) return exact
     const branches = this.#matching(name)
     const wild =
       branches.length > 1
@@ -49,17 +50,17 @@ export class Topics<Handler> {
   #matching(name: string): Branch<Handler>[] {
     let branches: Branch<Handler>[] = []
     this.#step++
-    this.#enter(this.#wild, branches)
-    for (let start = 0; start <= name.length && !branches.every(endsWithAny);) {
+    this.#visit(this.#wildcardRoot, branches)
+    for (let start = 0; start <= name.length && !branches.every(matchesAnySuffix);) {
       const colon = name.indexOf(':', start)
       const end = colon < 0 ? name.length : colon
       const segment = name.slice(start, end)
       const next: Branch<Handler>[] = []
       this.#step++
       for (const branch of branches) {
-        if (branch.isAny) this.#enter(branch, next)
-        this.#enter(branch.children?.get(segment), next)
-        this.#enter(branch.children?.get('*'), next)
+        if (branch.isGlobstar) this.#visit(branch, next)
+        this.#visit(branch.children?.get(segment), next)
+        this.#visit(branch.children?.get('*'), next)
       }
       branches = next
       start = end + 1
@@ -68,13 +69,13 @@ export class Topics<Handler> {
   }
 
   /** Also enters a `**` that follows, as it may match no segment. */
-  #enter(branch: Branch<Handler> | undefined, branches: Branch<Handler>[]): void {
-    if (branch === undefined || branch.enteredAt === this.#step) return
-    branch.enteredAt = this.#step
+  #visit(branch: Branch<Handler> | undefined, branches: Branch<Handler>[]): void {
+    if (branch === undefined || branch.visitedAtStep === this.#step) return
+    branch.visitedAtStep = this.#step
     const any = branch.children?.get('**')
-    const isOnlyPath = any !== undefined && !branch.isAny && branch.children?.size === 1 && !branch.isSubscribed
+    const isOnlyPath = any !== undefined && !branch.isGlobstar && branch.children?.size === 1 && !branch.isSubscribed
     if (!isOnlyPath) branches.push(branch)
-    this.#enter(any, branches)
+    this.#visit(any, branches)
   }
 }
 
@@ -91,15 +92,15 @@ class Branch<Handler> {
   /** Undefined instead of empty: even an empty Map would hash the name. */
   children: Map<string, Branch<Handler>> | undefined
   /** The last step of a lookup that reached it. */
-  enteredAt = 0
-  readonly isAny: boolean
+  visitedAtStep = 0
+  readonly isGlobstar: boolean
   readonly #parent: Branch<Handler> | undefined
   readonly #segment: string
   #subscribed: Set<Subscription<Handler>> | undefined
   #snapshot: readonly Subscription<Handler>[] | undefined
 
   constructor(parent: Branch<Handler> | undefined, segment: string) {
-    this.isAny = segment === '**'
+    this.isGlobstar = segment === '**'
     this.#parent = parent
     this.#segment = segment
   }
@@ -144,19 +145,19 @@ class Branch<Handler> {
 const none: readonly never[] = []
 
 /** Whether a branch matches whatever follows in a name. */
-function endsWithAny({ isAny, children }: Branch<unknown>): boolean {
-  return isAny && children === undefined
+function matchesAnySuffix({ isGlobstar, children }: Branch<unknown>): boolean {
+  return isGlobstar && children === undefined
 }
 
 /** The segments of a pattern; undefined without wildcards. */
-function segmentsOf(pattern: string): string[] | undefined {
+function parsePattern(pattern: string): string[] | undefined {
   const segments = pattern.split(':').filter((segment, i, all) => segment !== '**' || all[i - 1] !== '**')
   return segments.includes('*') || segments.includes('**') ? segments : undefined
 }
 
 /** Compiles a pattern to a test of names; undefined without wildcards. */
-export function compile(pattern: string): ((name: string) => boolean) | undefined {
-  if (segmentsOf(pattern) === undefined) return undefined
+export function compilePattern(pattern: string): ((name: string) => boolean) | undefined {
+  if (parsePattern(pattern) === undefined) return undefined
   const topics = new Topics<undefined>()
   topics.add(pattern, undefined)
   return (name) => topics.find(name).length > 0

@@ -6,7 +6,7 @@ import type { Clock } from '../../common/time/clock.js'
 import { userKey } from '../names.js'
 import type { Traffic, Transport } from '../../net/transport.js'
 import type { Rejections } from './rejections.js'
-import { setAt } from '../stamps.js'
+import { writeTimeMs } from '../stamps.js'
 
 /** What counters are read from. */
 export interface CountersDeps {
@@ -17,7 +17,7 @@ export interface CountersDeps {
 }
 
 /** Histogram buckets for replication latency, in seconds. They span everything from a direct broadcast to a repair. */
-const delayBounds = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60]
+const latencyBuckets = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60]
 
 /** A peer's gauges and its counters since creation. Events only increment counters; the rest is computed on read. */
 export class Counters {
@@ -35,13 +35,13 @@ export class Counters {
    * Seconds from a value being set to its arrival here, by the clocks of both peers. Excludes values that were set
    * before their peer was discovered: their age is not a delay.
    */
-  readonly delays = new Distribution(delayBounds)
+  readonly delays = new Distribution(latencyBuckets)
   readonly view: GossipView
   /** When counting began, in Unix milliseconds. */
   readonly createdAt: number
   readonly #deps: CountersDeps
   /** When each peer was discovered, unix ms. Bounded by the peers known. */
-  readonly #knownSince = new Map<string, number>()
+  readonly #discoveredAt = new Map<string, number>()
 
   constructor(deps: CountersDeps) {
     this.view = deps.view
@@ -52,14 +52,14 @@ export class Counters {
   notices(batch: readonly Notice[]): void {
     // Caches the look-up of the owner, because long runs of notices have the same owner.
     let owner: string | undefined
-    let knownSince = Infinity
+    let discoveredAt = Infinity
     for (const notice of batch) {
       if (notice.kind !== 'set') {
         this.#count(notice)
         owner = undefined
       } else if (userKey(notice.key) !== undefined) {
-        if (notice.peer !== owner) knownSince = this.#knownSince.get((owner = notice.peer)) ?? Infinity
-        this.#arrived(notice.value, knownSince)
+        if (notice.peer !== owner) discoveredAt = this.#discoveredAt.get((owner = notice.peer)) ?? Infinity
+        this.#countRemoteSet(notice.value, discoveredAt)
       }
     }
   }
@@ -110,7 +110,7 @@ export class Counters {
         return
       case 'peer:new':
         this.peers.new++
-        this.#knownSince.set(notice.peer, this.#deps.clock.wall())
+        this.#discoveredAt.set(notice.peer, this.#deps.clock.wall())
         return
       case 'peer:start':
         this.peers.start++
@@ -120,7 +120,7 @@ export class Counters {
         return
       case 'peer:forgotten':
         this.peers.forgotten++
-        this.#knownSince.delete(notice.peer)
+        this.#discoveredAt.delete(notice.peer)
         return
       case 'suspected':
         this.peers.suspect++
@@ -132,10 +132,10 @@ export class Counters {
     }
   }
 
-  #arrived(value: Uint8Array, knownSince: number): void {
+  #countRemoteSet(value: Uint8Array, discoveredAt: number): void {
     this.heard.set++
-    const at = setAt(value) ?? -Infinity
-    if (at < knownSince) return
+    const at = writeTimeMs(value) ?? -Infinity
+    if (at < discoveredAt) return
     this.delays.add(Math.max(0, this.#deps.clock.wall() - at) / 1_000)
   }
 }

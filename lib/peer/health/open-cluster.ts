@@ -8,8 +8,8 @@ import type { Settings } from '../option-checks.js'
  * good when the address of a dead peer passes from one cluster to the other.
  */
 export function warnIfOpen({ bind, security, transport, gossip }: Settings, reporter: Reporter): void {
-  const isOwn = isLoopback(bind) || security !== undefined || gossip.cluster !== defaultConfig.cluster
-  if (isOwn || transport !== undefined) return
+  const isIsolated = isLoopback(bind) || security !== undefined || gossip.cluster !== defaultConfig.cluster
+  if (isIsolated || transport !== undefined) return
   const cause =
     'cluster should be set to a unique name when other machines can reach the peer, got the default ' +
     `${JSON.stringify(gossip.cluster)} without network or tls: two such clusters merge if they ever connect`

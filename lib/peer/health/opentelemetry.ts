@@ -12,74 +12,74 @@ export interface CallSpan {
   /** Runs a function within the span; spans that begin there are its children. */
   run<R>(work: () => R): R
   /** The call goes to a worker. */
-  attempted(worker: string, attempt: number): void
+  recordAttempt(worker: string, attempt: number): void
   /** The call is a job with this token. */
-  identified(token: string): void
+  setJobToken(token: string): void
   /** The call ended: with an error, or undefined. */
-  ended(error: unknown): void
+  end(error: unknown): void
   /** The call ended because its caller needs no more results. That is no error. */
-  abandoned(): void
+  endCancelled(): void
 }
 
 /** Key under which all copies of `@opentelemetry/api` 1.x find what the application has registered. */
-const registered = Symbol.for('opentelemetry.js.api.1')
+const globalApiKey = Symbol.for('opentelemetry.js.api.1')
 
 /** The API once it was looked up; `null` if it cannot be loaded from here. */
-let found: Api | null | undefined
+let cachedApi: Api | null | undefined
 
 /** Whether the application uses OpenTelemetry. */
 export function isTraced(): boolean {
-  return registered in globalThis
+  return globalApiKey in globalThis
 }
 
 /** Begins the span of a call; undefined without OpenTelemetry. */
-export function spanOfCall(message: CallMessage): CallSpan | undefined {
-  const api = apiNow()
+export function startCallSpan(message: CallMessage): CallSpan | undefined {
+  const api = getActiveApi()
   if (api === undefined) return undefined
   const { PRODUCER, CLIENT } = api.SpanKind
-  const kind = isAwaited(message) ? CLIENT : PRODUCER
-  const span = tracer(api).startSpan(message.service, { kind, attributes: attributesOf(message, 'send') })
-  return new Spanned(api, span, api.context.active())
+  const kind = expectsResult(message) ? CLIENT : PRODUCER
+  const span = tracer(api).startSpan(message.service, { kind, attributes: spanAttributes(message, 'send') })
+  return new OpenTelemetryCallSpan(api, span, api.context.active())
 }
 
 /** Begins the span of a handler, a child of the caller's span; undefined without OpenTelemetry. */
-export function spanOfServing(message: ServeMessage): CallSpan | undefined {
-  const api = apiNow()
+export function startHandlerSpan(message: ServeMessage): CallSpan | undefined {
+  const api = getActiveApi()
   if (api === undefined) return undefined
   const { CONSUMER, SERVER } = api.SpanKind
-  const kind = isAwaited(message) ? SERVER : CONSUMER
+  const kind = expectsResult(message) ? SERVER : CONSUMER
   const remote = remoteContext(api, message.trace)
   // never the active context: that belongs to another call
   const parent = remote === undefined ? api.ROOT_CONTEXT : api.trace.setSpanContext(api.ROOT_CONTEXT, remote)
   const links = message.kind === 'enqueue' && remote !== undefined ? [{ context: remote }] : []
-  const attributes = attributesOf(message, 'process')
+  const attributes = spanAttributes(message, 'process')
   const span = tracer(api).startSpan(message.service, { kind, attributes, links }, parent)
-  if (span.isRecording()) span.setAttributes(addressOf('client', message.from))
-  return new Spanned(api, span, parent)
+  if (span.isRecording()) span.setAttributes(addressAttributes('client', message.from))
+  return new OpenTelemetryCallSpan(api, span, parent)
 }
 
 /**
  * The API, if the application has registered something with it. It is not loaded before that, because even its no-op
  * tracer would cost every call. All copies of it share what was registered.
  */
-function apiNow(): Api | undefined {
+function getActiveApi(): Api | undefined {
   return isTraced() ? loadApi() : undefined
 }
 
 /** Loads the API once; undefined if it cannot be loaded from here. That registers nothing. */
 export function loadApi(): Api | undefined {
-  if (found === undefined) {
+  if (cachedApi === undefined) {
     try {
-      found = createRequire(import.meta.url)('@opentelemetry/api') as Api
+      cachedApi = createRequire(import.meta.url)('@opentelemetry/api') as Api
     } catch {
-      found = null
+      cachedApi = null
     }
   }
-  return found ?? undefined
+  return cachedApi ?? undefined
 }
 
 /** Whether the caller waits for a result. */
-function isAwaited({ kind }: CallMessage | ServeMessage): boolean {
+function expectsResult({ kind }: CallMessage | ServeMessage): boolean {
   return kind === 'request' || kind === 'stream'
 }
 
@@ -88,7 +88,7 @@ function tracer(api: Api): OpenTelemetry.Tracer {
 }
 
 /** Attributes by OpenTelemetry's conventions for remote procedure calls, and for a job also those for messaging. */
-function attributesOf(message: CallMessage | ServeMessage, operation: 'send' | 'process'): OpenTelemetry.Attributes {
+function spanAttributes(message: CallMessage | ServeMessage, operation: 'send' | 'process'): OpenTelemetry.Attributes {
   const { self, service, kind } = message
   const attributes = { 'rpc.system.name': 'telepathine', 'rpc.method': service, 'telepathine.call.kind': kind }
   if (kind !== 'enqueue') return attributes
@@ -105,26 +105,26 @@ function attributesOf(message: CallMessage | ServeMessage, operation: 'send' | '
 }
 
 /** Releases have used the second name, which the conventions have replaced. */
-function statusOf(code: string): OpenTelemetry.Attributes {
+function statusAttributes(code: string): OpenTelemetry.Attributes {
   return { 'rpc.status_code': code, 'rpc.response.status_code': code }
 }
 
-function addressOf(role: 'client' | 'server', peer: string): OpenTelemetry.Attributes {
+function addressAttributes(role: 'client' | 'server', peer: string): OpenTelemetry.Attributes {
   const { host, port } = parseAddress(peer)
   return { [`${role}.address`]: host, [`${role}.port`]: port }
 }
 
 /** Sets attributes only on recorded spans; with sampling, most are not. */
-class Spanned implements CallSpan {
+class OpenTelemetryCallSpan implements CallSpan {
   readonly #api: Api
   readonly #span: OpenTelemetry.Span
-  readonly #within: OpenTelemetry.Context
+  readonly #spanContext: OpenTelemetry.Context
   readonly #isRecording: boolean
 
   constructor(api: Api, span: OpenTelemetry.Span, parent: OpenTelemetry.Context) {
     this.#api = api
     this.#span = span
-    this.#within = api.trace.setSpan(parent, span)
+    this.#spanContext = api.trace.setSpan(parent, span)
     this.#isRecording = span.isRecording()
   }
 
@@ -135,41 +135,41 @@ class Spanned implements CallSpan {
   }
 
   run<R>(work: () => R): R {
-    return this.#api.context.with(this.#within, work)
+    return this.#api.context.with(this.#spanContext, work)
   }
 
-  attempted(worker: string, attempt: number): void {
+  recordAttempt(worker: string, attempt: number): void {
     if (!this.#isRecording) return
-    const address = addressOf('server', worker)
+    const address = addressAttributes('server', worker)
     this.#span.setAttributes(address)
     if (attempt > 1) this.#span.addEvent('retry', { 'telepathine.call.attempt': attempt, ...address })
   }
 
-  identified(token: string): void {
+  setJobToken(token: string): void {
     if (this.#isRecording) this.#span.setAttribute('messaging.message.id', token)
   }
 
-  abandoned(): void {
+  endCancelled(): void {
     if (this.#isRecording) this.#span.setAttribute('telepathine.call.cancelled', true)
-    this.ended(undefined)
+    this.end(undefined)
   }
 
-  ended(error: unknown): void {
-    if (this.#isRecording) this.#conclude(error)
+  end(error: unknown): void {
+    if (this.#isRecording) this.#recordOutcome(error)
     this.#span.end()
   }
 
-  #conclude(error: unknown): void {
-    if (error === undefined) return void this.#span.setAttributes(statusOf('OK'))
-    const { code, name, message } = detailsOf(error)
+  #recordOutcome(error: unknown): void {
+    if (error === undefined) return void this.#span.setAttributes(statusAttributes('OK'))
+    const { code, name, message } = errorDetails(error)
     this.#span.recordException(error instanceof Error ? error : message)
     this.#span.setStatus({ code: this.#api.SpanStatusCode.ERROR, message })
     this.#span.setAttribute('error.type', code ?? name)
-    if (code !== undefined) this.#span.setAttributes(statusOf(code))
+    if (code !== undefined) this.#span.setAttributes(statusAttributes(code))
   }
 }
 
-function detailsOf(error: unknown): { code: string | undefined; name: string; message: string } {
+function errorDetails(error: unknown): { code: string | undefined; name: string; message: string } {
   if (!(error instanceof Error)) return { code: undefined, name: '_OTHER', message: 'a value that is not an Error' }
   const { code } = error as { code?: unknown }
   return { code: typeof code === 'string' ? code : undefined, name: error.name, message: error.message }

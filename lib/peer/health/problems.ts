@@ -1,8 +1,8 @@
-import { reasonOf } from '../../common/thrown.js'
+import { errorReason } from '../../common/thrown.js'
 import type { Clock } from '../../common/time/clock.js'
-import { escaped } from '../../common/escapes.js'
+import { escapeControls } from '../../common/escapes.js'
 import { redact } from '../../common/secrets.js'
-import { countOf, type Report, type ReportSink, textOf, warnOnce } from '../../common/warnings.js'
+import { formatReportSuffix, type Report, type ReportSink, formatReport, warnOnce } from '../../common/warnings.js'
 
 /** Receives one message when a problem starts and another when it clears. `console`, pino and winston all work. */
 export interface Logger {
@@ -53,11 +53,11 @@ export interface Problem extends Omit<Finding, 'kind' | 'detail'> {
 }
 
 /** How long a single event, such as a stall, counts as a problem. */
-export const eventLastsMs = 60_000
+export const defaultProblemTtlMs = 60_000
 /** Most problems of one kind at a time. Strangers can cause some kinds. */
-export const perKindMax = 5
+export const maxProblemsPerKind = 5
 /** Longest subject, cause or remedy. */
-export const textLengthMax = 400
+export const maxProblemTextLength = 400
 
 /**
  * The problems of one peer. A problem begins with the first report of a finding, and ends when the reports have ceased.
@@ -65,11 +65,11 @@ export const textLengthMax = 400
  */
 export class Problems implements ReportSink {
   /** Whether the peer looks for problems. Findings are ignored otherwise. */
-  isWatching = false
+  isEnabled = false
   /** Rises when a problem begins or ends. */
   revision = 0
   /** How many problems of each kind have begun. */
-  readonly begun = zeroes()
+  readonly startedCounts = zeroCounts()
   /** Sums of the reported losses, by thing and code. Bounded by the numbers of things and codes. */
   readonly losses = new Map<string, { readonly what: string; readonly code: string; count: number }>()
   /** How many warnings were reported, by code. */
@@ -77,8 +77,8 @@ export class Problems implements ReportSink {
   readonly #clock: Clock
   readonly #name: () => string
   readonly #logger: Logger | undefined
-  readonly #standing = new Map<string, { readonly problem: Problem; readonly beganAt: number; endsAt: number }>()
-  #counts = zeroes()
+  readonly #active = new Map<string, { readonly problem: Problem; readonly startedAt: number; endsAt: number }>()
+  #counts = zeroCounts()
 
   constructor(clock: Clock, name: () => string, logger: Logger | undefined) {
     this.#clock = clock
@@ -87,8 +87,8 @@ export class Problems implements ReportSink {
   }
 
   /** The oldest first. */
-  get standing(): Problem[] {
-    return Array.from(this.#standing.values(), ({ problem }) => problem)
+  get active(): Problem[] {
+    return Array.from(this.#active.values(), ({ problem }) => problem)
   }
 
   /** How many problems of each kind stand. */
@@ -97,30 +97,30 @@ export class Problems implements ReportSink {
   }
 
   /** Begins a problem, or prolongs it. It ends after `lastsMs` without a further report. */
-  report(finding: Finding, lastsMs = eventLastsMs): void {
-    if (this.#begin(finding, lastsMs)) this.#log('warn', lineOf(finding))
+  report(finding: Finding, ttlMs = defaultProblemTtlMs): void {
+    if (this.#activate(finding, ttlMs)) this.#log('warn', formatLogLine(finding))
   }
 
   /** Counts a loss or a warning, and shows it as a problem. */
-  count({ code, subject, cause, remedy = 'correct the call', lost, count = 1, error }: Report): void {
-    if (lost === undefined) this.warnings.set(code, (this.warnings.get(code) ?? 0) + count)
+  count({ code, subject, cause, remedy = 'correct the call', reportLostMessages, count = 1, error }: Report): void {
+    if (reportLostMessages === undefined) this.warnings.set(code, (this.warnings.get(code) ?? 0) + count)
     else {
-      const sum = this.losses.get(`${lost} ${code}`) ?? { what: lost, code, count: 0 }
+      const sum = this.losses.get(`${reportLostMessages} ${code}`) ?? { what: reportLostMessages, code, count: 0 }
       sum.count += count
-      this.losses.set(`${lost} ${code}`, sum)
+      this.losses.set(`${reportLostMessages} ${code}`, sum)
     }
-    const kind = lost === undefined ? 'warning' : lost === 'pushes' ? 'push' : 'loss'
+    const kind = reportLostMessages === undefined ? 'warning' : reportLostMessages === 'pushes' ? 'push' : 'loss'
     // The code replaces the subject of an error, because that subject is a stack, which other peers must not see.
-    this.#begin({ kind, subject: error === undefined ? subject : code, cause, remedy }, eventLastsMs)
+    this.#activate({ kind, subject: error === undefined ? subject : code, cause, remedy }, defaultProblemTtlMs)
   }
 
   /** Writes the line of a loss or a warning, also after a stop. */
   log(report: Report): void {
-    this.#log('warn', `${lineOf(report)} ${countOf(report)}`)
+    this.#log('warn', `${formatLogLine(report)} ${formatReportSuffix(report)}`)
   }
 
   /** Writes a line about something that is no problem. */
-  inform(text: string): void {
+  logInfo(text: string): void {
     this.#log('info', oneLine(text))
   }
 
@@ -129,23 +129,23 @@ export class Problems implements ReportSink {
   }
 
   /** Writes a private text to the logger alone, as one line. The caller bounds its length and rate. */
-  write(level: keyof Logger, text: string): void {
-    this.#log(level, escaped(text))
+  logPrivate(level: keyof Logger, text: string): void {
+    this.#log(level, escapeControls(text))
   }
 
   /** Returns whether the problem is new. */
-  #begin({ kind, subject, cause, remedy }: Finding, lastsMs: number): boolean {
-    if (!this.isWatching) return false
+  #activate({ kind, subject, cause, remedy }: Finding, ttlMs: number): boolean {
+    if (!this.isEnabled) return false
     const now = this.#clock.now()
     const key = `${kind} ${subject}`
-    const known = this.#standing.get(key)
-    if (known !== undefined) known.endsAt = Math.max(known.endsAt, now + lastsMs)
-    if (known !== undefined || this.#counts[kind] >= perKindMax) return false
+    const known = this.#active.get(key)
+    if (known !== undefined) known.endsAt = Math.max(known.endsAt, now + ttlMs)
+    if (known !== undefined || this.#counts[kind] >= maxProblemsPerKind) return false
     const since = Math.round(this.#clock.wall())
     const problem = { kind, subject: oneLine(subject), cause: oneLine(cause), remedy: oneLine(remedy), since }
-    this.#standing.set(key, { problem, beganAt: now, endsAt: now + lastsMs })
+    this.#active.set(key, { problem, startedAt: now, endsAt: now + ttlMs })
     this.#counts[kind]++
-    this.begun[kind]++
+    this.startedCounts[kind]++
     this.revision++
     return true
   }
@@ -153,32 +153,32 @@ export class Problems implements ReportSink {
   /** Ends the problems whose reports have ceased. */
   expire(): void {
     const now = this.#clock.now()
-    for (const [key, { problem, beganAt, endsAt }] of this.#standing) {
+    for (const [key, { problem, startedAt, endsAt }] of this.#active) {
       if (now < endsAt) continue
-      this.#standing.delete(key)
+      this.#active.delete(key)
       this.#counts[problem.kind as ProblemKind]--
       this.revision++
       // Losses and warnings get no line that says "over", because time does not undo them.
       if (problem.kind === 'loss' || problem.kind === 'warning') continue
-      this.#log('info', `resolved ${Math.round((now - beganAt) / 1_000)} s after it was reported: ${problem.cause}`)
+      this.#log('info', `resolved ${Math.round((now - startedAt) / 1_000)} s after it was reported: ${problem.cause}`)
     }
   }
 
   /** A stall of this process says nothing about the other problems, so it does not count towards their end. */
-  postpone(ms: number): void {
-    for (const each of this.#standing.values()) each.endsAt += ms
+  extendAll(ms: number): void {
+    for (const each of this.#active.values()) each.endsAt += ms
   }
 
   /** Forgets all problems without a line, because a stop solves none of them. */
   clear(): void {
-    this.#standing.clear()
-    this.#counts = zeroes()
+    this.#active.clear()
+    this.#counts = zeroCounts()
     this.revision++
   }
 
   #log(level: keyof Logger, text: string): void {
     const failed = (error: unknown): void => {
-      warnOnce('logger', `option logger: ${level}() must not throw, got ${shortMessageOf(error)}`)
+      warnOnce('logger', `option logger: ${level}() must not throw, got ${shortErrorMessage(error)}`)
     }
     try {
       const result = this.#logger?.[level](redact(`telepathine ${this.#name()}: ${text}`))
@@ -190,18 +190,18 @@ export class Problems implements ReportSink {
 }
 
 /** The message of anything that was thrown, short enough for a line. Never throws. */
-export function shortMessageOf(thrown: unknown): string {
-  return redact(reasonOf(thrown)).slice(0, textLengthMax / 2)
+export function shortErrorMessage(thrown: unknown): string {
+  return redact(errorReason(thrown)).slice(0, maxProblemTextLength / 2)
 }
 
-function lineOf({ cause, detail, remedy }: Pick<Report, 'cause' | 'detail' | 'remedy'>): string {
-  return textOf({ cause: oneLine(cause), detail: detail && oneLine(detail), remedy: remedy && oneLine(remedy) })
+function formatLogLine({ cause, detail, remedy }: Pick<Report, 'cause' | 'detail' | 'remedy'>): string {
+  return formatReport({ cause: oneLine(cause), detail: detail && oneLine(detail), remedy: remedy && oneLine(remedy) })
 }
 
 function oneLine(text: string): string {
-  return escaped(redact(text)).slice(0, textLengthMax)
+  return escapeControls(redact(text)).slice(0, maxProblemTextLength)
 }
 
-function zeroes(): Record<ProblemKind, number> {
+function zeroCounts(): Record<ProblemKind, number> {
   return Object.fromEntries(problemKinds.map((kind) => [kind, 0])) as Record<ProblemKind, number>
 }

@@ -3,7 +3,7 @@ import type { Rejection } from '../types.js'
 
 const intervalMs = 10_000
 /** Most events in one interval. */
-const reportedMax = 16
+const maxReportsPerInterval = 16
 
 /** Counts rejected input, and reports it once in 10 s for each host and reason, at most 16 times in all. */
 export class Rejections {
@@ -24,7 +24,7 @@ export class Rejections {
   readonly #report: (rejection: Rejection) => void
   /** Hosts and reasons reported in this interval. */
   #reported = new Set<string>()
-  #until = -Infinity
+  #intervalEndsAt = -Infinity
   #unreported = 0
 
   constructor(now: () => number, report: (rejection: Rejection) => void) {
@@ -38,12 +38,12 @@ export class Rejections {
     this.byKind[kind]++
     this.#unreported++
     const now = this.#now()
-    if (now >= this.#until) {
-      this.#until = now + intervalMs
+    if (now >= this.#intervalEndsAt) {
+      this.#intervalEndsAt = now + intervalMs
       this.#reported.clear()
     }
     const key = `${address.replace(/:\d+$/, '')} ${reason}`
-    if (this.#reported.size >= reportedMax || this.#reported.has(key)) return
+    if (this.#reported.size >= maxReportsPerInterval || this.#reported.has(key)) return
     this.#reported.add(key)
     const count = this.#unreported
     this.#unreported = 0

@@ -1,7 +1,7 @@
 /** Warns that a peer has stopped with the only copy of its last writes. */
 import type { Reporter } from '../../common/warnings.js'
 
-const loss = { code: 'ERR_STOPPED', subject: 'stop', lost: 'writes' } as const
+const loss = { code: 'ERR_STOPPED', subject: 'stop', reportLostMessages: 'writes' } as const
 
 /** The peer has run, and its seeds name another peer. */
 export function reportUnshared(name: string, reporter: Reporter): void {

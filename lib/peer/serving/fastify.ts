@@ -16,13 +16,13 @@ interface FastifyState {
   readonly closing: boolean
 }
 
-function stateOf(fastify: FastifyInstance): FastifyState | undefined {
+function getFastifyState(fastify: FastifyInstance): FastifyState | undefined {
   const key = Object.getOwnPropertySymbols(fastify).find(({ description }) => description === 'fastify.state')
   return key === undefined ? undefined : (Reflect.get(fastify, key) as FastifyState)
 }
 
 /** Marks the options of our own call of Fastify's `listen`. */
-const onSharedPort = Symbol('telepathine shared port')
+const sharedPortMarker = Symbol('telepathine shared port')
 
 const apps = new WeakMap<object, FastifyApp>()
 
@@ -42,7 +42,7 @@ export class FastifyApp {
     if (app !== undefined) {
       app.#address = address
       app.#allowListenAfterStop()
-      if (!app.#isReady) app.#refuseUntilReady()
+      if (!app.#isReady) app.#rejectUntilReady()
     } else if (server.listeners('clientError').some(({ name }) => name === 'bound defaultClientErrorHandler')) {
       const cause = 'option server belongs to a Fastify instance that was created before telepathine was imported'
       warnOnce('server fastify', `${cause}, so onListen and forceCloseConnections do not work: import it first`)
@@ -63,15 +63,15 @@ export class FastifyApp {
   listen(): void {
     const address = this.#address()
     if (address === undefined || !this.#isReady || this.#hasListened) return
-    if (stateOf(this.#fastify)?.closing === true) return
+    if (getFastifyState(this.#fastify)?.closing === true) return
     this.#hasListened = true
     // It fails if Fastify has listened before, or if `ready()` fails, whose caller gets that error.
-    this.#fastify.listen({ port: address.port, host: address.address, [onSharedPort]: true }).catch(() => undefined)
+    this.#fastify.listen({ port: address.port, host: address.address, [sharedPortMarker]: true }).catch(() => undefined)
   }
 
   /** Answers a call of the server's `listen` if it results from {@link FastifyApp.listen}. */
-  answer(options: unknown): boolean {
-    if (typeof options !== 'object' || options === null || !(onSharedPort in options)) return false
+  interceptListen(options: unknown): boolean {
+    if (typeof options !== 'object' || options === null || !(sharedPortMarker in options)) return false
     const { server } = this.#fastify
     // Fastify has just added its listener. The others get the event from the peer, and must not get it twice.
     if (this.#address() !== undefined) server.rawListeners('listening').at(-1)?.call(server)
@@ -83,7 +83,7 @@ export class FastifyApp {
     const fastify = this.#fastify
     const { listen } = fastify
     fastify.listen = (...options) => {
-      const state = stateOf(fastify)
+      const state = getFastifyState(fastify)
       if (this.#hasListened && this.#address() === undefined && state?.closing === false) {
         this.#hasListened = false
         state.listening = false
@@ -93,7 +93,7 @@ export class FastifyApp {
   }
 
   /** Before `ready()`, Fastify skips hooks and schemas, and throws at some requests, which would end the process. */
-  #refuseUntilReady(): void {
+  #rejectUntilReady(): void {
     const { server } = this.#fastify
     const emit: (name: string, ...values: unknown[]) => boolean = server.emit.bind(server)
     server.emit = (name: string, ...values: unknown[]) => {

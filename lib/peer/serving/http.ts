@@ -32,17 +32,17 @@ export interface HTTPService {
 }
 
 /** Makes the server of a peer. `isLocal`: only this machine reaches the peer. */
-type Serve = (port: PeerPort, settings: HTTPSettings & { readonly isLocal: boolean }) => HTTPService
+type HTTPServiceFactory = (port: PeerPort, settings: HTTPSettings & { readonly isLocal: boolean }) => HTTPService
 
-let load: (() => Promise<Serve>) | undefined
+let load: (() => Promise<HTTPServiceFactory>) | undefined
 
 /** Registers the HTTP server, which is loaded for the first peer that has the option `http`. */
-export function registerHTTP(loader: () => Promise<Serve>): void {
+export function registerHTTP(loader: () => Promise<HTTPServiceFactory>): void {
   load = loader
 }
 
 /** Starts the HTTP server of a peer. */
-export async function serveHTTP(...[port, settings]: Parameters<Serve>): Promise<HTTPService> {
+export async function serveHTTP(...[port, settings]: Parameters<HTTPServiceFactory>): Promise<HTTPService> {
   if (load === undefined) throw new Error('no HTTP server is registered: import lib/index.ts')
   return (await load())(port, settings)
 }

@@ -13,7 +13,7 @@ type UpgradeCallback = (request: IncomingMessage) => boolean
 export class Mount {
   readonly #server: Server
   /** The server's event for a socket that carries requests: `connection`, or `secureConnection` with TLS. */
-  readonly #connection: string
+  readonly #connectionEvent: string
   readonly #emit: (name: string, ...values: unknown[]) => boolean
   readonly #requests: ServerRequests
   #path = ''
@@ -24,14 +24,14 @@ export class Mount {
   constructor(server: Server, isSecure: boolean, requests: ServerRequests) {
     this.#requests = requests
     this.#server = server
-    this.#connection = isSecure ? 'secureConnection' : 'connection'
+    this.#connectionEvent = isSecure ? 'secureConnection' : 'connection'
     this.#emit = server.emit.bind(server)
-    server.emit = (name: string, ...values: unknown[]) => this.#take(name, values) || this.#emit(name, ...values)
+    server.emit = (name: string, ...values: unknown[]) => this.#intercept(name, values) || this.#emit(name, ...values)
     // Node.js recognises upgrades only if the server has a listener for them.
     server.on('upgrade', () => undefined)
-    this.#decideUpgrades()
+    this.#wrapUpgradeCallback()
     // The user may replace the callback at any time.
-    server.on(this.#connection, () => this.#decideUpgrades())
+    server.on(this.#connectionEvent, () => this.#wrapUpgradeCallback())
   }
 
   /** Serves requests below `path`, which has no slash at its end. A service that has closed still answers with 503. */
@@ -41,16 +41,16 @@ export class Mount {
   }
 
   /** Handles an event if it is a request for the peer. */
-  #take(name: string, values: readonly unknown[]): boolean {
+  #intercept(name: string, values: readonly unknown[]): boolean {
     const service = this.#service
     if (service === undefined || (name !== 'request' && name !== 'checkContinue' && name !== 'upgrade')) return false
     const [request, response] = values as [IncomingMessage, ServerResponse]
-    const isOwn = this.#isBelow(request.url ?? '')
-    if (name === 'upgrade') return this.#takeUpgrade(isOwn ? service : undefined, ...(values as Upgrade))
+    const isOwn = this.#isPeerRoute(request.url ?? '')
+    if (name === 'upgrade') return this.#interceptUpgrade(isOwn ? service : undefined, ...(values as Upgrade))
     if (!isOwn) return false
     // Node.js has already sent `100 Continue` before it emits `request`, so the service must not send it again.
     if (name === 'request') delete request.headers.expect
-    this.#requests.addOfPeer(response)
+    this.#requests.addPeerResponse(response)
     service.handle(request, response)
     return true
   }
@@ -59,17 +59,17 @@ export class Mount {
    * Declines unwanted upgrades in advance, if Node.js has `shouldUpgradeCallback`. Node.js 26 parses the body of an
    * upgrade, so `#ignoreUpgrade` could not replay it.
    */
-  #decideUpgrades(): void {
+  #wrapUpgradeCallback(): void {
     const server = this.#server as Server & { shouldUpgradeCallback?: UpgradeCallback }
-    const ofUser = server.shouldUpgradeCallback
-    if (ofUser === undefined || ofUser === this.#shouldUpgrade) return
+    const userCallback = server.shouldUpgradeCallback
+    if (userCallback === undefined || userCallback === this.#shouldUpgrade) return
     server.shouldUpgradeCallback = this.#shouldUpgrade = (request) =>
-      this.#isBelow(request.url ?? '')
+      this.#isPeerRoute(request.url ?? '')
         ? isWebSocket(request)
-        : server.listenerCount('upgrade') > 1 && ofUser.call(server, request)
+        : server.listenerCount('upgrade') > 1 && userCallback.call(server, request)
   }
 
-  #takeUpgrade(service: HTTPService | undefined, ...values: Upgrade): boolean {
+  #interceptUpgrade(service: HTTPService | undefined, ...values: Upgrade): boolean {
     this.#requests.markUsed(values[0].socket)
     if (service !== undefined && isWebSocket(values[0])) service.upgrade(...values)
     else if (service !== undefined || this.#server.listenerCount('upgrade') === 1) this.#ignoreUpgrade(...values)
@@ -87,12 +87,12 @@ export class Mount {
       if (rawHeaders[i]?.toLowerCase() !== 'upgrade') lines.push(`${rawHeaders[i]}: ${rawHeaders[i + 1]}`)
     }
     socket.unshift(Buffer.concat([Buffer.from(`${lines.join('\r\n')}\r\n\r\n`, 'latin1'), head]))
-    this.#emit(this.#connection, socket)
+    this.#emit(this.#connectionEvent, socket)
     socket.resume()
   }
 
   /** Whether the target of a request, a path or an absolute URL, is for the peer. */
-  #isBelow(target: string): boolean {
+  #isPeerRoute(target: string): boolean {
     const path = target.startsWith('/') ? target : target.replace(/^https?:\/\/[^/?#]*/i, '')
     return path.startsWith(this.#path) && /^[/?]?$/.test(path.charAt(this.#path.length))
   }

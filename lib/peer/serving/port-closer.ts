@@ -1,9 +1,9 @@
 import type { Clock } from '../../common/time/clock.js'
 import type { PeerObserver, PeerPort } from '../port.js'
-import type { StopSteps } from '../stop-registry.js'
+import type { ShutdownHooks } from '../stop-registry.js'
 
 /** How long a stop waits for the first request on an accepted connection. Browsers open some that they never use. */
-const firstRequestMs = 1_000
+const firstRequestTimeoutMs = 1_000
 
 /**
  * Decides when a stop with `grace` closes the TCP port. A proxy without health checks sends requests until its
@@ -11,7 +11,7 @@ const firstRequestMs = 1_000
  *
  * Peers and health checks use the port too. So it stays open until a request arrives, or the work has ended.
  */
-export class PortCloser implements StopSteps, PeerObserver {
+export class PortCloser implements ShutdownHooks, PeerObserver {
   readonly #port: PeerPort
   readonly #clock: Clock
   #hasClients = false
@@ -19,30 +19,30 @@ export class PortCloser implements StopSteps, PeerObserver {
   #closedAt: number | undefined
 
   static of(port: PeerPort): PortCloser {
-    return port.own(PortCloser, () => new PortCloser(port))
+    return port.getOrCreate(PortCloser, () => new PortCloser(port))
   }
 
   private constructor(port: PeerPort) {
     this.#port = port
     this.#clock = port.clock
-    port.stops.add(this)
+    port.shutdown.add(this)
     port.observe(this)
   }
 
   /** Whether a connection without a request still holds up the stop. */
   get awaitsFirstRequests(): boolean {
-    return this.#closedAt !== undefined && this.#clock.now() < this.#closedAt + firstRequestMs
+    return this.#closedAt !== undefined && this.#clock.now() < this.#closedAt + firstRequestTimeoutMs
   }
 
   /** A client has connected, so more may come. */
-  connected(): void {
+  onConnection(): void {
     this.#hasClients = true
   }
 
   /** A request has arrived that the stop would wait for. */
-  requested(): void {
-    this.connected()
-    if (this.#port.stops.isFinishing) this.#close()
+  onRequest(): void {
+    this.onConnection()
+    if (this.#port.shutdown.isFinishing) this.#close()
   }
 
   started(): void {
@@ -54,11 +54,11 @@ export class PortCloser implements StopSteps, PeerObserver {
     return this.#closedAt === Infinity
   }
 
-  idle(): void {
+  onAllIdle(): void {
     this.#close()
   }
 
-  abort(): void {
+  abortWork(): void {
     this.#close()
   }
 

@@ -3,10 +3,10 @@ import type { BlockList, Socket } from 'node:net'
 import { Server as TLSServer } from 'node:tls'
 
 /** A peer sends its first bytes at once. A connection that is silent for this long is treated as a client's. */
-const silentMs = 250
+const detectionTimeoutMs = 250
 
 /** The longest delay of a timer. */
-const delayMsMax = 2 ** 31 - 1
+const maxTimerDelayMs = 2 ** 31 - 1
 
 /** Before Node.js 21, a `maxConnections` of 0 means no limit. */
 const isZeroUnlimited = Number.parseInt(process.versions.node) < 21
@@ -22,13 +22,13 @@ export class ServerClients {
   /** The connections that count against `maxConnections`: those of the server, and silent ones. */
   readonly #counted = new Set<Socket>()
   /** The connections that may still be from peers. */
-  readonly #undetected = new Set<Socket>()
+  readonly #unidentified = new Set<Socket>()
   /** Those of them that the server has closed. They end as soon as they are treated as a client's. */
-  readonly #unwanted = new WeakSet<Socket>()
+  readonly #pendingClose = new WeakSet<Socket>()
   readonly #timers = new Map<Socket, NodeJS.Timeout>()
   #isOpen = false
   /** Ends a pending `close`, once the last connection is gone. */
-  #emptied: (() => void) | undefined
+  #onEmpty: (() => void) | undefined
 
   constructor(server: Server) {
     this.#server = server
@@ -41,76 +41,76 @@ export class ServerClients {
 
   /** Whether `close` waits for connections. */
   get isClosing(): boolean {
-    return this.#emptied !== undefined
+    return this.#onEmpty !== undefined
   }
 
   /** The number of connections that are not known to be from peers. */
   get count(): number {
     let count = this.#counted.size
-    for (const socket of this.#undetected) if (!this.#counted.has(socket) && !this.#unwanted.has(socket)) count++
+    for (const socket of this.#unidentified) if (!this.#counted.has(socket) && !this.#pendingClose.has(socket)) count++
     return count
   }
 
   /** Whether a connection has not sent its first bytes. */
-  get hasUndetected(): boolean {
-    return this.#undetected.size > 0
+  get hasUnidentified(): boolean {
+    return this.#unidentified.size > 0
   }
 
   open(): void {
     this.#isOpen = true
-    this.#emptied = undefined
+    this.#onEmpty = undefined
   }
 
   /** See `PortServer.arrived`. */
-  arrived(socket: Socket, stopWaiting: () => void): void {
-    this.#undetected.add(socket)
-    socket.on('close', () => this.forget(socket))
-    this.#after(socket, silentMs, () => {
+  add(socket: Socket, stopWaiting: () => void): void {
+    this.#unidentified.add(socket)
+    socket.on('close', () => this.remove(socket))
+    this.#after(socket, detectionTimeoutMs, () => {
       // A closed server must not cost slow peers their connections.
-      if (!this.#isOpen && !this.#unwanted.has(socket)) return
-      if (this.#count(socket)) this.#limitSilence(socket, stopWaiting)
+      if (!this.#isOpen && !this.#pendingClose.has(socket)) return
+      if (this.#tryAddClient(socket)) this.#startIdleTimeout(socket, stopWaiting)
     })
   }
 
   /** A connection has closed, or is from a peer. */
-  forget(socket: Socket): void {
-    this.#undetected.delete(socket)
+  remove(socket: Socket): void {
+    this.#unidentified.delete(socket)
     this.#stopTimer(socket)
-    if (this.#counted.delete(socket) && this.#counted.size === 0) this.#emptied?.()
+    if (this.#counted.delete(socket) && this.#counted.size === 0) this.#onEmpty?.()
   }
 
   /** Returns whether the server gets a connection that is no peer's. If not, closes it. */
   admit(socket: Socket): boolean {
-    this.#undetected.delete(socket)
+    this.#unidentified.delete(socket)
     if (socket.bytesRead > 0) this.#stopTimer(socket)
-    return this.#count(socket)
+    return this.#tryAddClient(socket)
   }
 
   /** Closes the connections that the server has not seen, except new ones that prove to be from peers. */
-  closeUndetected(): void {
-    for (const socket of this.#undetected) {
+  closeUnidentified(): void {
+    for (const socket of this.#unidentified) {
       if (this.#counted.has(socket)) socket.destroy()
-      else this.#unwanted.add(socket)
+      else this.#pendingClose.add(socket)
     }
   }
 
   /** Admits no more clients, and calls `emptied` when the last one is gone. */
-  close(emptied: () => void): void {
+  close(onEmpty: () => void): void {
     this.#isOpen = false
-    this.closeUndetected()
+    this.closeUnidentified()
     // Browsers open connections in advance. Node.js takes those for busy, and would wait for them.
     for (const socket of this.#counted) if (socket.bytesRead === 0) socket.destroy()
-    this.#emptied = () => {
-      this.#emptied = undefined
-      emptied()
+    this.#onEmpty = () => {
+      this.#onEmpty = undefined
+      onEmpty()
     }
-    if (this.#counted.size === 0) this.#emptied()
+    if (this.#counted.size === 0) this.#onEmpty()
   }
 
   /** Counts a connection as a client's. Closes it and returns false if the server would have refused it. */
-  #count(socket: Socket): boolean {
+  #tryAddClient(socket: Socket): boolean {
     if (this.#counted.has(socket)) return true
-    if (!this.#isOpen || this.#unwanted.has(socket) || this.#isBlocked(socket)) {
+    if (!this.#isOpen || this.#pendingClose.has(socket) || this.#isBlocked(socket)) {
       socket.destroy()
     } else if (this.#isFull()) {
       const { localAddress, localPort, localFamily, remoteAddress, remotePort, remoteFamily } = socket
@@ -134,12 +134,12 @@ export class ServerClients {
   }
 
   /** Enforces the first time limit of the server from the arrival on. Its own timers start only when it is passed. */
-  #limitSilence(socket: Socket, stopWaiting: () => void): void {
-    const [first] = timeLimitsOf(this.#server, socket)
+  #startIdleTimeout(socket: Socket, stopWaiting: () => void): void {
+    const [first] = serverTimeouts(this.#server, socket)
       .filter(({ ms }) => ms > 0)
       .toSorted((a, b) => a.ms - b.ms)
-    if (first === undefined || first.ms > delayMsMax) return
-    this.#after(socket, Math.max(0, first.ms - silentMs), () => {
+    if (first === undefined || first.ms > maxTimerDelayMs) return
+    this.#after(socket, Math.max(0, first.ms - detectionTimeoutMs), () => {
       stopWaiting()
       if (!socket.destroyed && socket.bytesRead === 0) first.expire()
     })
@@ -164,7 +164,7 @@ export class ServerClients {
 }
 
 /** The time limits of a server for a silent connection, and what Node.js does at each. 0 means no limit. */
-function timeLimitsOf(server: Server, socket: Socket): { ms: number; expire: () => void }[] {
+function serverTimeouts(server: Server, socket: Socket): { ms: number; expire: () => void }[] {
   if (server instanceof TLSServer) {
     // Node.js keeps `handshakeTimeout` only under a symbol of its own.
     const key = Object.getOwnPropertySymbols(server).find(({ description }) => description === 'handshake-timeout')

@@ -15,30 +15,30 @@ export class ServerRequests {
   /** The open responses on each connection of HTTP/1. An idle or upgraded connection has none. */
   readonly #responses = new Map<Socket, Set<ServerResponse>>()
   /** Responses of the peer's own routes. Their own layer decides whether a stop waits for them. */
-  readonly #ofPeer = new WeakSet<ServerResponse>()
+  readonly #peerResponses = new WeakSet<ServerResponse>()
   readonly #streams = new Set<Http2Stream>()
   /** The streams of `EventSource` clients. */
-  readonly #sources = new Set<Http2Stream>()
+  readonly #eventSourceStreams = new Set<Http2Stream>()
   /** The TCP sockets that have yet to carry their first request. */
-  readonly #unused = new Set<Socket>()
+  readonly #unusedSockets = new Set<Socket>()
   #isDraining = false
   #isClosing = false
 
   /** @param requested called for each request and upgrade that is not for the peer's own routes */
-  constructor(server: Server, isSecure: boolean, requested: () => void) {
+  constructor(server: Server, isSecure: boolean, onRequest: () => void) {
     const connection = isSecure ? 'secureConnection' : 'connection'
     const emit: (name: string, ...values: unknown[]) => boolean = server.emit.bind(server)
     server.emit = (name: string, ...values: unknown[]) => {
       if (name === 'connection' && !this.#responses.has(values[0] as Socket)) this.#addUnused(values[0] as Socket)
       if (requestEvents.has(name)) {
-        requested()
+        onRequest()
         this.#addResponse(values[1] as ServerResponse)
       } else if (name === connection) this.#addConnection(values[0] as Socket)
       else if (name === 'stream') {
-        requested()
+        onRequest()
         this.#addStream(values[0] as Http2Stream, values[1] as IncomingHttpHeaders)
       } else if (name === 'upgrade' || name === 'connect') {
-        requested()
+        onRequest()
         this.markUsed((values[0] as IncomingMessage | undefined)?.socket)
       }
       return emit(name, ...values)
@@ -47,25 +47,25 @@ export class ServerRequests {
 
   /** Whether the first request of a connection may be on its way. */
   get hasUnused(): boolean {
-    return this.#unused.size > 0
+    return this.#unusedSockets.size > 0
   }
 
   /** The number of open requests. */
   get count(): number {
     let count = this.#streams.size
-    for (const responses of this.#responses.values()) count += this.#countOfUser(responses)
+    for (const responses of this.#responses.values()) count += this.#countUserResponses(responses)
     return count
   }
 
   /** Keeps the connection open for a response of the peer's own routes. */
-  addOfPeer(response: ServerResponse): void {
-    this.#ofPeer.add(response)
+  addPeerResponse(response: ServerResponse): void {
+    this.#peerResponses.add(response)
     this.#addResponse(response)
   }
 
   /** A connection has carried a request. */
   markUsed(socket: Socket | undefined): void {
-    if (socket && this.#unused.size > 0) this.#unused.delete(tcpSocketOf(socket))
+    if (socket && this.#unusedSockets.size > 0) this.#unusedSockets.delete(tcpSocketOf(socket))
   }
 
   open(): void {
@@ -75,7 +75,7 @@ export class ServerRequests {
   /** Answers with `Connection: close`. Idle connections stay open, because a request may be on its way. */
   drain(): void {
     this.#isDraining = true
-    for (const responses of this.#responses.values()) announceClose([...responses].at(-1))
+    for (const responses of this.#responses.values()) disableKeepAlive([...responses].at(-1))
   }
 
   endDrain(): void {
@@ -89,23 +89,23 @@ export class ServerRequests {
     setImmediate(() =>
       setImmediate(() => {
         for (const socket of this.#responses.keys()) this.#closeIfIdle(socket)
-        for (const stream of this.#sources) stream.destroy()
+        for (const stream of this.#eventSourceStreams) stream.destroy()
       }),
     )
   }
 
   /** Cuts off the open requests, and the connections whose clients do not read. */
   abort(): void {
-    for (const each of [...this.#streams, ...this.#sources]) each.destroy()
+    for (const each of [...this.#streams, ...this.#eventSourceStreams]) each.destroy()
     for (const [socket, responses] of this.#responses) {
-      if (this.#countOfUser(responses) > 0) socket.destroy()
+      if (this.#countUserResponses(responses) > 0) socket.destroy()
       else if (responses.size === 0) setImmediate(() => socket.destroy())
     }
   }
 
   #addUnused(socket: Socket): void {
-    this.#unused.add(socket)
-    socket.once('close', () => this.#unused.delete(socket))
+    this.#unusedSockets.add(socket)
+    socket.once('close', () => this.#unusedSockets.delete(socket))
   }
 
   #addConnection(socket: Socket): void {
@@ -120,10 +120,14 @@ export class ServerRequests {
     const socket = (response as Partial<ServerResponse> | undefined)?.req?.socket
     this.markUsed(socket)
     const responses = socket && this.#responses.get(socket)
-    if (socket === undefined || responses === undefined || isOfEventSource(response.req.method, response.req.headers))
+    if (
+      socket === undefined ||
+      responses === undefined ||
+      isEventSourceRequest(response.req.method, response.req.headers)
+    )
       return
     responses.add(response)
-    if (this.#isDraining || this.#isClosing) announceClose(response)
+    if (this.#isDraining || this.#isClosing) disableKeepAlive(response)
     response.on('close', () => {
       responses.delete(response)
       this.#closeIfIdle(socket)
@@ -131,7 +135,7 @@ export class ServerRequests {
   }
 
   #addStream(stream: Http2Stream, headers: IncomingHttpHeaders): void {
-    const streams = isOfEventSource(headers[':method'], headers) ? this.#sources : this.#streams
+    const streams = isEventSourceRequest(headers[':method'], headers) ? this.#eventSourceStreams : this.#streams
     const { session } = stream
     this.markUsed(session?.socket)
     // The client may have sent further requests together with this one.
@@ -141,12 +145,12 @@ export class ServerRequests {
   }
 
   #closeIfIdle(socket: Socket): void {
-    if (!this.#isClosing || this.#unused.has(tcpSocketOf(socket))) return
+    if (!this.#isClosing || this.#unusedSockets.has(tcpSocketOf(socket))) return
     if (this.#responses.get(socket)?.size === 0) socket.destroySoon()
   }
 
-  #countOfUser(responses: ReadonlySet<ServerResponse>): number {
-    return responses.size === 0 ? 0 : [...responses].filter((response) => !this.#ofPeer.has(response)).length
+  #countUserResponses(responses: ReadonlySet<ServerResponse>): number {
+    return responses.size === 0 ? 0 : [...responses].filter((response) => !this.#peerResponses.has(response)).length
   }
 }
 
@@ -156,11 +160,11 @@ function tcpSocketOf(socket: Socket): Socket {
 }
 
 /** A response to an `EventSource` never ends, and its client reconnects. So a stop does not wait for it. */
-function isOfEventSource(method: string | undefined, { accept }: IncomingHttpHeaders): boolean {
+function isEventSourceRequest(method: string | undefined, { accept }: IncomingHttpHeaders): boolean {
   return method === 'GET' && accept === 'text/event-stream'
 }
 
 /** Keeps the client from sending a further request on the connection. */
-function announceClose(response: ServerResponse | undefined): void {
+function disableKeepAlive(response: ServerResponse | undefined): void {
   if (response?.headersSent === false) response.shouldKeepAlive = false
 }

@@ -13,20 +13,20 @@ import { PortCloser } from './port-closer.js'
 import { ServerClients } from './server-clients.js'
 import { ServerRequests } from './server-requests.js'
 import type { PeerPort } from '../port.js'
-import type { StopSteps } from '../stop-registry.js'
+import type { ShutdownHooks } from '../stop-registry.js'
 
 /** A server that can share a peer's port. See `TelepathineOptions.server`. */
 export type SharedServer = HTTPServer | HTTPSServer | Http2SecureServer
 
 /** The methods of a server that would report or close a port of its own. */
-type Replaced = Pick<HTTPServer, 'address' | 'close' | 'getConnections' | 'listen'>
+type ReplacedMethods = Pick<HTTPServer, 'address' | 'close' | 'getConnections' | 'listen'>
 
 /**
  * A server of the user that shares the port of a peer. It never listens itself, so this class replaces some of its
  * methods: `listening`, `address()`, `close()` and those for its connections work as if it did.
  */
 export class UserServer implements PortServer {
-  static readonly #known = new WeakMap<SharedServer, UserServer>()
+  static readonly #instances = new WeakMap<SharedServer, UserServer>()
   readonly #isSecure: boolean
   readonly #server: SharedServer
   readonly #clients: ServerClients
@@ -37,14 +37,14 @@ export class UserServer implements PortServer {
   /** The address of the port while it is open and the server accepts connections. */
   #address: AddressInfo | undefined
   /** A peer listens for this server, or is about to. */
-  #isTaken = false
+  #isReserved = false
   #mount: Mount | undefined
   #closer: PortCloser | undefined
 
   /** Returns the only object for a server: a later peer may use the same server again. */
   static of(server: SharedServer): UserServer {
-    let known = this.#known.get(server)
-    if (known === undefined) this.#known.set(server, (known = new UserServer(server)))
+    let known = this.#instances.get(server)
+    if (known === undefined) this.#instances.set(server, (known = new UserServer(server)))
     return known
   }
 
@@ -52,7 +52,7 @@ export class UserServer implements PortServer {
     this.#server = server
     this.#isSecure = server instanceof TLSServer
     this.#clients = new ServerClients(server as HTTPServer)
-    this.#requests = new ServerRequests(server as HTTPServer, this.#isSecure, () => this.#closer?.requested())
+    this.#requests = new ServerRequests(server as HTTPServer, this.#isSecure, () => this.#closer?.onRequest())
     this.#fastify = FastifyApp.attach(server as HTTPServer, () => this.#address)
     if ('updateSettings' in server) server.on('session', (session) => this.#addSession(session))
     this.#replaceMethods()
@@ -63,10 +63,10 @@ export class UserServer implements PortServer {
    *
    * @throws TelepathineError `ERR_OPTION` if the server listens already, or belongs to another peer
    */
-  take(port: PeerPort, path = '', routes?: HTTPService): void {
-    checkIdle(this.#server)
-    if (this.#isTaken) throw alreadyListening('option server')
-    this.#isTaken = true
+  reserve(port: PeerPort, path = '', routes?: HTTPService): void {
+    checkNotListening(this.#server)
+    if (this.#isReserved) throw alreadyListeningError('option server')
+    this.#isReserved = true
     this.#closer = PortCloser.of(port)
     if (routes === undefined) return
     this.#mount ??= new Mount(this.#server as HTTPServer, this.#isSecure, this.#requests)
@@ -75,7 +75,7 @@ export class UserServer implements PortServer {
 
   opened(address: AddressInfo): void {
     this.#address = address
-    this.#isTaken = true
+    this.#isReserved = true
     this.#clients.open()
     this.#requests.open()
     // Node.js also needs this event to enforce the time limits of requests.
@@ -84,17 +84,17 @@ export class UserServer implements PortServer {
   }
 
   arrived(socket: Socket, stopWaiting: () => void): void {
-    this.#clients.arrived(socket, stopWaiting)
+    this.#clients.add(socket, stopWaiting)
   }
 
   forget(socket: Socket): void {
-    this.#clients.forget(socket)
+    this.#clients.remove(socket)
   }
 
   accept(socket: Socket): void {
-    if (!this.#clients.admit(socket)) return this.#closer?.requested()
-    this.#closer?.connected()
-    applySettings(this.#server, socket)
+    if (!this.#clients.admit(socket)) return this.#closer?.onRequest()
+    this.#closer?.onConnection()
+    applySocketSettings(this.#server, socket)
     this.#server.emit('connection', socket)
     // A TLS server reads the socket itself.
     if (!this.#isSecure) socket.resume()
@@ -109,11 +109,11 @@ export class UserServer implements PortServer {
     this.#requests.endDrain()
     this.#closer = undefined
     this.#address = undefined
-    this.#isTaken = false
+    this.#isReserved = false
   }
 
   /** The port could not be opened. Returns the error for the user. */
-  failed(error: unknown): unknown {
+  onListenError(error: unknown): unknown {
     this.closed()
     if (!isPortTakenInWorker(error)) return error
     const rule = 'port must differ between the workers of node:cluster, because each of them is a peer'
@@ -124,21 +124,22 @@ export class UserServer implements PortServer {
    * The steps for a stop of a peer. A later peer may have the server by then, so a stopped peer leaves the server
    * alone.
    */
-  stopSteps(port: PeerPort): StopSteps {
+  shutdownHooks(port: PeerPort): ShutdownHooks {
     const server = this.#server as HTTPServer
     const requests = this.#requests
     const closer = PortCloser.of(port)
     return {
-      refuse: () => {
+      stopAcceptingWork: () => {
         if (!port.isRunning) return
         this.#address = undefined
-        if (this.#clients.count > 0) closer.connected()
+        if (this.#clients.count > 0) closer.onConnection()
         for (const session of this.#sessions) session.close()
         requests.close()
       },
-      isBusy: () => port.isRunning && closer.awaitsFirstRequests && (requests.hasUnused || this.#clients.hasUndetected),
-      needsCalls: () => port.isRunning && requests.count > 0,
-      abort: () => {
+      isBusy: () =>
+        port.isRunning && closer.awaitsFirstRequests && (requests.hasUnused || this.#clients.hasUnidentified),
+      hasWorkOutsideHandlers: () => port.isRunning && requests.count > 0,
+      abortWork: () => {
         if (!port.isRunning) return
         if (this.#clients.isOpen) this.#close(() => (Object.getPrototypeOf(server) as HTTPServer).close.call(server))
         const { count } = requests
@@ -146,7 +147,14 @@ export class UserServer implements PortServer {
         const remedy =
           'raise the grace option of stop(). Before stopping, close long polls and streaming responses, and ' +
           'respond to new ones immediately, because their clients will retry'
-        port.reporter.report({ code: 'ERR_STOPPED', subject: 'server', cause, remedy, lost: 'requests', count })
+        port.reporter.report({
+          code: 'ERR_STOPPED',
+          subject: 'server',
+          cause,
+          remedy,
+          reportLostMessages: 'requests',
+          count,
+        })
         requests.abort()
       },
     }
@@ -170,7 +178,7 @@ export class UserServer implements PortServer {
     const { address, close, getConnections, listen } = server
     const prototype = Object.getPrototypeOf(server) as object
     const isListening = (): boolean => Reflect.get(prototype, 'listening', server) === true
-    const replaced: Replaced = {
+    const replaced: ReplacedMethods = {
       address: () => this.#address ?? address.call(server),
       close: (done) => {
         if (this.#clients.isOpen && !isListening()) {
@@ -188,8 +196,8 @@ export class UserServer implements PortServer {
         return getConnections.call(server, (error, own) => report(error, own + count))
       },
       listen: (...options: unknown[]) => {
-        if (this.#fastify?.answer(options[0]) === true) return server
-        if (this.#isTaken) throw alreadyListening('the server')
+        if (this.#fastify?.interceptListen(options[0]) === true) return server
+        if (this.#isReserved) throw alreadyListeningError('the server')
         return Reflect.apply(listen, server, options) as HTTPServer
       },
     }
@@ -197,7 +205,7 @@ export class UserServer implements PortServer {
     const { closeAllConnections } = server as Partial<HTTPServer>
     if (closeAllConnections !== undefined) {
       server.closeAllConnections = () => {
-        this.#clients.closeUndetected()
+        this.#clients.closeUnidentified()
         closeAllConnections.call(server)
       }
     }
@@ -222,7 +230,7 @@ interface SocketSettings {
 }
 
 /** Sets up a socket as the server would have, had it accepted the connection. */
-function applySettings(server: SharedServer, socket: Socket): void {
+function applySocketSettings(server: SharedServer, socket: Socket): void {
   const { allowHalfOpen, noDelay, keepAlive, keepAliveInitialDelay, highWaterMark } = server as Partial<SocketSettings>
   Object.assign(socket, { server, allowHalfOpen: allowHalfOpen ?? !(server instanceof TLSServer) })
   if (noDelay === false) socket.setNoDelay(false)
@@ -235,11 +243,11 @@ function applySettings(server: SharedServer, socket: Socket): void {
 }
 
 /** @throws TelepathineError `ERR_OPTION` if a server listens */
-export function checkIdle(server: SharedServer): void {
-  if (server.listening) throw alreadyListening('option server')
+export function checkNotListening(server: SharedServer): void {
+  if (server.listening) throw alreadyListeningError('option server')
 }
 
-function alreadyListening(what: string): TelepathineError {
+function alreadyListeningError(what: string): TelepathineError {
   const rule = 'must not be listening, because the peer listens on its behalf: remove its listen() call'
   return new TelepathineError('ERR_OPTION', `${what} ${rule}`)
 }

@@ -1,11 +1,11 @@
 import type { ChannelModel } from 'amqplib'
 import { retry } from '../../common/async/retry.js'
-import { aliveTimers } from '../../common/async/timers.js'
-import { sleep, within } from '../../common/async/wait.js'
+import { refSystemTimers } from '../../common/async/timers.js'
+import { sleep, raceTimeout } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
-import { messageOf, toError } from '../../common/thrown.js'
-import { whyUnreachable, withReconnectFailure } from '../unreachable.js'
+import { errorMessage, toError } from '../../common/thrown.js'
+import { describeConnectionError, withReconnectFailure } from '../unreachable.js'
 import { BrokerConnection, type OperationLimits } from './connection.js'
 
 const log = createDebug('telepathine:queue')
@@ -14,10 +14,10 @@ const log = createDebug('telepathine:queue')
  * The timeout for a single attempt, as a multiple of `persistMs`, since queues may have to be created first.
  * `transferFactor` is for operations that transfer a lot of data.
  */
-const tryFactor = 4
-export const transferFactor = 40
-const againMs = 200
-const againMsMax = 2_000
+const attemptTimeoutFactor = 4
+export const transferTimeoutFactor = 40
+const retryDelayMs = 200
+const maxRetryDelayMs = 2_000
 
 /** Opens a connection, whose socket the signal destroys. */
 export type Connect = (signal: AbortSignal) => Promise<ChannelModel>
@@ -25,13 +25,13 @@ export type Connect = (signal: AbortSignal) => Promise<ChannelModel>
 export interface BrokerClientDeps {
   readonly connect: Connect
   /** How long to keep retrying an operation, in milliseconds. */
-  readonly persistMs: number
+  readonly retryTimeoutMs: number
   /** See {@link BrokerConnection.over}. */
-  readonly turnQueue: string
+  readonly creationLockQueue: string
   /** Makes the declarations that every new connection needs. */
   readonly prepare: (connection: BrokerConnection) => Promise<void>
   /** Called when a lost connection has been replaced. */
-  readonly reconnected: () => void
+  readonly onReconnect: () => void
 }
 
 /** Maintains a connection to the broker, and retries operations that fail while it is disconnected. */
@@ -39,7 +39,7 @@ export class BrokerClient {
   readonly #deps: BrokerClientDeps
   #connection: BrokerConnection | undefined
   /** Aborts the connection that is being opened. */
-  #connecting: AbortController | undefined
+  #connectAbort: AbortController | undefined
   /** Why the last attempt to replace a lost connection failed. Undefined while connected. */
   #reconnectFailure: string | undefined
   isClosed = false
@@ -50,7 +50,7 @@ export class BrokerClient {
 
   /** Unix time at which the connection was opened, or Infinity. */
   get connectedSince(): number {
-    return this.#connection?.since ?? Infinity
+    return this.#connection?.openedAt ?? Infinity
   }
 
   isCurrent(connection: BrokerConnection): boolean {
@@ -59,23 +59,23 @@ export class BrokerClient {
 
   /** Opens a connection, and replaces it whenever it is lost. */
   async connect(): Promise<void> {
-    const { connect, persistMs } = this.#deps
+    const { connect, retryTimeoutMs } = this.#deps
     // amqplib has no time limits for a broker that accepts a connection and then stays silent
-    const abort = (this.#connecting = new AbortController())
+    const abort = (this.#connectAbort = new AbortController())
     const abortIn = (ms: number): NodeJS.Timeout =>
       setTimeout(() => abort.abort(new Error('the broker is not responding')), ms)
-    let timer = abortIn(persistMs)
+    let timer = abortIn(retryTimeoutMs)
     try {
       const model = await unlessAborted(connect(abort.signal), abort.signal)
       clearTimeout(timer)
-      timer = abortIn(tryFactor * persistMs)
+      timer = abortIn(attemptTimeoutFactor * retryTimeoutMs)
       this.#connection = await unlessAborted(this.#prepare(model, abort), abort.signal)
     } catch (error) {
       abort.abort()
       throw error
     } finally {
       clearTimeout(timer)
-      this.#connecting = undefined
+      this.#connectAbort = undefined
     }
   }
 
@@ -86,10 +86,13 @@ export class BrokerClient {
    * @param factor limits each try to this multiple of `persistMs`
    * @throws TelepathineError `ERR_QUEUE` by rejection
    */
-  persist<T>(operation: (connection: BrokerConnection, tries: number) => Promise<T>, factor = tryFactor): Promise<T> {
-    const { persistMs } = this.#deps
-    const limits: OperationLimits = { blockedMs: persistMs, totalMs: factor * persistMs }
-    const until = Date.now() + persistMs
+  withRetry<T>(
+    operation: (connection: BrokerConnection, tries: number) => Promise<T>,
+    factor = attemptTimeoutFactor,
+  ): Promise<T> {
+    const { retryTimeoutMs } = this.#deps
+    const limits: OperationLimits = { blockedCheckMs: retryTimeoutMs, totalMs: factor * retryTimeoutMs }
+    const deadline = Date.now() + retryTimeoutMs
     let tries = 0
     const run = (): Promise<T> => {
       const connection = this.#connection
@@ -97,16 +100,16 @@ export class BrokerClient {
       return connection.run(() => operation(connection, tries++), limits)
     }
     return retry(run, {
-      timers: aliveTimers,
-      pauseMs: againMs,
-      pauseMsMax: againMsMax,
-      failed: (cause) => {
+      timers: refSystemTimers,
+      delayMs: retryDelayMs,
+      maxDelayMs: maxRetryDelayMs,
+      onError: (cause) => {
         if (cause instanceof TelepathineError) throw cause
-        if (this.isClosed || Date.now() > until) {
-          const message = withReconnectFailure(`RabbitMQ: ${messageOf(cause)}`, this.#reconnectFailure)
+        if (this.isClosed || Date.now() > deadline) {
+          const message = withReconnectFailure(`RabbitMQ: ${errorMessage(cause)}`, this.#reconnectFailure)
           throw new TelepathineError('ERR_QUEUE', message, { cause })
         }
-        log('%s', messageOf(cause))
+        log('%s', errorMessage(cause))
       },
     })
   }
@@ -114,15 +117,15 @@ export class BrokerClient {
   /** Ends the connection, which returns all held jobs to their queues. */
   async close(): Promise<void> {
     this.isClosed = true
-    this.#connecting?.abort(new Error('the queue was closed'))
+    this.#connectAbort?.abort(new Error('the queue was closed'))
     await this.#connection?.close()
   }
 
   async #prepare(model: ChannelModel, abort: AbortController): Promise<BrokerConnection> {
     model.on('error', (error: Error) => log('%s', error.message))
-    const connection = await BrokerConnection.over(model, this.#deps.turnQueue, abort)
+    const connection = await BrokerConnection.create(model, this.#deps.creationLockQueue, abort)
     model.on('close', () => {
-      connection.lost()
+      connection.markLost()
       if (this.#connection === connection && !this.isClosed) void this.#reconnect()
     })
     await this.#declare(connection)
@@ -132,36 +135,36 @@ export class BrokerClient {
 
   /** Retries the initial declarations, because a broker that has just started may not have all its queues yet. */
   async #declare(connection: BrokerConnection): Promise<void> {
-    const until = Date.now() + this.#deps.persistMs
+    const deadline = Date.now() + this.#deps.retryTimeoutMs
     await retry(() => this.#deps.prepare(connection), {
-      timers: aliveTimers,
-      pauseMs: againMs,
-      failed: (error) => {
-        if (connection.isLost || this.isClosed || Date.now() > until) throw error
-        log('%s', messageOf(error))
+      timers: refSystemTimers,
+      delayMs: retryDelayMs,
+      onError: (error) => {
+        if (connection.isLost || this.isClosed || Date.now() > deadline) throw error
+        log('%s', errorMessage(error))
       },
     })
   }
 
   async #reconnect(): Promise<void> {
     this.#connection = undefined
-    await sleep(aliveTimers, againMs)
+    await sleep(refSystemTimers, retryDelayMs)
     const connect = async (): Promise<void> => {
       if (!this.isClosed) await this.connect()
     }
-    const failed = (error: unknown): void => {
-      this.#reconnectFailure = this.isClosed ? undefined : whyUnreachable(error)
-      log('%s', messageOf(error))
+    const onError = (error: unknown): void => {
+      this.#reconnectFailure = this.isClosed ? undefined : describeConnectionError(error)
+      log('%s', errorMessage(error))
     }
-    await retry(connect, { timers: aliveTimers, pauseMs: againMs, failed })
+    await retry(connect, { timers: refSystemTimers, delayMs: retryDelayMs, onError })
     this.#reconnectFailure = undefined
-    this.#deps.reconnected()
+    this.#deps.onReconnect()
   }
 }
 
 /** Rejects when the signal is aborted, as amqplib does not settle all of its promises when a connection ends. */
 async function unlessAborted<T extends object>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
-  const result = await within(aliveTimers, Infinity, promise, signal)
+  const result = await raceTimeout(refSystemTimers, Infinity, promise, signal)
   if (result === undefined) throw toError(signal.reason)
   return result
 }

@@ -1,29 +1,29 @@
 import type { ConfirmChannel, ConsumeMessage, Options } from 'amqplib'
 import { deferred } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
-import { messageOf } from '../../common/thrown.js'
-import { type BrokerConnection, publishOver } from './connection.js'
-import { newMark, returnsOf } from './header.js'
-import { markPrefix } from './outcomes.js'
-import { isMissing } from './refusal.js'
+import { errorMessage } from '../../common/thrown.js'
+import { type BrokerConnection, publishOnChannel } from './connection.js'
+import { randomId, getRequeueCount } from './header.js'
+import { markerPrefix } from './outcomes.js'
+import { isNotFoundError } from './refusal.js'
 
 const log = createDebug('telepathine:queue')
 
 /** Longest time without messages, while other readers have their turns. */
-const readingMs = 15_000
+const readIdleTimeoutMs = 15_000
 /** How long other readers' marks stay in the queue. Longer than clocks may differ. */
-const marksKeptSeconds = 600
+const markerTtlSeconds = 600
 /** Limit of the messages that are being published again. */
-const renewedBytesMax = 64 << 20
+const maxRepublishBytes = 64 << 20
 
 /** Selects messages for {@link browse}. */
 export interface BrowseOptions {
   /** Which messages to keep in memory; default all. */
-  readonly isWanted?: (message: ConsumeMessage) => boolean
+  readonly filter?: (message: ConsumeMessage) => boolean
   /** How many of them to keep. */
   readonly limit?: number
   /** Called for each message that was kept. Resolves to true to remove the message from the queue. */
-  readonly take?: (message: ConsumeMessage) => Promise<boolean>
+  readonly shouldRemove?: (message: ConsumeMessage) => Promise<boolean>
 }
 
 /**
@@ -38,13 +38,13 @@ export async function browse(
   queue: string,
   options: BrowseOptions = {},
 ): Promise<ConsumeMessage[]> {
-  const { isWanted = () => true, limit = Infinity, take = async () => false } = options
+  const { filter = () => true, limit = Infinity, shouldRemove = async () => false } = options
   const messages: ConsumeMessage[] = []
-  const [first, last] = [newMark(), newMark()].map((mark) => markPrefix + mark) as [string, string]
-  const reading = new Reading(readingMs, `${queue} is being read by other consumers`)
+  const [first, last] = [randomId(), randomId()].map((mark) => markerPrefix + mark) as [string, string]
+  const reading = new ReadProgress(readIdleTimeoutMs, `${queue} is being read by other consumers`)
   const publish = (messageId: string): Promise<void> =>
-    connection.publish('', queue, new Uint8Array(0), markOptions(messageId))
-  const renewals = new Renewals(queue, first)
+    connection.publish('', queue, new Uint8Array(0), markerOptions(messageId))
+  const republisher = new Republisher(queue, first)
   let channel: ConfirmChannel | undefined
   try {
     channel = await connection.openConfirmChannel(async (opened) => {
@@ -52,7 +52,7 @@ export async function browse(
       opened.on('close', () => reading.fail(new Error('the channel was closed')))
       await opened.consume(queue, (message) => {
         if (message === null) return reading.fail(new Error('the queue was deleted'))
-        if (reading.isEnded || renewals.has(message)) return
+        if (reading.isEnded || republisher.has(message)) return
         reading.progress()
         const { messageId, timestamp } = message.properties
         if (messageId === first || messageId === last) {
@@ -61,28 +61,28 @@ export async function browse(
           else publish(last).catch(reading.fail)
           return
         }
-        const isMark = String(messageId).startsWith(markPrefix)
-        if (!isMark && messages.length < limit && isWanted(message)) messages.push(message)
+        const isMarker = String(messageId).startsWith(markerPrefix)
+        if (!isMarker && messages.length < limit && filter(message)) messages.push(message)
         // other readers need their marks, unless they are so old that their readers must be gone
-        else if (isMark && Number(timestamp) <= nowSeconds() - marksKeptSeconds) opened.ack(message)
-        else renewals.add(opened, message)
+        else if (isMarker && Number(timestamp) <= nowSeconds() - markerTtlSeconds) opened.ack(message)
+        else republisher.add(opened, message)
       })
     })
     await Promise.all([publish(first), reading.ended])
     let taken = 0
     for (const message of messages) {
-      if (await take(message)) {
+      if (await shouldRemove(message)) {
         channel.ack(message)
         taken++
       } else {
-        renewals.add(channel, message)
+        republisher.add(channel, message)
       }
     }
-    const renewed = await renewals.settled()
-    if (taken + renewed > 0) await flush(channel, queue)
+    const republished = await republisher.settled()
+    if (taken + republished > 0) await flush(channel, queue)
     return messages
   } catch (error) {
-    if (isMissing(error)) return []
+    if (isNotFoundError(error)) return []
     throw error
   } finally {
     reading.end()
@@ -96,10 +96,10 @@ export async function browse(
  * their channel closes. When it confirms a later message, they have been forwarded. That message expires at once.
  */
 function flush(channel: ConfirmChannel, queue: string): Promise<void> {
-  return publishOver(channel, queue, Buffer.alloc(0), { ...markOptions(markPrefix), expiration: '0' })
+  return publishOnChannel(channel, queue, Buffer.alloc(0), { ...markerOptions(markerPrefix), expiration: '0' })
 }
 
-function markOptions(messageId: string): { messageId: string; timestamp: number } {
+function markerOptions(messageId: string): { messageId: string; timestamp: number } {
   return { messageId, timestamp: nowSeconds() }
 }
 
@@ -111,20 +111,20 @@ function nowSeconds(): number {
  * Messages that are published again instead of being returned. A quorum queue counts how often a message is returned,
  * and deletes it beyond the `delivery-limit` of a policy, which overrides the limit that the queue was declared with.
  */
-class Renewals {
+class Republisher {
   readonly #pending: Promise<boolean>[] = []
   readonly #queue: string
-  readonly #reader: string
+  readonly #readerId: string
   #bytes = 0
 
   constructor(queue: string, reader: string) {
     this.#queue = queue
-    this.#reader = reader
+    this.#readerId = reader
   }
 
   /** Whether this reader has published the message again. */
   has({ properties: { headers } }: ConsumeMessage): boolean {
-    return headers?.['reader'] === this.#reader
+    return headers?.['reader'] === this.#readerId
   }
 
   /** Publishes a message again, unless it was never returned. */
@@ -134,25 +134,25 @@ class Renewals {
       fields,
       properties: { messageId, timestamp, headers = {} },
     } = message
-    if (returnsOf(message) === 0 || this.#bytes + content.length > renewedBytesMax) return
+    if (getRequeueCount(message) === 0 || this.#bytes + content.length > maxRepublishBytes) return
     this.#bytes += content.length
     // the broker's own headers contain the count of returns
     const own = Object.fromEntries(Object.entries(headers).filter(([name]) => !name.startsWith('x-')))
-    const options = { messageId, timestamp, headers: { ...own, reader: this.#reader } } as Options.Publish
-    const renew = async (): Promise<boolean> => {
+    const options = { messageId, timestamp, headers: { ...own, reader: this.#readerId } } as Options.Publish
+    const republish = async (): Promise<boolean> => {
       try {
-        await publishOver(channel, this.#queue, content, options)
+        await publishOnChannel(channel, this.#queue, content, options)
         channel.ack({ fields } as ConsumeMessage)
         return true
       } catch (error) {
         // the message is returned instead
-        log('%s: %s', this.#queue, messageOf(error))
+        log('%s: %s', this.#queue, errorMessage(error))
         return false
       } finally {
         this.#bytes -= content.length
       }
     }
-    this.#pending.push(renew())
+    this.#pending.push(republish())
   }
 
   /** Resolves to the number of messages that were published again. */
@@ -162,7 +162,7 @@ class Renewals {
 }
 
 /** The progress of a read. It fails if no message arrives for a while. */
-export class Reading {
+export class ReadProgress {
   /** Resolves when the read has ended. */
   readonly ended: Promise<void>
   /** Rejects {@link Reading.ended}, unless it has resolved. */
@@ -172,14 +172,14 @@ export class Reading {
   readonly #timer: NodeJS.Timeout
 
   /** @param silenceMs longest time without progress @param why the error message after that time */
-  constructor(silenceMs: number, why: string) {
+  constructor(idleTimeoutMs: number, timeoutMessage: string) {
     const { promise, resolve, reject } = deferred()
     this.ended = promise
     // it may fail before the caller waits for it
     this.ended.catch(() => undefined)
     this.#resolve = resolve
     this.fail = reject
-    this.#timer = setTimeout(() => reject(new Error(why)), silenceMs)
+    this.#timer = setTimeout(() => reject(new Error(timeoutMessage)), idleTimeoutMs)
   }
 
   progress(): void {

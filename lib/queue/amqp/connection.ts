@@ -1,26 +1,26 @@
 import type { Channel, ChannelModel, ConfirmChannel, Message, Options } from 'amqplib'
-import { aliveTimers, every } from '../../common/async/timers.js'
-import { deferred, settledWithin, within } from '../../common/async/wait.js'
+import { refSystemTimers, every } from '../../common/async/timers.js'
+import { deferred, settledWithin, raceTimeout } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
-import { markPrefix } from './outcomes.js'
+import { markerPrefix } from './outcomes.js'
 import { QueueDeclarations } from './queues.js'
 
 const log = createDebug('telepathine:queue')
 
 /** A queue that does not confirm a message within this time is compared with another queue. */
-const probeMs = 5_000
+const probeTimeoutMs = 5_000
 
 /** How long a connection may take to close. */
-const closeMs = 2_000
+const closeTimeoutMs = 2_000
 
-const notConfirmed = 'the queue did not accept the message'
-const connectionLost = 'the connection was lost'
+const notConfirmedMessage = 'the queue did not accept the message'
+const connectionLostMessage = 'the connection was lost'
 
 /** Time limits of an operation. */
 export interface OperationLimits {
   /** Interval at which the operation fails if the broker is blocked, milliseconds. */
-  readonly blockedMs: number
+  readonly blockedCheckMs: number
   /** Limit of the whole operation, milliseconds. */
   readonly totalMs: number
 }
@@ -29,21 +29,21 @@ export interface OperationLimits {
 export class BrokerConnection {
   readonly queues: QueueDeclarations
   /** Unix time at which it was opened. */
-  readonly since = Date.now()
+  readonly openedAt = Date.now()
   readonly #model: ChannelModel
   readonly #publisher: ConfirmChannel
   readonly #socketAbort: AbortController
   /** The channel of {@link BrokerConnection.isDeliverable}. */
-  #prober: Promise<ConfirmChannel> | undefined
+  #probeChannel: Promise<ConfirmChannel> | undefined
   /** Probes that the broker returned, by correlation id. */
   readonly #returnedProbes = new Set<string>()
   /** Published messages without a confirmation, by correlation id. */
   readonly #unconfirmed = new Map<string, (error: Error) => void>()
   /** Functions that reject current operations. */
   readonly #operations = new Set<(error: Error) => void>()
-  #serials = 0
+  #lastCorrelationId = 0
   /** Why the broker accepts no messages, as its memory or disk is full. */
-  #blockedBy: string | undefined
+  #blockedReason: string | undefined
   isLost = false
 
   /**
@@ -52,18 +52,28 @@ export class BrokerConnection {
    * @param turnQueue the queue whose owner may create queues; see {@link QueueDeclarations}
    * @param socketAbort destroys the socket
    */
-  static async over(model: ChannelModel, turnQueue: string, socketAbort: AbortController): Promise<BrokerConnection> {
+  static async create(
+    model: ChannelModel,
+    creationLockQueue: string,
+    socketAbort: AbortController,
+  ): Promise<BrokerConnection> {
     const publisher = await model.createConfirmChannel()
-    const connection = new BrokerConnection(model, publisher, await model.createChannel(), turnQueue, socketAbort)
-    model.on('blocked', (why: string) => (connection.#blockedBy = why))
-    model.on('unblocked', () => (connection.#blockedBy = undefined))
+    const connection = new BrokerConnection(
+      model,
+      publisher,
+      await model.createChannel(),
+      creationLockQueue,
+      socketAbort,
+    )
+    model.on('blocked', (why: string) => (connection.#blockedReason = why))
+    model.on('unblocked', () => (connection.#blockedReason = undefined))
     publisher.on('error', (error: Error) => log('%s', error.message))
     publisher.on('close', () => {
-      connection.lost()
+      connection.markLost()
       // if only this channel was closed, the whole connection is replaced
       setImmediate(() => void connection.close())
     })
-    publisher.on('return', ({ properties }: Message) => connection.#returned(String(properties.correlationId)))
+    publisher.on('return', ({ properties }: Message) => connection.#onReturned(String(properties.correlationId)))
     return connection
   }
 
@@ -71,29 +81,29 @@ export class BrokerConnection {
     model: ChannelModel,
     publisher: ConfirmChannel,
     declarer: Channel,
-    turnQueue: string,
+    creationLockQueue: string,
     socketAbort: AbortController,
   ) {
     this.#model = model
     this.#socketAbort = socketAbort
     this.#publisher = publisher
-    this.queues = new QueueDeclarations(this, declarer, turnQueue)
+    this.queues = new QueueDeclarations(this, declarer, creationLockQueue)
   }
 
   /**
    * Runs an operation, which fails when the connection is lost, or after its time limits. A broker whose memory or disk
    * is full reads nothing more from a connection that has published, so no operation gets an answer.
    */
-  async run<T>(operation: () => Promise<T>, { blockedMs, totalMs }: OperationLimits): Promise<T> {
-    if (this.isLost) throw new Error(connectionLost)
-    if (this.#blockedBy !== undefined) throw new Error(this.#silenceReason())
+  async run<T>(operation: () => Promise<T>, { blockedCheckMs, totalMs }: OperationLimits): Promise<T> {
+    if (this.isLost) throw new Error(connectionLostMessage)
+    if (this.#blockedReason !== undefined) throw new Error(this.#unresponsiveReason())
     const { promise, resolve, reject } = deferred<T>()
     this.#operations.add(reject)
     let waitedMs = 0
-    const stopChecks = every(aliveTimers, blockedMs, () => {
-      waitedMs += blockedMs
-      if (this.#blockedBy === undefined && waitedMs < totalMs) return
-      reject(new TelepathineError('ERR_QUEUE', `RabbitMQ: ${this.#silenceReason()}`))
+    const stopChecks = every(refSystemTimers, blockedCheckMs, () => {
+      waitedMs += blockedCheckMs
+      if (this.#blockedReason === undefined && waitedMs < totalMs) return
+      reject(new TelepathineError('ERR_QUEUE', `RabbitMQ: ${this.#unresponsiveReason()}`))
     })
     try {
       operation().then(resolve, reject)
@@ -104,20 +114,20 @@ export class BrokerConnection {
     }
   }
 
-  #silenceReason(): string {
-    return this.#blockedBy === undefined
+  #unresponsiveReason(): string {
+    return this.#blockedReason === undefined
       ? 'the broker is not responding'
-      : `the broker is not accepting messages: ${this.#blockedBy}`
+      : `the broker is not accepting messages: ${this.#blockedReason}`
   }
 
   /** Opens a channel, and closes it again if `prepare` fails. */
   openChannel(prepare?: (channel: Channel) => Promise<void>): Promise<Channel> {
-    return prepared(() => this.#model.createChannel(), prepare)
+    return openAndPrepare(() => this.#model.createChannel(), prepare)
   }
 
   /** Like {@link BrokerConnection.openChannel}, for a channel that confirms messages. */
   openConfirmChannel(prepare: (channel: ConfirmChannel) => Promise<void>): Promise<ConfirmChannel> {
-    return prepared(() => this.#model.createConfirmChannel(), prepare)
+    return openAndPrepare(() => this.#model.createConfirmChannel(), prepare)
   }
 
   /**
@@ -130,23 +140,23 @@ export class BrokerConnection {
    * @param otherQueue a queue that is known to work
    */
   async isDeliverable(queue: string, otherQueue: string): Promise<boolean | undefined> {
-    const prober = await (this.#prober ??= this.#openProber())
-    const correlationId = String(++this.#serials)
+    const prober = await (this.#probeChannel ??= this.#openProbeChannel())
+    const correlationId = String(++this.#lastCorrelationId)
     const options = { correlationId, expiration: '0', mandatory: true }
-    const isConfirmed = publishOver(prober, queue, Buffer.alloc(0), options).then(
+    const isConfirmed = publishOnChannel(prober, queue, Buffer.alloc(0), options).then(
       () => !this.#returnedProbes.delete(correlationId),
     )
-    const isDeliverable = await within(aliveTimers, probeMs, isConfirmed)
+    const isDeliverable = await raceTimeout(refSystemTimers, probeTimeoutMs, isConfirmed)
     if (isDeliverable !== undefined) return isDeliverable
-    await this.publish('', otherQueue, new Uint8Array(0), { messageId: markPrefix })
-    const isLateDeliverable = await within(aliveTimers, 0, isConfirmed)
+    await this.publish('', otherQueue, new Uint8Array(0), { messageId: markerPrefix })
+    const isLateDeliverable = await raceTimeout(refSystemTimers, 0, isConfirmed)
     if (isLateDeliverable === undefined) prober.close().catch(() => undefined)
     return isLateDeliverable
   }
 
-  async #openProber(): Promise<ConfirmChannel> {
+  async #openProbeChannel(): Promise<ConfirmChannel> {
     return this.openConfirmChannel(async (channel) => {
-      channel.on('close', () => (this.#prober = undefined))
+      channel.on('close', () => (this.#probeChannel = undefined))
       channel.on('return', ({ properties }: Message) => this.#returnedProbes.add(String(properties.correlationId)))
     })
   }
@@ -155,28 +165,28 @@ export class BrokerConnection {
   publish(exchange: string, key: string, bytes: Uint8Array, options: Options.Publish): Promise<void> {
     return new Promise((resolve, reject) => {
       // The broker also confirms messages without a queue. Because of `mandatory`, it returns them first.
-      const correlationId = String(++this.#serials)
+      const correlationId = String(++this.#lastCorrelationId)
       this.#unconfirmed.set(correlationId, reject)
       const content = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
       const allOptions = { ...options, correlationId, persistent: true, mandatory: true }
       this.#publisher.publish(exchange, key, content, allOptions, (error: unknown) => {
         this.#unconfirmed.delete(correlationId)
         if (error === null || error === undefined) resolve()
-        else reject(new Error(notConfirmed, { cause: error }))
+        else reject(new Error(notConfirmedMessage, { cause: error }))
       })
     })
   }
 
   /** There was no queue for a message, so other declared queues may be gone as well. */
-  #returned(correlationId: string): void {
-    this.queues.forgetAll()
+  #onReturned(correlationId: string): void {
+    this.queues.invalidateAll()
     this.#unconfirmed.get(correlationId)?.(new Error('the queue does not exist'))
   }
 
   /** Rejects everything that waits for the broker. amqplib does not do so for all of its promises. */
-  lost(): void {
+  markLost(): void {
     this.isLost = true
-    const error = new Error(connectionLost)
+    const error = new Error(connectionLostMessage)
     for (const reject of this.#unconfirmed.values()) reject(error)
     for (const reject of this.#operations) reject(error)
     this.#unconfirmed.clear()
@@ -184,12 +194,12 @@ export class BrokerConnection {
   }
 
   async close(): Promise<void> {
-    await settledWithin(aliveTimers, closeMs, [this.#model.close()])
+    await settledWithin(refSystemTimers, closeTimeoutMs, [this.#model.close()])
     this.#socketAbort.abort()
   }
 }
 
-async function prepared<T extends Channel>(
+async function openAndPrepare<T extends Channel>(
   open: () => Promise<T>,
   prepare: (channel: T) => Promise<void> = async () => undefined,
 ): Promise<T> {
@@ -205,7 +215,7 @@ async function prepared<T extends Channel>(
 }
 
 /** Publishes over a given channel. Resolves when the message is stored. */
-export function publishOver(
+export function publishOnChannel(
   channel: ConfirmChannel,
   queue: string,
   bytes: Buffer,
@@ -214,7 +224,7 @@ export function publishOver(
   return new Promise((resolve, reject) => {
     channel.publish('', queue, bytes, { ...options, persistent: true }, (error: unknown) => {
       if (error === null || error === undefined) resolve()
-      else reject(new Error(notConfirmed, { cause: error }))
+      else reject(new Error(notConfirmedMessage, { cause: error }))
     })
   })
 }

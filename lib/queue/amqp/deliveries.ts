@@ -1,43 +1,43 @@
 import type { Channel, ConsumeMessage } from 'amqplib'
 import { retry } from '../../common/async/retry.js'
-import { aliveTimers } from '../../common/async/timers.js'
+import { refSystemTimers } from '../../common/async/timers.js'
 import { settledWithin, sleep } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
-import { messageOf } from '../../common/thrown.js'
+import { errorMessage } from '../../common/thrown.js'
 import { firstAttempt, nextAttempt } from '../attempts.js'
 import type { Counting, Delivery, EngineConsumer } from '../engine.js'
 import type { BrokerClient } from './broker.js'
 import type { BrokerConnection } from './connection.js'
-import { decodeHeader, type JobHeader, returnsOf, revisionOf } from './header.js'
-import { type JobQueues, stepMsMin } from './job-queues.js'
+import { decodeHeader, type JobHeader, getRequeueCount, revisionOf } from './header.js'
+import { type JobQueues, minDelayStepMs } from './job-queues.js'
 import type { JobKeys } from './keys.js'
 import type { OutcomeStream } from './outcome-stream.js'
 
 const log = createDebug('telepathine:queue')
 
 /** How long a consumer that stops waits for the broker. */
-const stopMs = 2_000
-const againMs = 200
-const againMsMax = 2_000
+const stopTimeoutMs = 2_000
+const retryDelayMs = 200
+const maxRetryDelayMs = 2_000
 /** The limit of AMQP for unacknowledged messages of a consumer, which has 16 bits. */
-const prefetchMax = 2 ** 16 - 1
+const maxPrefetch = 2 ** 16 - 1
 /** How long a job is held while the node that stores its key is down, before it moves to the back of the queue. */
-const keyAgainMs = 1_000
+const keyRetryDelayMs = 1_000
 /** How much clocks may differ. */
-const skewMs = 5_000
+const maxClockSkewMs = 5_000
 
 /** A job that is held here, as a message without an acknowledgement. */
 export interface BrokerDelivery extends Delivery {
   readonly header: JobHeader
   /** Whether the message was delivered before, and returned. */
-  readonly isReturned: boolean
+  readonly wasRequeued: boolean
   /** Unique to the message. */
-  readonly mark: string
+  readonly publishId: string
   readonly message: ConsumeMessage
   readonly channel: Channel
   readonly consumer: BrokerConsumer
   /** Whether it is known to be the valid job of its key. */
-  hasKey: boolean
+  ownsKey: boolean
   /** Whether it is known to be the valid message of the job's latest revision. */
   isLatest: boolean
 }
@@ -69,18 +69,18 @@ export class BrokerDeliveries {
   readonly #deps: DeliveriesDeps
   readonly #held = new Map<number, BrokerDelivery>()
   readonly #closedChannels = new WeakSet<Channel>()
-  #renewal: NodeJS.Timeout | undefined
-  #ids = 0
+  #keyRenewalTimer: NodeJS.Timeout | undefined
+  #lastId = 0
 
   constructor(deps: DeliveriesDeps) {
     this.#deps = deps
-    this.#renewKeysLater()
+    this.#scheduleKeyRenewal()
   }
 
   async consume(service: string, concurrency: number, deliver: (delivery: Delivery) => void): Promise<EngineConsumer> {
     const consumer: BrokerConsumer = { service, concurrency, deliver, channel: undefined, tag: '', isStopped: false }
     try {
-      await this.#deps.broker.persist((connection) => this.#start(connection, consumer))
+      await this.#deps.broker.withRetry((connection) => this.#start(connection, consumer))
     } catch (error) {
       // the broker may still start the consumer
       consumer.isStopped = true
@@ -90,7 +90,9 @@ export class BrokerDeliveries {
       stop: async () => {
         consumer.isStopped = true
         const cancelled = consumer.channel?.cancel(consumer.tag).catch(() => undefined)
-        await settledWithin(aliveTimers, stopMs, [Promise.resolve(cancelled).then(() => this.#closeIdle(consumer))])
+        await settledWithin(refSystemTimers, stopTimeoutMs, [
+          Promise.resolve(cancelled).then(() => this.#closeIfIdle(consumer)),
+        ])
       },
     }
   }
@@ -102,9 +104,9 @@ export class BrokerDeliveries {
     // the key must stay known as long as the outcome
     await this.#renewKey(delivery)
     // after a lost connection, two workers may run the job: the first outcome stays
-    const isShared =
-      (delivery.isDoubtful && delivery.attempt > firstAttempt) || this.#closedChannels.has(delivery.channel)
-    if (!isShared || (await this.#deps.outcomes.outcome(delivery.token)) === undefined) await store(delivery)
+    const mayHaveRunTwice =
+      (delivery.isPossibleRedelivery && delivery.attempt > firstAttempt) || this.#closedChannels.has(delivery.channel)
+    if (!mayHaveRunTwice || (await this.#deps.outcomes.outcome(delivery.token)) === undefined) await store(delivery)
     await this.#acknowledge(delivery)
   }
 
@@ -113,23 +115,23 @@ export class BrokerDeliveries {
     const { jobs, outcomes } = this.#deps
     const delivery = this.#held.get(id)
     if (delivery === undefined) return
-    const { header, isDoubtful } = delivery
+    const { header, isPossibleRedelivery } = delivery
     // another process may hold the job and requeue it as well, but only one of the two may publish it
-    if (isDoubtful && !delivery.isLatest) {
-      return this.#letGo(delivery, () => delivery.channel.nack(delivery.message))
+    if (isPossibleRedelivery && !delivery.isLatest) {
+      return this.#release(delivery, () => delivery.channel.nack(delivery.message))
     }
     const attempt = nextAttempt(delivery.attempt, counting)
     const next = { ...header, attempt, serial: header.serial + 1, dueAt: Date.now() + delayMs }
-    await jobs.publish(delivery, next, isDoubtful)
-    await outcomes.storeOver(revisionOf(delivery.token, header))
+    await jobs.publish(delivery, next, isPossibleRedelivery)
+    await outcomes.markSuperseded(revisionOf(delivery.token, header))
     await this.#acknowledge(delivery)
   }
 
   /** See the engine's `isCurrent`. */
   async isCurrent({ id }: Delivery): Promise<boolean> {
     const delivery = this.#held.get(id)
-    if (delivery === undefined || !(await this.#isLatest(delivery)) || !(await this.#hasKey(delivery))) return false
-    if (!delivery.isReturned) return true
+    if (delivery === undefined || !(await this.#isLatest(delivery)) || !(await this.#ownsKey(delivery))) return false
+    if (!delivery.wasRequeued) return true
     // The broker returns jobs whenever a connection ends, even if their worker continues. All returns of a message
     // count as one attempt. So the job is published again, with a count of its own.
     await this.requeue(delivery, 0, 'uncounted')
@@ -137,7 +139,7 @@ export class BrokerDeliveries {
   }
 
   close(): void {
-    clearTimeout(this.#renewal)
+    clearTimeout(this.#keyRenewalTimer)
   }
 
   // ---- consumers
@@ -150,13 +152,13 @@ export class BrokerDeliveries {
     const channel = await connection.openChannel(async (opened) => {
       opened.on('close', () => {
         this.#closedChannels.add(opened)
-        if (isStarted) this.#channelClosed(consumer, opened)
+        if (isStarted) this.#onChannelClosed(consumer, opened)
       })
-      await opened.prefetch(Math.min(consumer.concurrency, prefetchMax))
+      await opened.prefetch(Math.min(consumer.concurrency, maxPrefetch))
       const { consumerTag } = await opened.consume(queue, (message) => {
         // null: the queue was deleted
         if (message === null) opened.close().catch(() => undefined)
-        else void this.#received(consumer, opened, message)
+        else void this.#onMessage(consumer, opened, message)
       })
       tag = consumerTag
     })
@@ -169,78 +171,78 @@ export class BrokerDeliveries {
     // stopped while it was starting
     if (consumer.isStopped) {
       await channel.cancel(tag).catch(() => undefined)
-      await this.#closeIdle(consumer)
+      await this.#closeIfIdle(consumer)
     }
   }
 
   /** Closes the channel of a stopped consumer once all of its jobs are settled. */
-  async #closeIdle(consumer: BrokerConsumer): Promise<void> {
+  async #closeIfIdle(consumer: BrokerConsumer): Promise<void> {
     if (!consumer.isStopped || [...this.#held.values()].some((held) => held.consumer === consumer)) return
     const { channel } = consumer
     consumer.channel = undefined
-    if (channel !== undefined) await settledWithin(aliveTimers, stopMs, [channel.close()])
+    if (channel !== undefined) await settledWithin(refSystemTimers, stopTimeoutMs, [channel.close()])
   }
 
   /** Starts a consumer again whose channel the broker has closed, for example because a job was held for too long. */
-  #channelClosed(consumer: BrokerConsumer, channel: Channel): void {
+  #onChannelClosed(consumer: BrokerConsumer, channel: Channel): void {
     const { broker } = this.#deps
     if (broker.isClosed || consumer.isStopped || consumer.channel !== channel) return
     broker
-      .persist((connection) => this.#start(connection, consumer))
+      .withRetry((connection) => this.#start(connection, consumer))
       .catch((error: unknown) => {
         log('%s: %O', consumer.service, error)
-        setTimeout(() => this.#channelClosed(consumer, channel), againMs)
+        setTimeout(() => this.#onChannelClosed(consumer, channel), retryDelayMs)
       })
   }
 
   // ---- jobs
 
   /** Holds a job and retries its checks until the broker responds, since a nack costs an attempt. Never rejects. */
-  async #received(consumer: BrokerConsumer, channel: Channel, message: ConsumeMessage): Promise<void> {
+  async #onMessage(consumer: BrokerConsumer, channel: Channel, message: ConsumeMessage): Promise<void> {
     const { messageId, headers = {} } = message.properties
     const header = decodeHeader(headers)
-    const isReturned = returnsOf(message) > 0
+    const wasRequeued = getRequeueCount(message) > 0
     // after a crash, the broker does not mark messages as redelivered that it had delivered before
-    const isOlder = Number(headers['sent'] ?? 0) < this.#deps.broker.connectedSince + skewMs
+    const isOlder = Number(headers['sent'] ?? 0) < this.#deps.broker.connectedSince + maxClockSkewMs
     // a job that was delivered before it was due has not been tried
-    const counting = isReturned && header.dueAt - Date.now() < stepMsMin ? 'counted' : 'uncounted'
+    const counting = wasRequeued && header.dueAt - Date.now() < minDelayStepMs ? 'counted' : 'uncounted'
     const delivery: BrokerDelivery = {
-      id: ++this.#ids,
+      id: ++this.#lastId,
       token: String(messageId),
       service: consumer.service,
       bytes: message.content,
       attempt: nextAttempt(header.attempt, counting),
-      isDoubtful: message.fields.redelivered || isOlder,
-      mark: String(headers['mark']),
+      isPossibleRedelivery: message.fields.redelivered || isOlder,
+      publishId: String(headers['mark']),
       header,
       message,
       channel,
       consumer,
-      isReturned,
-      hasKey: false,
+      wasRequeued,
+      ownsKey: false,
       isLatest: false,
     }
     this.#held.set(delivery.id, delivery)
-    await retry(() => (this.#isHeld(delivery) ? this.#examine(delivery) : Promise.resolve()), {
-      timers: aliveTimers,
-      pauseMs: againMs,
-      pauseMsMax: againMsMax,
-      failed: (error) => log('%s: %O', consumer.service, error),
+    await retry(() => (this.#isHeld(delivery) ? this.#deliverIfReady(delivery) : Promise.resolve()), {
+      timers: refSystemTimers,
+      delayMs: retryDelayMs,
+      maxDelayMs: maxRetryDelayMs,
+      onError: (error) => log('%s: %O', consumer.service, error),
     })
   }
 
   /** Passes a job to its consumer, unless it is delayed, or another job has its key. */
-  async #examine(held: BrokerDelivery): Promise<void> {
+  async #deliverIfReady(held: BrokerDelivery): Promise<void> {
     const { header, consumer } = held
-    const leftMs = header.dueAt - Date.now()
-    if (leftMs >= stepMsMin) {
-      if (!held.isDoubtful || (await this.#isLatest(held))) await this.requeue(held, leftMs, 'uncounted')
+    const remainingMs = header.dueAt - Date.now()
+    if (remainingMs >= minDelayStepMs) {
+      if (!held.isPossibleRedelivery || (await this.#isLatest(held))) await this.requeue(held, remainingMs, 'uncounted')
       return
     }
-    if (leftMs > 0) await sleep(aliveTimers, leftMs)
-    if (header.isKeyed && !((await this.#hasKey(held)) && this.#isHeld(held))) return
-    const { id, token, service, bytes, attempt, isDoubtful } = held
-    consumer.deliver({ id, token, service, bytes, attempt, isDoubtful })
+    if (remainingMs > 0) await sleep(refSystemTimers, remainingMs)
+    if (header.isKeyed && !((await this.#ownsKey(held)) && this.#isHeld(held))) return
+    const { id, token, service, bytes, attempt, isPossibleRedelivery } = held
+    consumer.deliver({ id, token, service, bytes, attempt, isPossibleRedelivery })
   }
 
   /** Whether a job is still held. If its channel is closed, the broker delivers it again. */
@@ -251,7 +253,7 @@ export class BrokerDeliveries {
 
   /** Whether a doubtful delivery is the valid message of the job's latest revision. Others are removed. */
   async #isLatest(delivery: BrokerDelivery): Promise<boolean> {
-    const isLatest = await this.#deps.outcomes.claim(revisionOf(delivery.token, delivery.header), delivery.mark)
+    const isLatest = await this.#deps.outcomes.claim(revisionOf(delivery.token, delivery.header), delivery.publishId)
     if (!this.#isHeld(delivery)) return false
     delivery.isLatest = isLatest
     if (!isLatest) await this.#acknowledge(delivery)
@@ -264,57 +266,57 @@ export class BrokerDeliveries {
    * Whether a job owns its key. If not, it is removed. While the broker can't respond, the job moves to the back of
    * the queue, unless it is doubtful, in which case {@link BrokerDeliveries.isCurrent} checks again.
    */
-  async #hasKey(delivery: BrokerDelivery): Promise<boolean> {
+  async #ownsKey(delivery: BrokerDelivery): Promise<boolean> {
     const {
       token,
       header: { isKeyed, jobId },
     } = delivery
-    if (!isKeyed || delivery.hasKey) return true
-    const isValid = await this.#deps.keys.isValid(token, jobId)
-    delivery.hasKey = isValid === true
+    if (!isKeyed || delivery.ownsKey) return true
+    const isValid = await this.#deps.keys.claim(token, jobId)
+    delivery.ownsKey = isValid === true
     if (isValid === false) await this.#acknowledge(delivery)
     if (isValid !== undefined) return isValid
-    if (delivery.isDoubtful && !delivery.isLatest) return true
-    await sleep(aliveTimers, keyAgainMs)
+    if (delivery.isPossibleRedelivery && !delivery.isLatest) return true
+    await sleep(refSystemTimers, keyRetryDelayMs)
     if (this.#isHeld(delivery)) await this.requeue(delivery, 0, 'uncounted')
     return false
   }
 
   /** Renews the TTL of a job's key. */
   async #renewKey({ token, header: { isKeyed, jobId } }: BrokerDelivery): Promise<void> {
-    const isValid = !isKeyed || (await this.#deps.keys.isValid(token, jobId))
+    const isValid = !isKeyed || (await this.#deps.keys.claim(token, jobId))
     if (isValid === false) log('%s: its key has expired, and now belongs to another job', token)
   }
 
   /** Renews the keys of all held jobs, so that they stay known however long a job runs. */
   async #renewKeys(): Promise<void> {
     for (const delivery of this.#held.values()) {
-      if (delivery.hasKey) {
+      if (delivery.ownsKey) {
         await this.#renewKey(delivery).catch((error: unknown) => log('%s: %O', delivery.token, error))
       }
     }
-    if (!this.#deps.broker.isClosed) this.#renewKeysLater()
+    if (!this.#deps.broker.isClosed) this.#scheduleKeyRenewal()
   }
 
-  #renewKeysLater(): void {
-    this.#renewal = setTimeout(() => void this.#renewKeys(), this.#deps.keepMs / 3)
+  #scheduleKeyRenewal(): void {
+    this.#keyRenewalTimer = setTimeout(() => void this.#renewKeys(), this.#deps.keepMs / 3)
   }
 
   // ---- acknowledgements
 
   async #acknowledge(delivery: BrokerDelivery): Promise<void> {
     // if the channel is closed, the job is delivered again, and its outcome is found then
-    await this.#letGo(delivery, () => delivery.channel.ack(delivery.message))
+    await this.#release(delivery, () => delivery.channel.ack(delivery.message))
   }
 
-  async #letGo(delivery: BrokerDelivery, answer: () => void): Promise<void> {
+  async #release(delivery: BrokerDelivery, respond: () => void): Promise<void> {
     if (!this.#held.delete(delivery.id)) return
     try {
-      answer()
+      respond()
     } catch (error) {
       // amqplib throws if the channel is closed
-      log('%s', messageOf(error))
+      log('%s', errorMessage(error))
     }
-    await this.#closeIdle(delivery.consumer)
+    await this.#closeIfIdle(delivery.consumer)
   }
 }

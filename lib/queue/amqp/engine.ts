@@ -24,15 +24,15 @@ import type { ConsumeMessage } from 'amqplib'
 import { TelepathineError } from '../../common/errors.js'
 import { decodeDeadLetter, encodeDeadLetter } from '../dead-letter.js'
 import { isSuccess } from '../predecessors.js'
-import { whyUnreachable } from '../unreachable.js'
+import { describeConnectionError } from '../unreachable.js'
 import { browse, type BrowseOptions } from './browse.js'
-import { BrokerClient, type Connect, transferFactor } from './broker.js'
+import { BrokerClient, type Connect, transferTimeoutFactor } from './broker.js'
 import { BrokerDeliveries } from './deliveries.js'
-import { decodeHeader, newMark, revisionOf } from './header.js'
+import { decodeHeader, randomId, revisionOf } from './header.js'
 import { JobQueues } from './job-queues.js'
 import { JobKeys } from './keys.js'
 import { OutcomeStream } from './outcome-stream.js'
-import { classic, quorum, singleConsumer } from './queues.js'
+import { classicOptions, quorumOptions, withSingleConsumer } from './queues.js'
 import { firstAttempt } from '../attempts.js'
 import type {
   AddResult,
@@ -45,23 +45,27 @@ import type {
   EngineConsumer,
   EngineSettings,
   FoundJob,
-  ListManner,
+  PageOptions,
   NewJob,
   OutcomeListener,
 } from '../engine.js'
 
 const heartbeatSeconds = 30
-const persistMsDefault = 15_000
-const pieceBytes = 256 << 10
+const defaultRetryTimeoutMs = 15_000
+const chunkBytes = 256 << 10
 /** Most dead letters of a service among which the newest are chosen. */
-const comparedLettersMax = 10_000
+const maxDeadLettersScanned = 10_000
 
 /**
  * Opens a queue: `amqp://[user:password@]host[:port][/vhost]`.
  *
  * @param persistMs how long operations are repeated while the broker is away, milliseconds
  */
-export async function open(url: string, settings: EngineSettings, persistMs = persistMsDefault): Promise<Engine> {
+export async function open(
+  url: string,
+  settings: EngineSettings,
+  retryTimeoutMs = defaultRetryTimeoutMs,
+): Promise<Engine> {
   const amqp = await import('amqplib')
   const { address, user, password } = parseAddress(url)
   if (!address.searchParams.has('heartbeat')) address.searchParams.set('heartbeat', String(heartbeatSeconds))
@@ -74,21 +78,21 @@ export async function open(url: string, settings: EngineSettings, persistMs = pe
     ...(user === '' && password === '' ? undefined : { credentials: amqp.credentials.plain(user, password) }),
   }
   const connect: Connect = (signal) => amqp.connect(address.href, Object.assign({ signal }, socket))
-  const engine = new AMQPEngine(connect, settings, persistMs)
+  const engine = new AMQPEngine(connect, settings, retryTimeoutMs)
   try {
     await engine.connected
     return engine
   } catch (cause) {
     await engine.close()
     address.username = address.password = ''
-    const message = `RabbitMQ at ${address.href} cannot be used: ${whyUnreachable(cause)}`
+    const message = `RabbitMQ at ${address.href} cannot be used: ${describeConnectionError(cause)}`
     throw new TelepathineError('ERR_QUEUE', message, { cause })
   }
 }
 
 /** @internal */
 export class AMQPEngine implements Engine {
-  readonly priorityMax = 0
+  readonly maxPriority = 0
   /** Resolves when the first connection is ready. */
   readonly connected: Promise<void>
   readonly #name: string
@@ -99,30 +103,30 @@ export class AMQPEngine implements Engine {
   readonly #jobs: JobQueues
   readonly #deliveries: BrokerDeliveries
 
-  constructor(connect: Connect, { name, keepMs }: EngineSettings, persistMs = persistMsDefault) {
+  constructor(connect: Connect, { name, keepMs }: EngineSettings, retryTimeoutMs = defaultRetryTimeoutMs) {
     this.#name = name
     this.#keepMs = keepMs
     const broker = new BrokerClient({
       connect,
-      persistMs,
-      turnQueue: this.#queue('turn'),
+      retryTimeoutMs,
+      creationLockQueue: this.#queueName('turn'),
       prepare: async (connection) => {
         await Promise.all([
           this.#outcomes.declare(connection),
-          connection.queues.ensure(this.#queue('dead'), singleConsumer(quorum)),
+          connection.queues.ensure(this.#queueName('dead'), withSingleConsumer(quorumOptions)),
         ])
       },
-      reconnected: () => this.#outcomes.resume(),
+      onReconnect: () => this.#outcomes.resume(),
     })
-    const outcomes = new OutcomeStream(broker, this.#queue('outcomes'), keepMs)
-    const keys = new JobKeys(broker, (token) => this.#queue(`key.${token}`), this.#queue('outcomes'), keepMs)
-    const jobs = new JobQueues(broker, (suffix) => this.#queue(suffix))
+    const outcomes = new OutcomeStream(broker, this.#queueName('outcomes'), keepMs)
+    const keys = new JobKeys(broker, (token) => this.#queueName(`key.${token}`), this.#queueName('outcomes'), keepMs)
+    const jobs = new JobQueues(broker, (suffix) => this.#queueName(suffix))
     this.#broker = broker
     this.#outcomes = outcomes
     this.#keys = keys
     this.#jobs = jobs
     this.#deliveries = new BrokerDeliveries({ broker, jobs, keys, outcomes, keepMs })
-    this.connected = broker.connect().then(() => outcomes.checkKeep())
+    this.connected = broker.connect().then(() => outcomes.checkRetention())
   }
 
   async join(): Promise<void> {
@@ -131,7 +135,7 @@ export class AMQPEngine implements Engine {
 
   async add({ token, service, bytes, delayMs, isKeyed }: NewJob): Promise<AddResult> {
     if (isKeyed && (await this.#keys.isKnown(token))) return 'dropped'
-    const header = { attempt: firstAttempt, jobId: newMark(), serial: 0, isKeyed, dueAt: Date.now() + delayMs }
+    const header = { attempt: firstAttempt, jobId: randomId(), serial: 0, isKeyed, dueAt: Date.now() + delayMs }
     await this.#jobs.publish({ service, token, bytes }, header)
     return 'stored'
   }
@@ -154,11 +158,11 @@ export class AMQPEngine implements Engine {
 
   bury(delivery: Delivery, outcome: Uint8Array): Promise<void> {
     return this.#deliveries.settle(delivery, async ({ token, service, bytes, header }) => {
-      await this.#broker.persist(async (connection) => {
-        await connection.queues.ensure(this.#queue('dead'), singleConsumer(quorum))
+      await this.#broker.withRetry(async (connection) => {
+        await connection.queues.ensure(this.#queueName('dead'), withSingleConsumer(quorumOptions))
         const headers = { service, copy: header.jobId, serial: header.serial + 1, keyed: header.isKeyed }
         const body = encodeDeadLetter(outcome, bytes)
-        await connection.publish('', this.#queue('dead'), body, { messageId: token, headers })
+        await connection.publish('', this.#queueName('dead'), body, { messageId: token, headers })
       })
       await this.#outcomes.store(token, outcome)
     })
@@ -176,7 +180,7 @@ export class AMQPEngine implements Engine {
     const outcome = await this.outcome(token)
     const known = { token, dueAt: undefined }
     if (outcome === undefined || !isSuccess(outcome)) {
-      const [message] = await this.#browse('dead', { isWanted: ({ properties }) => properties.messageId === token })
+      const [message] = await this.#browse('dead', { filter: ({ properties }) => properties.messageId === token })
       const letter = message && decodeDeadLetter(message.content)
       const service = String(message?.properties.headers?.['service'])
       if (letter !== undefined) return { ...known, state: 'dead', service, bytes: letter.job, outcome: letter.outcome }
@@ -184,11 +188,11 @@ export class AMQPEngine implements Engine {
     return outcome === undefined ? { ...known, state: 'unknown' } : { ...known, state: 'finished', outcome }
   }
 
-  async dead(service: string, wanted: number, manner?: ListManner): Promise<DeadLetter[]> {
-    const limit = manner?.isNewestFirst === true ? comparedLettersMax : wanted
-    const isWanted = ({ content, properties: { headers } }: ConsumeMessage): boolean =>
+  async dead(service: string, wanted: number, options?: PageOptions): Promise<DeadLetter[]> {
+    const limit = options?.isNewestFirst === true ? maxDeadLettersScanned : wanted
+    const filter = ({ content, properties: { headers } }: ConsumeMessage): boolean =>
       headers?.['service'] === service && decodeDeadLetter(content) !== undefined
-    const messages = await this.#browse('dead', { isWanted, limit })
+    const messages = await this.#browse('dead', { filter, limit })
     // by revision, as a dead letter may have been published twice
     const letters = new Map<string, DeadLetter>()
     for (const {
@@ -205,12 +209,12 @@ export class AMQPEngine implements Engine {
   }
 
   async revive(token: string): Promise<boolean> {
-    const taken = await this.#takeDeadLetters([token], async ({ content, properties: { headers } }) => {
+    const removed = await this.#removeDeadLetters([token], async ({ content, properties: { headers } }) => {
       const letter = decodeDeadLetter(content)
       if (letter === undefined) return false
       const header = decodeHeader(headers)
       // after the key has expired, another job may have been stored with it
-      const isValid = !header.isKeyed || (await this.#keys.isValid(token, header.jobId))
+      const isValid = !header.isKeyed || (await this.#keys.claim(token, header.jobId))
       if (isValid === undefined) {
         throw new TelepathineError('ERR_QUEUE', `RabbitMQ: the node with the key of ${token} is down`)
       }
@@ -220,7 +224,7 @@ export class AMQPEngine implements Engine {
       await this.#jobs.publish(job, { ...header, attempt: firstAttempt, dueAt: 0 })
       return true
     })
-    return taken > 0
+    return removed > 0
   }
 
   async discard(token: string, outcome: Uint8Array): Promise<DiscardResult> {
@@ -228,7 +232,7 @@ export class AMQPEngine implements Engine {
   }
 
   discardMany(tokens: readonly string[], outcome: Uint8Array): Promise<number> {
-    return this.#takeDeadLetters(tokens, async ({ properties }) => {
+    return this.#removeDeadLetters(tokens, async ({ properties }) => {
       await this.#outcomes.store(String(properties.messageId), outcome)
       return true
     })
@@ -236,9 +240,9 @@ export class AMQPEngine implements Engine {
 
   /** AMQP counts only waiting messages, and only in queues whose names are known. */
   async depths(): Promise<Depth[]> {
-    return this.#broker.persist((connection) =>
+    return this.#broker.withRetry((connection) =>
       Promise.all(
-        this.#jobs.known(connection).map(async ({ service, queue }) => {
+        this.#jobs.knownQueues(connection).map(async ({ service, queue }) => {
           const waiting = await connection.queues.count(queue)
           return { service, waiting, delayed: undefined, running: undefined, dead: undefined }
         }),
@@ -247,38 +251,41 @@ export class AMQPEngine implements Engine {
   }
 
   consumerCount(service: string): Promise<number> {
-    return this.#broker.persist(async (connection) =>
+    return this.#broker.withRetry(async (connection) =>
       connection.queues.consumerCount(await this.#jobs.ensure(connection, service)),
     )
   }
 
   async putBlob(id: string, bytes: Uint8Array, expires: boolean): Promise<void> {
-    const queue = this.#queue(`blob.${id}`)
-    await this.#broker.persist(async (connection) => {
+    const queue = this.#queueName(`blob.${id}`)
+    await this.#broker.withRetry(async (connection) => {
       // an earlier try may have left some pieces
       await connection.queues.delete(queue)
-      await connection.queues.declare(queue, singleConsumer(expires ? { ...classic, expires: this.#keepMs } : classic))
-      const count = Math.max(1, Math.ceil(bytes.length / pieceBytes))
-      const pieces = Array.from({ length: count }, (_, at) => bytes.subarray(at * pieceBytes, (at + 1) * pieceBytes))
-      await Promise.all(pieces.map((piece, at) => connection.publish('', queue, piece, { headers: { at, count } })))
-    }, transferFactor)
+      await connection.queues.declare(
+        queue,
+        withSingleConsumer(expires ? { ...classicOptions, expires: this.#keepMs } : classicOptions),
+      )
+      const count = Math.max(1, Math.ceil(bytes.length / chunkBytes))
+      const chunks = Array.from({ length: count }, (_, at) => bytes.subarray(at * chunkBytes, (at + 1) * chunkBytes))
+      await Promise.all(chunks.map((chunk, at) => connection.publish('', queue, chunk, { headers: { at, count } })))
+    }, transferTimeoutFactor)
   }
 
   async blob(id: string): Promise<Uint8Array | undefined> {
-    const pieces: Buffer[] = []
+    const chunks: Buffer[] = []
     let count = -1
     for (const {
       content,
       properties: { headers },
     } of await this.#browse(`blob.${id}`)) {
-      pieces[Number(headers?.['at'])] = content
+      chunks[Number(headers?.['at'])] = content
       count = Number(headers?.['count'])
     }
-    return pieces.length === count && !pieces.includes(undefined as never) ? Buffer.concat(pieces) : undefined
+    return chunks.length === count && !chunks.includes(undefined as never) ? Buffer.concat(chunks) : undefined
   }
 
   async dropBlob(id: string): Promise<void> {
-    await this.#broker.persist((connection) => connection.queues.delete(this.#queue(`blob.${id}`)))
+    await this.#broker.withRetry((connection) => connection.queues.delete(this.#queueName(`blob.${id}`)))
   }
 
   lost(): void {
@@ -293,29 +300,32 @@ export class AMQPEngine implements Engine {
   }
 
   /** Removes a dead letter if `act` resolves to true. Resolves to whether it was removed. */
-  async #takeDeadLetters(
+  async #removeDeadLetters(
     tokens: readonly string[],
-    act: (message: ConsumeMessage) => Promise<boolean>,
+    handle: (message: ConsumeMessage) => Promise<boolean>,
   ): Promise<number> {
     const wanted = new Set<unknown>(tokens)
     // revisions that have been removed; a second copy of one is removed without calling `act`
-    const taken = new Set<string>()
+    const removed = new Set<string>()
     await this.#browse('dead', {
-      isWanted: ({ properties }) => wanted.has(properties.messageId),
-      take: async (message) => {
+      filter: ({ properties }) => wanted.has(properties.messageId),
+      shouldRemove: async (message) => {
         const revision = revisionOf(String(message.properties.messageId), decodeHeader(message.properties.headers))
-        if (!taken.has(revision) && (await act(message))) taken.add(revision)
-        return taken.has(revision)
+        if (!removed.has(revision) && (await handle(message))) removed.add(revision)
+        return removed.has(revision)
       },
     })
-    return taken.size
+    return removed.size
   }
 
   #browse(suffix: string, options?: BrowseOptions): Promise<ConsumeMessage[]> {
-    return this.#broker.persist((connection) => browse(connection, this.#queue(suffix), options), transferFactor)
+    return this.#broker.withRetry(
+      (connection) => browse(connection, this.#queueName(suffix), options),
+      transferTimeoutFactor,
+    )
   }
 
-  #queue(suffix: string): string {
+  #queueName(suffix: string): string {
     return `${this.#name}.${suffix}`
   }
 }

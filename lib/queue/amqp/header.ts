@@ -36,11 +36,11 @@ export function revisionOf(token: string, { jobId, serial }: JobHeader): string 
 }
 
 /** How often a quorum queue has delivered a message and got it back. */
-export function returnsOf({ properties: { headers = {} } }: ConsumeMessage): number {
+export function getRequeueCount({ properties: { headers = {} } }: ConsumeMessage): number {
   // since RabbitMQ 4.3, `x-delivery-count` counts only failures
   return Number(headers['x-acquired-count'] ?? headers['x-delivery-count'] ?? 0)
 }
 
-export function newMark(): string {
+export function randomId(): string {
   return randomBytes(9).toString('base64url')
 }

@@ -1,32 +1,32 @@
 import type { BrokerClient } from './broker.js'
 import type { BrokerConnection } from './connection.js'
-import { encodeHeader, type JobHeader, newMark } from './header.js'
-import { quorum } from './queues.js'
+import { encodeHeader, type JobHeader, randomId } from './header.js'
+import { quorumOptions } from './queues.js'
 
 /** Delays are steps in powers of two from this one on. The consumer waits for a rest that is shorter. */
-export const stepMsMin = 64
-const stepMsMax = 2 ** 30
+export const minDelayStepMs = 64
+const maxDelayStepMs = 2 ** 30
 
 /** The queues where jobs wait for a consumer, or for their delay to end. */
 export class JobQueues {
   readonly #broker: BrokerClient
-  readonly #nameOf: (suffix: string) => string
+  readonly #queueName: (suffix: string) => string
 
-  constructor(broker: BrokerClient, nameOf: (suffix: string) => string) {
+  constructor(broker: BrokerClient, queueName: (suffix: string) => string) {
     this.#broker = broker
-    this.#nameOf = nameOf
+    this.#queueName = queueName
   }
 
   /** Resolves to the name of a service's queue, which is created if it is missing. */
   async ensure(connection: BrokerConnection, service: string): Promise<string> {
-    const queue = this.#nameOf(`work.${service}`)
-    await connection.queues.ensure(queue, quorum)
+    const queue = this.#queueName(`work.${service}`)
+    await connection.queues.ensure(queue, quorumOptions)
     return queue
   }
 
   /** The services whose queues this connection knows, with their names. */
-  known({ queues }: BrokerConnection): { service: string; queue: string }[] {
-    const prefix = this.#nameOf('work.')
+  knownQueues({ queues }: BrokerConnection): { service: string; queue: string }[] {
+    const prefix = this.#queueName('work.')
     return queues.names
       .filter((queue) => queue.startsWith(prefix))
       .map((queue) => ({ service: queue.slice(prefix.length), queue }))
@@ -40,18 +40,18 @@ export class JobQueues {
   async publish(
     { service, token, bytes }: { readonly service: string; readonly token: string; readonly bytes: Uint8Array },
     header: JobHeader,
-    isDoubtful = false,
+    isPossibleRedelivery = false,
   ): Promise<void> {
     const { dueAt } = header
-    await this.#broker.persist(async (connection, tries) => {
+    await this.#broker.withRetry(async (connection, tries) => {
       // 0 makes the next delivery doubtful: an earlier try may have been stored although it was not confirmed
-      const sent = isDoubtful || tries > 0 ? 0 : Date.now()
-      const options = { messageId: token, headers: { ...encodeHeader(header), sent, mark: newMark() } }
+      const sent = isPossibleRedelivery || tries > 0 ? 0 : Date.now()
+      const options = { messageId: token, headers: { ...encodeHeader(header), sent, mark: randomId() } }
       const queue = await this.ensure(connection, service)
-      const leftMs = dueAt - Date.now()
-      if (leftMs < stepMsMin) return connection.publish('', queue, bytes, options)
-      const stepMs = Math.min(2 ** Math.floor(Math.log2(leftMs)), stepMsMax)
-      await connection.publish(await this.#ensureDelay(connection, stepMs), queue, bytes, options)
+      const remainingMs = dueAt - Date.now()
+      if (remainingMs < minDelayStepMs) return connection.publish('', queue, bytes, options)
+      const stepMs = Math.min(2 ** Math.floor(Math.log2(remainingMs)), maxDelayStepMs)
+      await connection.publish(await this.#ensureDelayExchange(connection, stepMs), queue, bytes, options)
     })
   }
 
@@ -59,16 +59,16 @@ export class JobQueues {
    * Resolves to the name of an exchange that delays messages. It puts them into a queue where they expire after that
    * time. The broker then moves them to the queue in their routing key, which is that of their service.
    */
-  async #ensureDelay(connection: BrokerConnection, stepMs: number): Promise<string> {
-    const name = this.#nameOf(`later.${stepMs}`)
-    await connection.queues.once(`later ${stepMs}`, async (channel) => {
+  async #ensureDelayExchange(connection: BrokerConnection, stepMs: number): Promise<string> {
+    const name = this.#queueName(`later.${stepMs}`)
+    await connection.queues.declareOnce(`later ${stepMs}`, async (channel) => {
       // the rest of a delay needs the shorter steps; all queues together take no longer to create than one
-      const shorter = stepMs > stepMsMin ? this.#ensureDelay(connection, stepMs / 2) : undefined
+      const shorter = stepMs > minDelayStepMs ? this.#ensureDelayExchange(connection, stepMs / 2) : undefined
       const own = connection.queues.ensure(name, {
         messageTtl: stepMs,
         deadLetterExchange: '',
         arguments: {
-          ...quorum.arguments,
+          ...quorumOptions.arguments,
           'x-dead-letter-strategy': 'at-least-once',
           'x-overflow': 'reject-publish',
         },

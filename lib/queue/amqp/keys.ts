@@ -1,15 +1,15 @@
-import { aliveTimers } from '../../common/async/timers.js'
-import { within } from '../../common/async/wait.js'
+import { refSystemTimers } from '../../common/async/timers.js'
+import { raceTimeout } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
 import type { BrokerClient } from './broker.js'
 import type { BrokerConnection } from './connection.js'
-import { newMark } from './header.js'
-import { correctionOf } from './refusal.js'
+import { randomId } from './header.js'
+import { parseArgumentMismatch } from './refusal.js'
 
 const log = createDebug('telepathine:queue')
 
 /** How long a declaration may take. Since RabbitMQ 4.0, the broker looks for a node that is down for a minute. */
-const declareMs = 5_000
+const declareTimeoutMs = 5_000
 /** The argument of a key's queue that contains the id of the job. */
 const jobIdArgument = 'x-dead-letter-routing-key'
 
@@ -27,29 +27,29 @@ const jobIdArgument = 'x-dead-letter-routing-key'
  */
 export class JobKeys {
   readonly #broker: BrokerClient
-  readonly #queueOf: (token: string) => string
+  readonly #queueName: (token: string) => string
   /** A queue that is known to work. */
-  readonly #otherQueue: string
+  readonly #healthyQueue: string
   readonly #keepMs: number
 
-  constructor(broker: BrokerClient, queueOf: (token: string) => string, otherQueue: string, keepMs: number) {
+  constructor(broker: BrokerClient, queueName: (token: string) => string, healthyQueue: string, keepMs: number) {
     this.#broker = broker
-    this.#queueOf = queueOf
-    this.#otherQueue = otherQueue
+    this.#queueName = queueName
+    this.#healthyQueue = healthyQueue
     this.#keepMs = keepMs
   }
 
   /** Whether a job with this key exists, or has an outcome. */
   isKnown(token: string): Promise<boolean> {
-    return this.#broker.persist(async (connection) => {
+    return this.#broker.withRetry(async (connection) => {
       const { queues } = connection
-      const queue = this.#queueOf(token)
+      const queue = this.#queueName(token)
       // any declaration would renew the queue, and keep the key known for longer
-      const isDeliverable = await connection.isDeliverable(queue, this.#otherQueue)
+      const isDeliverable = await connection.isDeliverable(queue, this.#healthyQueue)
       if (isDeliverable !== undefined) return isDeliverable
       // a queue that a crash has destroyed never expires, so it is created again for the same job
       if (!(await queues.isDeclared(queue))) return false
-      const jobId = await this.#register(connection, queue, newMark())
+      const jobId = await this.#register(connection, queue, randomId())
       await queues.delete(queue)
       if (jobId !== undefined) await this.#register(connection, queue, jobId)
       return jobId !== undefined
@@ -60,10 +60,14 @@ export class JobKeys {
    * Whether this job is the valid one, which it becomes if there is none. Undefined while the broker cannot answer, as
    * the node with the queue may be down.
    */
-  isValid(token: string, jobId: string): Promise<boolean | undefined> {
-    return this.#broker.persist(async (connection) => {
-      const valid = await within(aliveTimers, declareMs, this.#register(connection, this.#queueOf(token), jobId))
-      return valid === undefined ? undefined : valid === jobId
+  claim(token: string, jobId: string): Promise<boolean | undefined> {
+    return this.#broker.withRetry(async (connection) => {
+      const ownerId = await raceTimeout(
+        refSystemTimers,
+        declareTimeoutMs,
+        this.#register(connection, this.#queueName(token), jobId),
+      )
+      return ownerId === undefined ? undefined : ownerId === jobId
     })
   }
 
@@ -78,18 +82,18 @@ export class JobKeys {
       [jobIdArgument]: jobId,
     }
     for (const corrected = new Set<string>(); ;) {
-      const refusal = await connection.queues.refusal((channel) =>
+      const rejection = await connection.queues.tryRequest((channel) =>
         channel.assertQueue(queue, { durable: true, arguments: args }),
       )
-      if (refusal === undefined) return jobId
-      const correction = correctionOf(refusal)
-      if (correction?.name === jobIdArgument) return String(correction.value)
-      if (correction === undefined || !('value' in correction) || corrected.has(correction.name)) {
-        log('%s: %s', queue, refusal.message)
+      if (rejection === undefined) return jobId
+      const mismatch = parseArgumentMismatch(rejection)
+      if (mismatch?.name === jobIdArgument) return String(mismatch.value)
+      if (mismatch === undefined || !('value' in mismatch) || corrected.has(mismatch.name)) {
+        log('%s: %s', queue, rejection.message)
         return undefined
       }
-      corrected.add(correction.name)
-      args[correction.name] = correction.value
+      corrected.add(mismatch.name)
+      args[mismatch.name] = mismatch.value
     }
   }
 }

@@ -9,9 +9,9 @@ import { reportToAll } from '../../common/warnings.js'
 
 const log = createDebug('telepathine:queue')
 
-const againMs = 200
+const retryDelayMs = 200
 /** Message ids that begin with this are revisions of jobs that were requeued. */
-const overPrefix = 'over '
+const supersededPrefix = 'over '
 
 /**
  * The stream of outcomes. Each process that needs one reads the whole stream, so all processes see the same order.
@@ -48,13 +48,13 @@ export class OutcomeStream {
   /**
    * Warns if the stream was created with a shorter `keep`, as the broker cannot change an existing stream's retention.
    */
-  async checkKeep(): Promise<void> {
-    const kept = await this.#broker
-      .persist((connection) => connection.queues.difference(this.#queue, this.#options, 'x-max-age'))
+  async checkRetention(): Promise<void> {
+    const retention = await this.#broker
+      .withRetry((connection) => connection.queues.getDifferingArgument(this.#queue, this.#options, 'x-max-age'))
       .catch(() => undefined)
-    if (kept === undefined) return
+    if (retention === undefined) return
     // RabbitMQ 4.3 answers with milliseconds, earlier versions with the declared text, such as `60s`
-    const seconds = typeof kept === 'number' ? kept / 1_000 : Number.parseInt(kept, 10)
+    const seconds = typeof retention === 'number' ? retention / 1_000 : Number.parseInt(retention, 10)
     if (seconds * 1_000 >= this.#keepMs) return
     const dropped = `RabbitMQ drops outcomes after ${seconds}s, the retention that ${this.#queue} was created with`
     const cause = `keep is ${this.#keepMs} ms, but ${dropped}`
@@ -63,14 +63,14 @@ export class OutcomeStream {
 
   /** Stores an outcome. An empty one revokes the outcome before it. */
   async store(token: string, outcome: Uint8Array): Promise<void> {
-    await this.#broker.persist(async (connection) => {
+    await this.#broker.withRetry(async (connection) => {
       await this.declare(connection)
       await connection.publish('', this.#queue, outcome, { messageId: token })
     })
   }
 
   async outcome(token: string): Promise<Uint8Array | undefined> {
-    return this.#broker.persist(async (connection) => {
+    return this.#broker.withRetry(async (connection) => {
       // Catches up even if an outcome is cached, because that outcome may have been revoked or replaced.
       await this.#catchUp(connection)
       return this.#cache.get(token)
@@ -82,27 +82,27 @@ export class OutcomeStream {
   }
 
   /** Stores that a revision of a job has been replaced by the next one. */
-  async storeOver(revision: string): Promise<void> {
-    await this.store(`${overPrefix}${revision}`, Buffer.from('over'))
+  async markSuperseded(revision: string): Promise<void> {
+    await this.store(`${supersededPrefix}${revision}`, Buffer.from('over'))
   }
 
   /** Claims a revision for one message. False if it was requeued, or another message with this revision came first. */
-  async claim(revision: string, mark: string): Promise<boolean> {
-    await this.store(`${claimPrefix}${revision}`, Buffer.from(mark))
-    await this.#broker.persist((connection) => this.#catchUp(connection))
+  async claim(revision: string, id: string): Promise<boolean> {
+    await this.store(`${claimPrefix}${revision}`, Buffer.from(id))
+    await this.#broker.withRetry((connection) => this.#catchUp(connection))
     const claim = this.#cache.get(`${claimPrefix}${revision}`)
-    const isFirst = claim === undefined || Buffer.from(claim).toString() === mark
-    return isFirst && this.#cache.get(`${overPrefix}${revision}`) === undefined
+    const isFirst = claim === undefined || Buffer.from(claim).toString() === id
+    return isFirst && this.#cache.get(`${supersededPrefix}${revision}`) === undefined
   }
 
   /** Continues to read after the connection or the channel was lost, if there are watches. */
   resume(): void {
     if (this.#broker.isClosed || !this.#cache.isWatched) return
     this.#broker
-      .persist((connection) => this.#catchUp(connection))
+      .withRetry((connection) => this.#catchUp(connection))
       .catch((error: unknown) => {
         log('%O', error)
-        setTimeout(() => this.resume(), againMs)
+        setTimeout(() => this.resume(), retryDelayMs)
       })
   }
 
@@ -112,11 +112,11 @@ export class OutcomeStream {
 
   /** Begins to read the stream if necessary. Resolves when everything has been read that is in it now. */
   async #catchUp(connection: BrokerConnection): Promise<void> {
-    await connection.queues.once('outcomes', async () => {
+    await connection.queues.declareOnce('outcomes', async () => {
       await this.declare(connection)
       await connection.openChannel(async (channel) => {
         channel.on('close', () => {
-          connection.queues.forget('outcomes')
+          connection.queues.invalidate('outcomes')
           if (this.#broker.isCurrent(connection)) this.resume()
         })
         await channel.prefetch(1_000)
@@ -137,6 +137,6 @@ export class OutcomeStream {
         )
       })
     })
-    await this.#cache.catchUp((mark) => connection.publish('', this.#queue, new Uint8Array(0), { messageId: mark }))
+    await this.#cache.catchUp((id) => connection.publish('', this.#queue, new Uint8Array(0), { messageId: id }))
   }
 }

@@ -1,16 +1,16 @@
 import { randomBytes } from 'node:crypto'
-import { aliveTimers } from '../../common/async/timers.js'
-import { deferred, within } from '../../common/async/wait.js'
+import { refSystemTimers } from '../../common/async/timers.js'
+import { deferred, raceTimeout } from '../../common/async/wait.js'
 import type { OutcomeListener } from '../engine.js'
 
 /** Limits of the outcomes in memory. */
-const outcomesMax = 100_000
-const outcomeBytesMax = 128 << 20
+const maxOutcomes = 100_000
+const maxOutcomeBytes = 128 << 20
 /** How long a mark may take to arrive. */
-const markMs = 15_000
+const markerTimeoutMs = 15_000
 
 /** Message ids that begin with this are marks, which show how far a reader has read. */
-export const markPrefix = 'mark '
+export const markerPrefix = 'mark '
 
 /** Message ids that begin with this are claims. Of several with the same id, the first one counts. */
 export const claimPrefix = 'claim '
@@ -18,16 +18,16 @@ export const claimPrefix = 'claim '
 /** The newest outcomes and claims that this process has read from the stream. */
 export class OutcomeCache {
   readonly #keepMs: number
-  readonly #known = new Map<string, { readonly bytes: Uint8Array; readonly at: number }>()
+  readonly #entries = new Map<string, { readonly bytes: Uint8Array; readonly at: number }>()
   readonly #watches = new Map<string, Set<OutcomeListener>>()
   /** Functions to call when a mark arrives. */
-  readonly #marks = new Map<string, () => void>()
+  readonly #markerCallbacks = new Map<string, () => void>()
   #bytes = 0
   /** Whether the stream is being read again, so that outcomes may appear which were revoked later. */
-  #isBehind = false
+  #isReplaying = false
   #catchingUp: Promise<void> | undefined
   /** How many marks have been written. */
-  #markCount = 0
+  #markerCount = 0
 
   constructor(keepMs: number) {
     this.#keepMs = keepMs
@@ -38,7 +38,7 @@ export class OutcomeCache {
   }
 
   get(id: string): Uint8Array | undefined {
-    return this.#isBehind ? undefined : this.#known.get(id)?.bytes
+    return this.#isReplaying ? undefined : this.#entries.get(id)?.bytes
   }
 
   watch(token: string, listener: OutcomeListener): () => void {
@@ -53,23 +53,24 @@ export class OutcomeCache {
 
   /** Adds a message of the stream. An empty one revokes the outcome before it. */
   add(id: string, bytes: Uint8Array): void {
-    const markArrived = this.#marks.get(id)
-    if (markArrived !== undefined) return markArrived()
-    if (id.startsWith(markPrefix) || (id.startsWith(claimPrefix) && this.#known.has(id))) return
-    this.#forget(id)
+    const onMarker = this.#markerCallbacks.get(id)
+    if (onMarker !== undefined) return onMarker()
+    if (id.startsWith(markerPrefix) || (id.startsWith(claimPrefix) && this.#entries.has(id))) return
+    this.#evict(id)
     if (bytes.length === 0) return
-    this.#known.set(id, { bytes, at: Date.now() })
+    this.#entries.set(id, { bytes, at: Date.now() })
     this.#bytes += bytes.length
-    for (const [oldest, { at }] of this.#known) {
-      const isOver = this.#known.size > outcomesMax || this.#bytes > outcomeBytesMax || at < Date.now() - this.#keepMs
-      if (!isOver) break
-      this.#forget(oldest)
+    for (const [oldest, { at }] of this.#entries) {
+      const isOverLimit =
+        this.#entries.size > maxOutcomes || this.#bytes > maxOutcomeBytes || at < Date.now() - this.#keepMs
+      if (!isOverLimit) break
+      this.#evict(oldest)
     }
-    if (!this.#isBehind) this.#notify(id)
+    if (!this.#isReplaying) this.#notify(id)
   }
 
   #notify(token: string): void {
-    const known = this.#known.get(token)
+    const known = this.#entries.get(token)
     if (known !== undefined) for (const listener of this.#watches.get(token) ?? []) listener(known.bytes)
   }
 
@@ -77,51 +78,51 @@ export class OutcomeCache {
    * Resolves when all messages have been read that are in the stream now. Writes a mark, and waits until it arrives.
    * Callers that come while a mark is on its way share the next one, as theirs may be newer than the current mark.
    */
-  async catchUp(writeMark: (mark: string) => Promise<void>): Promise<void> {
+  async catchUp(writeMarker: (marker: string) => Promise<void>): Promise<void> {
     const current = this.#catchingUp
     if (current !== undefined) {
-      const count = this.#markCount
+      const count = this.#markerCount
       await current.catch(() => undefined)
       // another caller has written the next mark
-      if (this.#markCount > count) return this.#catchingUp
+      if (this.#markerCount > count) return this.#catchingUp
     }
-    this.#catchingUp ??= this.#passMark(writeMark).finally(() => (this.#catchingUp = undefined))
+    this.#catchingUp ??= this.#roundTripMarker(writeMarker).finally(() => (this.#catchingUp = undefined))
     return this.#catchingUp
   }
 
-  async #passMark(writeMark: (mark: string) => Promise<void>): Promise<void> {
-    this.#markCount++
-    const mark = `${markPrefix}${randomBytes(9).toString('base64url')}`
+  async #roundTripMarker(writeMarker: (marker: string) => Promise<void>): Promise<void> {
+    this.#markerCount++
+    const marker = `${markerPrefix}${randomBytes(9).toString('base64url')}`
     const arrival = deferred<'arrived'>()
-    this.#marks.set(mark, () => arrival.resolve('arrived'))
+    this.#markerCallbacks.set(marker, () => arrival.resolve('arrived'))
     try {
-      writeMark(mark).catch(arrival.reject)
-      const hasArrived = (await within(aliveTimers, markMs, arrival.promise)) === 'arrived'
-      if (!hasArrived) throw new Error(`no outcomes arrived within ${markMs} ms`)
-      if (!this.#isBehind) return
-      this.#isBehind = false
+      writeMarker(marker).catch(arrival.reject)
+      const hasArrived = (await raceTimeout(refSystemTimers, markerTimeoutMs, arrival.promise)) === 'arrived'
+      if (!hasArrived) throw new Error(`no outcomes arrived within ${markerTimeoutMs} ms`)
+      if (!this.#isReplaying) return
+      this.#isReplaying = false
       for (const token of this.#watches.keys()) this.#notify(token)
     } finally {
-      this.#marks.delete(mark)
+      this.#markerCallbacks.delete(marker)
     }
   }
 
   /** Call before the stream is read again. Nothing is known until the next mark has arrived. */
   restart(): void {
-    this.#isBehind = true
-    this.#known.clear()
+    this.#isReplaying = true
+    this.#entries.clear()
     this.#bytes = 0
   }
 
   close(): void {
-    this.#known.clear()
+    this.#entries.clear()
     this.#watches.clear()
   }
 
-  #forget(id: string): void {
-    const known = this.#known.get(id)
+  #evict(id: string): void {
+    const known = this.#entries.get(id)
     if (known === undefined) return
-    this.#known.delete(id)
+    this.#entries.delete(id)
     this.#bytes -= known.bytes.length
   }
 }

@@ -1,12 +1,12 @@
 import type { Channel, Options } from 'amqplib'
-import { aliveTimers } from '../../common/async/timers.js'
+import { refSystemTimers } from '../../common/async/timers.js'
 import { sleep } from '../../common/async/wait.js'
-import { correctionOf, isMissing, isRefusal, type Refusal } from './refusal.js'
+import { parseArgumentMismatch, isNotFoundError, isChannelError, type ChannelError } from './refusal.js'
 
 /** Pause after new quorum queues were created, during which no others are; see {@link QueueDeclarations}. */
-const registeredMs = 1_500
+const persistDelayMs = 1_500
 /** Interval at which a connection asks for its turn to create queues. */
-const turnMs = 100
+const lockRetryMs = 100
 /** RESOURCE_LOCKED: the queue belongs to another connection. */
 const resourceLocked = 405
 /**
@@ -15,19 +15,19 @@ const resourceLocked = 405
  */
 const deliveryLimit = 1_000_000_000
 
-export const quorum: Options.AssertQueue = {
+export const quorumOptions: Options.AssertQueue = {
   durable: true,
   arguments: { 'x-queue-type': 'quorum', 'x-delivery-limit': deliveryLimit },
 }
 
 /** For large values. They are at one node only, but the queue can be used at once, unlike a quorum queue. */
-export const classic: Options.AssertQueue = { durable: true, arguments: { 'x-queue-type': 'classic' } }
+export const classicOptions: Options.AssertQueue = { durable: true, arguments: { 'x-queue-type': 'classic' } }
 
 /**
  * Makes a queue deliver to one consumer at a time, in the order in which they came. Quorum queues have no exclusive
  * consumers: two readers would get half of the messages each, and wait for the others without end.
  */
-export function singleConsumer(options: Options.AssertQueue): Options.AssertQueue {
+export function withSingleConsumer(options: Options.AssertQueue): Options.AssertQueue {
   return { ...options, arguments: { ...options.arguments, 'x-single-active-consumer': true } }
 }
 
@@ -51,19 +51,19 @@ interface ChannelSource {
 export class QueueDeclarations {
   readonly #connection: ChannelSource
   /** An exclusive queue with this name belongs to the connection that creates queues. */
-  readonly #turnQueue: string
-  #declarer: Channel
+  readonly #creationLockQueue: string
+  #channel: Channel
   /** What {@link QueueDeclarations.once} has declared, or is declaring, over this connection. */
   readonly #declared = new Map<string, Promise<unknown>>()
   readonly #names = new Set<string>()
   /** Queues to be created in the next turn. */
-  readonly #wanted = new Map<string, Options.AssertQueue>()
+  readonly #queuesToCreate = new Map<string, Options.AssertQueue>()
   #creating: Promise<void> = Promise.resolve()
 
-  constructor(connection: ChannelSource, declarer: Channel, turnQueue: string) {
+  constructor(connection: ChannelSource, declarer: Channel, creationLockQueue: string) {
     this.#connection = connection
-    this.#declarer = declarer
-    this.#turnQueue = turnQueue
+    this.#channel = declarer
+    this.#creationLockQueue = creationLockQueue
     declarer.on('error', () => undefined)
   }
 
@@ -74,10 +74,10 @@ export class QueueDeclarations {
 
   /** Resolves when the queue exists and would survive a crash. */
   async ensure(queue: string, options: Options.AssertQueue): Promise<void> {
-    await this.once(queue, async () => {
-      while (!(await this.#isSafe(queue))) {
-        this.#wanted.set(queue, { durable: true, ...options })
-        await (this.#creating = this.#creating.catch(() => undefined).then(() => this.#createWanted()))
+    await this.declareOnce(queue, async () => {
+      while (!(await this.#isCrashSafe(queue))) {
+        this.#queuesToCreate.set(queue, { durable: true, ...options })
+        await (this.#creating = this.#creating.catch(() => undefined).then(() => this.#createPending()))
       }
     })
     this.#names.add(queue)
@@ -89,7 +89,7 @@ export class QueueDeclarations {
   }
 
   /** Runs a declaration once per connection, unless it fails or is forgotten. */
-  async once(key: string, declare: (channel: Channel) => Promise<unknown>): Promise<void> {
+  async declareOnce(key: string, declare: (channel: Channel) => Promise<unknown>): Promise<void> {
     let declared = this.#declared.get(key)
     if (declared === undefined) {
       declared = this.#declare(declare)
@@ -100,11 +100,11 @@ export class QueueDeclarations {
   }
 
   /** Makes {@link QueueDeclarations.once} run a declaration again. */
-  forget(key: string): void {
+  invalidate(key: string): void {
     this.#declared.delete(key)
   }
 
-  forgetAll(): void {
+  invalidateAll(): void {
     this.#declared.clear()
   }
 
@@ -128,26 +128,30 @@ export class QueueDeclarations {
   }
 
   /** The value of a queue's argument, if it differs from the one in these options. */
-  async difference(queue: string, options: Options.AssertQueue, name: string): Promise<string | number | undefined> {
-    const refusal = await this.refusal((channel) => channel.assertQueue(queue, { durable: true, ...options }))
-    const correction = refusal && correctionOf(refusal)
-    return correction?.name === name ? correction.value : undefined
+  async getDifferingArgument(
+    queue: string,
+    options: Options.AssertQueue,
+    name: string,
+  ): Promise<string | number | undefined> {
+    const rejection = await this.tryRequest((channel) => channel.assertQueue(queue, { durable: true, ...options }))
+    const mismatch = rejection && parseArgumentMismatch(rejection)
+    return mismatch?.name === name ? mismatch.value : undefined
   }
 
   /** Runs a request that the broker may refuse, on a channel of its own, as a refusal closes the channel. */
-  async refusal(request: (channel: Channel) => Promise<unknown>): Promise<Refusal | undefined> {
+  async tryRequest(request: (channel: Channel) => Promise<unknown>): Promise<ChannelError | undefined> {
     const channel = await this.#connection.openChannel()
     try {
       await request(channel)
       await channel.close()
       return undefined
     } catch (error) {
-      if (isRefusal(error)) return error
+      if (isChannelError(error)) return error
       throw error
     }
   }
 
-  async #isSafe(queue: string): Promise<boolean> {
+  async #isCrashSafe(queue: string): Promise<boolean> {
     return (await this.#isMarked(queue)) && (await this.isDeclared(queue))
   }
 
@@ -156,52 +160,54 @@ export class QueueDeclarations {
   }
 
   /** Waits for the turn of this connection, and creates all wanted queues. */
-  async #createWanted(): Promise<void> {
-    if (this.#wanted.size === 0) return
-    const turn = { exclusive: true, durable: false }
-    while (!(await this.#exists((channel) => channel.assertQueue(this.#turnQueue, turn)))) {
-      await sleep(aliveTimers, turnMs)
+  async #createPending(): Promise<void> {
+    if (this.#queuesToCreate.size === 0) return
+    const lockOptions = { exclusive: true, durable: false }
+    while (!(await this.#exists((channel) => channel.assertQueue(this.#creationLockQueue, lockOptions)))) {
+      await sleep(refSystemTimers, lockRetryMs)
     }
     try {
       const created: string[] = []
-      for (const [queue, options] of this.#wanted) {
-        this.#wanted.delete(queue)
-        if (await this.#isSafe(queue)) continue
-        if (!(await this.#isMarked(queue))) await this.#deleteEmpty(queue)
+      for (const [queue, options] of this.#queuesToCreate) {
+        this.#queuesToCreate.delete(queue)
+        if (await this.#isCrashSafe(queue)) continue
+        if (!(await this.#isMarked(queue))) await this.#deleteIfEmpty(queue)
         await this.#declare((channel) => channel.assertQueue(queue, options))
         created.push(queue)
       }
       if (created.length === 0) return
-      await sleep(aliveTimers, registeredMs)
+      await sleep(refSystemTimers, persistDelayMs)
       for (const queue of created) {
         await this.#declare((channel) => channel.assertExchange(queue, 'fanout', { durable: true }))
       }
     } finally {
       // if the turn cannot be ended, the end of the connection does it
-      await this.#exists((channel) => channel.deleteQueue(this.#turnQueue)).catch(() => this.#connection.close())
+      await this.#exists((channel) => channel.deleteQueue(this.#creationLockQueue)).catch(() =>
+        this.#connection.close(),
+      )
     }
   }
 
   /** Deletes an empty queue without a mark, as a crash may have made it unusable. */
-  async #deleteEmpty(queue: string): Promise<void> {
+  async #deleteIfEmpty(queue: string): Promise<void> {
     const isDeclared = await this.isDeclared(queue)
     if (isDeclared && (await this.count(queue)) === 0) await this.#declare((channel) => channel.deleteQueue(queue))
   }
 
   /** Whether a request succeeds; false if the queue or exchange is missing, or belongs to another connection. */
   async #exists(request: (channel: Channel) => Promise<unknown>): Promise<boolean> {
-    const refusal = await this.refusal(request)
-    if (refusal === undefined) return true
-    if (refusal.code === resourceLocked || isMissing(refusal)) return false
-    throw refusal
+    const rejection = await this.tryRequest(request)
+    if (rejection === undefined) return true
+    if (rejection.code === resourceLocked || isNotFoundError(rejection)) return false
+    throw rejection
   }
 
   /** Runs a declaration on the common channel, which a refusal closes. */
   async #declare<T>(declare: (channel: Channel) => Promise<T>): Promise<T> {
     try {
-      return await declare(this.#declarer)
+      return await declare(this.#channel)
     } catch (error) {
-      this.#declarer = await this.#connection.openChannel()
+      this.#channel = await this.#connection.openChannel()
       throw error
     }
   }

@@ -15,10 +15,10 @@ export class CountTable {
     this.#table = table
   }
 
-  change(service: string, state: JobState, by: number): void {
+  change(service: string, state: JobState, delta: number): void {
     let changes = this.#changes.get(service)
     if (changes === undefined) this.#changes.set(service, (changes = [0, 0, 0, 0]))
-    changes[state] += by
+    changes[state] += delta
   }
 
   /** The counts of the last commit. */
@@ -29,12 +29,12 @@ export class CountTable {
   }
 
   /** Begins a transaction. */
-  begin(): void {
+  beginTransaction(): void {
     this.#changes.clear()
   }
 
   /** Writes the changes of the transaction. */
-  end(): void {
+  flush(): void {
     for (const [service, changes] of this.#changes) {
       const [ready, later, held, dead] = this.#table.get(['count', service]) ?? [0, 0, 0, 0]
       const [moreReady, moreLater, moreHeld, moreDead] = changes

@@ -11,7 +11,7 @@ const version = 1
  * Storing a new id checks this many other ids for finished jobs. Ids are hashes, so about one entry in this many is
  * stale.
  */
-const checkedMax = 4
+const cleanupBatchSize = 4
 
 export interface LatestJob extends Pick<DedupedJob, 'token' | 'attempts' | 'expiresAt' | 'blob'> {
   /** The job that must end before this job begins. */
@@ -37,12 +37,12 @@ export class DedupeTable {
   }
 
   put(id: string, { token, earlier = '', attempts, expiresAt, blob = '' }: LatestJob): void {
-    if (!this.#table.has(['dedupe', id])) this.#sweepBehind(id)
+    if (!this.#table.has(['dedupe', id])) this.#removeStaleAfter(id)
     this.#table.put(['dedupe', id], [version, token, earlier, attempts, expiresAt, blob])
   }
 
-  #sweepBehind(id: string): void {
-    for (const { key, value } of Array.from(this.#table.scan(['dedupe', id], ['dedupe'], checkedMax))) {
+  #removeStaleAfter(id: string): void {
+    for (const { key, value } of Array.from(this.#table.scan(['dedupe', id], ['dedupe'], cleanupBatchSize))) {
       const [stored, token, earlier] = value
       if (stored !== version || this.#isUnfinished(token) || (earlier !== '' && this.#isUnfinished(earlier))) continue
       this.#table.remove(key)

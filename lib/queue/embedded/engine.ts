@@ -33,23 +33,23 @@ import type {
   FoundJob,
   JobPage,
   ListedJob,
-  ListManner,
+  PageOptions,
   NewJob,
   OutcomeListener,
-  Predecessors,
+  JobDependencies,
   Readiness,
-  Survey,
+  JobCounts,
 } from '../engine.js'
 import { ItemTable } from './item-table.js'
-import { EmbeddedJobStore, priorityMax } from './job-store.js'
+import { EmbeddedJobStore, maxPriority } from './job-store.js'
 import { LocalConsumers } from './local-consumers.js'
 import { LocalLocks } from './local-locks.js'
 import { LocalStores } from './local-stores.js'
 import { LockTable } from './lock-table.js'
-import { lookLine, type NeighboursListener } from './notices.js'
-import { recheckMs } from '../predecessors.js'
+import { recheckNotice, type SiblingListener } from './notices.js'
+import { recheckDelayMs } from '../predecessors.js'
 import { RecordTable } from './record-table.js'
-import { limitsName, pausesName, storeRule } from '../rules.js'
+import { limitsRecordName, pausesRecordName, storeJobControl } from '../rules.js'
 import type { Table } from './table.js'
 import { ValueTable } from './value-table.js'
 import { Writer } from './writer.js'
@@ -69,26 +69,26 @@ export interface EmbeddedHost {
   /** Makes later reads see what other processes have written by now. */
   refresh(): void
   /** A read has ended, and needs its snapshot no longer. */
-  release?(): void
+  releaseSnapshot?(): void
   /** A read has failed. */
-  failed?(): void
+  onReadError?(): void
   /** Sends notices to all other processes. */
   notify(lines: readonly string[]): void
   /** A dead process was removed from the table. */
-  forget?(process: string): Promise<void>
+  cleanUpProcess?(process: string): Promise<void>
   /** Called after the last transaction. */
   close(): Promise<void>
 }
 
 /** Pause before a failed step is tried again. */
-const againMs = 1_000
+const retryDelayMs = 1_000
 /** Most steps of a bounded page. */
-const pageStepsMax = 10
+const maxScansPerPage = 10
 /** Most services whose first jobs a survey reads. */
-const surveyedMax = 1_000
+const maxJobNamesInspected = 1_000
 
-export class EmbeddedEngine implements Engine, NeighboursListener {
-  readonly priorityMax = priorityMax
+export class EmbeddedEngine implements Engine, SiblingListener {
+  readonly maxPriority = maxPriority
   readonly locks: EngineLocks = { lock: (request) => this.#locks.lock(request) }
   readonly records: Required<EngineRecords> = {
     all: async () => this.#read(() => this.#records.all()),
@@ -110,7 +110,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
       return () => void this.#consumers.cancelListeners.delete(listener)
     },
     rules: async () => this.#read(() => this.#consumers.rules()),
-    setRule: (service, change) => storeRule(this.records, service, change),
+    setRule: (service, change) => storeJobControl(this.records, service, change),
     park: (delivery) => this.#consumers.park(delivery),
     begin: (delivery) => this.#consumers.begin(delivery),
     refund: (delivery) => this.#consumers.refund(delivery),
@@ -120,7 +120,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
   readonly lists: EngineLists = {
     page: (...args) => this.#page(...args),
     held: async (service) => this.#read(() => this.#jobStore.held(service)),
-    survey: () => this.#survey(),
+    survey: () => this.#countJobs(),
   }
   readonly stores: LocalStores
   readonly #host: EmbeddedHost
@@ -177,10 +177,10 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
   }
 
   /** Registers this process. Resolves to the ids of all processes that have the queue open. */
-  async enter(): Promise<string[]> {
-    this.#read(() => this.#jobStore.check())
-    await this.#writer.write((jobStore) => jobStore.enter(this.#host.process))
-    this.stores.look()
+  async register(): Promise<string[]> {
+    this.#read(() => this.#jobStore.checkFormat())
+    await this.#writer.write((jobStore) => jobStore.registerProcess(this.#host.process))
+    this.stores.scheduleNextSweep()
     return this.#read(() => this.#jobStore.processes())
   }
 
@@ -201,7 +201,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
         if (result !== 'again') return result
       }
     } finally {
-      this.#forget(token)
+      this.#untrackNewToken(token)
     }
   }
 
@@ -251,8 +251,8 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
     return this.#read(() => this.#jobStore.find(token))
   }
 
-  async dead(service: string, limit: number, manner?: ListManner): Promise<DeadLetter[]> {
-    return this.#read(() => this.#jobStore.dead(service, limit, manner))
+  async dead(service: string, limit: number, options?: PageOptions): Promise<DeadLetter[]> {
+    return this.#read(() => this.#jobStore.dead(service, limit, options))
   }
 
   async revive(token: string): Promise<boolean> {
@@ -270,7 +270,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
 
   async #cancel(token: string, outcome: Uint8Array): Promise<Uint8Array | undefined> {
     // The due time is searched outside the transaction, because a long search would block all writers.
-    const due = this.#read(() => this.#jobStore.dueOf(token))
+    const due = this.#read(() => this.#jobStore.findDueTime(token))
     return this.#writer.write((jobStore, now, notices) => {
       const bytes = jobStore.cancel(token, due, outcome, now + this.#keepMs)
       if (bytes !== undefined) notices.add(`cancel ${token}`).add(`out ${token}`)
@@ -278,27 +278,29 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
     })
   }
 
-  async #readiness(delivery: Delivery, after: Predecessors): Promise<Readiness> {
-    const held = this.#consumers.heldOf(delivery)
+  async #readiness(delivery: Delivery, after: JobDependencies): Promise<Readiness> {
+    const held = this.#consumers.getHeldJob(delivery)
     if (held === undefined) return 'waits'
-    if (this.#read(() => this.#jobStore.isHeld(held) && this.#jobStore.isFree(held.token))) return 'ready'
+    if (this.#read(() => this.#jobStore.isHeld(held) && this.#jobStore.hasDependenciesMet(held.token))) return 'ready'
     const readiness = await this.#writer.write((jobStore, now) => jobStore.readiness(held, after, now))
     if (readiness !== 'waits') return readiness
     await this.#consumers.refund(delivery)
     // A process whose clock is past the job's expiry ends each delay at once, so only the holder can space the looks.
     const { clock } = this.#host
-    if (this.#read(() => this.#jobStore.isEarly(held.token, clock.wall()))) await sleep(clock, recheckMs(0))
+    if (this.#read(() => this.#jobStore.isBeforeRecheck(held.token, clock.wall())))
+      await sleep(clock, recheckDelayMs(0))
     await this.#consumers.settle(delivery, (_, jobStore, now) => void jobStore.defer(held, now))
     return readiness
   }
 
   /** Reads a page in steps, with a turn of the event loop between them. */
-  async #page(...[service, state, limit, start, manner]: Parameters<EngineLists['page']>): Promise<JobPage> {
+  async #page(...[service, state, limit, start, options]: Parameters<EngineLists['page']>): Promise<JobPage> {
     const jobs: ListedJob[] = []
     for (let from = start, steps = 1; ; steps++) {
-      const step = this.#read(() => this.#jobStore.list(service, state, limit - jobs.length, from, manner))
+      const step = this.#read(() => this.#jobStore.list(service, state, limit - jobs.length, from, options))
       for (const job of step.jobs) jobs.push(job)
-      if (!step.isCut || (manner?.isBounded === true && steps === pageStepsMax)) return { jobs, next: step.next }
+      if (!step.isTruncated || (options?.isBounded === true && steps === maxScansPerPage))
+        return { jobs, next: step.next }
       from = step.next
       await new Promise<void>((resolve) => void this.#host.clock.soon(resolve))
     }
@@ -308,18 +310,18 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
     return this.#read(() => this.#jobStore.depths())
   }
 
-  async #survey(): Promise<Survey[]> {
+  async #countJobs(): Promise<JobCounts[]> {
     const depths = await this.depths()
     return this.#read(() => {
       const overdue = this.#jobStore.overdue(this.#host.clock.wall())
-      let left = surveyedMax
+      let left = maxJobNamesInspected
       return depths.map((depth) => {
         const { service, waiting, delayed = 0 } = depth
         const heads = waiting > 0 && left-- > 0 ? this.#jobStore.heads(service) : []
-        const late = overdue.get(service)
-        if (late === undefined) return { ...depth, heads }
-        const count = Math.min(late.count, delayed)
-        return { ...depth, waiting: waiting + count, delayed: delayed - count, heads: [...heads, late.dueAt] }
+        const overdueJobs = overdue.get(service)
+        if (overdueJobs === undefined) return { ...depth, heads }
+        const count = Math.min(overdueJobs.count, delayed)
+        return { ...depth, waiting: waiting + count, delayed: delayed - count, heads: [...heads, overdueJobs.dueAt] }
       })
     })
   }
@@ -340,7 +342,7 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
     return this.#writer.write((jobStore, now, notices) => {
       const revision = this.#records.replace(record)
       if (revision === undefined) return undefined
-      if (record.name === pausesName || record.name === limitsName) notices.add('job *')
+      if (record.name === pausesRecordName || record.name === limitsRecordName) notices.add('job *')
       for (const job of jobs) jobStore.add(job, now)
       return revision
     })
@@ -360,17 +362,17 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
     // if this fails, the neighbours return the held jobs to the queue once this process is gone
     await this.#writer
       .write((jobStore, now, notices) => {
-        this.#consumers.returnParked(now)
-        jobStore.leave(this.#host.process, 'uncounted', now)
-        this.#locks.passOrphans(now, notices)
+        this.#consumers.requeueParked(now)
+        jobStore.removeProcess(this.#host.process, 'uncounted', now)
+        this.#locks.handOffOrphans(now, notices)
       })
       .catch((error: unknown) => log('%O', error))
-    await this.#writer.end()
+    await this.#writer.close()
     await this.#host.close()
   }
 
   /** Forgets a new token before the next event, so that its sender can watch it first. */
-  #forget(token: string): void {
+  #untrackNewToken(token: string): void {
     if (this.#storedTokens.push(token) > 1) return
     process.nextTick(() => {
       for (const each of this.#storedTokens) this.#newTokens.delete(each)
@@ -389,10 +391,10 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
       this.#host.refresh()
       return read()
     } catch (error) {
-      this.#host.failed?.()
+      this.#host.onReadError?.()
       throw error
     } finally {
-      this.#host.release?.()
+      this.#host.releaseSnapshot?.()
     }
   }
 
@@ -400,19 +402,19 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
   #notify(notices: ReadonlySet<string>): void {
     const lines = [...notices]
     this.#host.notify(lines)
-    for (const line of lines) this.notified(line)
+    for (const line of lines) this.onNotice(line)
   }
 
-  notified(line: string): void {
-    if (line.startsWith('out ')) this.#settled(line.slice(4))
-    else if (line === 'job *') this.#consumers.look()
-    else if (line.startsWith('job ')) this.#consumers.look(line.slice(4))
+  onNotice(line: string): void {
+    if (line.startsWith('out ')) this.#onSettled(line.slice(4))
+    else if (line === 'job *') this.#consumers.poll()
+    else if (line.startsWith('job ')) this.#consumers.poll(line.slice(4))
     else if (line.startsWith('cancel ')) this.#consumers.checkCancelled(line.slice(7))
-    else if (line.startsWith('lock ')) this.#locks.notified(...(line.slice(5).split(' ') as [string, string]))
-    else if (line === lookLine) this.#lookForAll()
+    else if (line.startsWith('lock ')) this.#locks.handleNotice(...(line.slice(5).split(' ') as [string, string]))
+    else if (line === recheckNotice) this.#recheckAll()
   }
 
-  #settled(token: string): void {
+  #onSettled(token: string): void {
     this.#newTokens.delete(token)
     if (this.#watches.has(token) && this.#settledTokens.push(token) === 1) queueMicrotask(() => this.#reportSettled())
   }
@@ -432,18 +434,18 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
   }
 
   /** Notices may have been missed: looks for jobs and locks, and has all watches look for their outcomes. */
-  #lookForAll(): void {
+  #recheckAll(): void {
     this.#newTokens.clear()
     this.#consumers.checkCancelled()
-    this.#consumers.look()
-    this.#locks.look()
-    this.stores.look()
+    this.#consumers.poll()
+    this.#locks.recheck()
+    this.stores.scheduleNextSweep()
     for (const listeners of this.#watches.values()) for (const listener of listeners) listener()
   }
 
   // ---- neighbours
 
-  died(process: string): void {
+  onProcessDied(process: string): void {
     void this.#reclaim(process)
   }
 
@@ -452,16 +454,16 @@ export class EmbeddedEngine implements Engine, NeighboursListener {
     if (this.#closed !== undefined) return
     try {
       // The process may have been killed between a commit and its notices, so any change may have been missed.
-      this.#lookForAll()
+      this.#recheckAll()
       if (!this.#read(() => this.#jobStore.processes()).includes(process)) return await this.#locks.checkOrphans()
       await this.#writer.write((jobStore, now, notices) => {
-        jobStore.leave(process, 'counted', now)
-        this.#locks.passOrphans(now, notices)
+        jobStore.removeProcess(process, 'counted', now)
+        this.#locks.handOffOrphans(now, notices)
       })
-      await this.#host.forget?.(process)
+      await this.#host.cleanUpProcess?.(process)
     } catch (error) {
       log('%s: %O', process, error)
-      this.#host.clock.after(againMs, () => this.died(process))
+      this.#host.clock.after(retryDelayMs, () => this.onProcessDied(process))
     }
   }
 }

@@ -5,11 +5,11 @@
 import type { TableEntry, TypedTable } from './table.js'
 
 /** Most outcomes and blobs that one sweep removes. */
-const sweepMax = 1_000
+const maxRemovalsPerSweep = 1_000
 /** Pause before the next sweep if the last one left nothing that had expired. */
-const sweepPauseMs = 100
+const sweepIntervalMs = 100
 
-interface Expiring {
+interface ExpiryGroup {
   at: number
   readonly tokens: string[]
   readonly blobs: string[]
@@ -19,8 +19,8 @@ export class ExpiryTable {
   readonly #table: TypedTable
   readonly #removeOutcome: (token: string) => void
   /** What this transaction has added. */
-  #expiring: Expiring | undefined
-  #sweepAt = 0
+  #pendingGroup: ExpiryGroup | undefined
+  #nextSweepAt = 0
 
   constructor(table: TypedTable, removeOutcome: (token: string) => void) {
     this.#table = table
@@ -28,21 +28,21 @@ export class ExpiryTable {
   }
 
   addOutcome(token: string, expiresAt: number): void {
-    this.#expiringAt(expiresAt).tokens.push(token)
+    this.#getPendingGroup(expiresAt).tokens.push(token)
   }
 
   addBlob(id: string, expiresAt: number): void {
-    this.#expiringAt(expiresAt).blobs.push(id)
+    this.#getPendingGroup(expiresAt).blobs.push(id)
   }
 
   /** Whether anything has expired and is still stored. */
-  isBehind(now: number): boolean {
+  hasExpired(now: number): boolean {
     return this.#firstExpired(now) !== undefined
   }
 
   /** Removes expired outcomes and blobs. Returns whether it stopped at {@link sweepMax}. */
   sweep(now: number): boolean {
-    for (let left = sweepMax; left > 0;) {
+    for (let left = maxRemovalsPerSweep; left > 0;) {
       // one entry at a time, as there is usually none
       const entry = this.#firstExpired(now)
       if (entry === undefined) return false
@@ -56,16 +56,16 @@ export class ExpiryTable {
   }
 
   /** Begins a transaction. The sweep goes first, as the transaction may use the keys of expired outcomes again. */
-  begin(now: number): void {
-    this.#expiring = undefined
-    if (now < this.#sweepAt && now > this.#sweepAt - sweepPauseMs) return
-    this.#sweepAt = this.sweep(now) ? now : now + sweepPauseMs
+  beginTransaction(now: number): void {
+    this.#pendingGroup = undefined
+    if (now < this.#nextSweepAt && now > this.#nextSweepAt - sweepIntervalMs) return
+    this.#nextSweepAt = this.sweep(now) ? now : now + sweepIntervalMs
   }
 
   /** Writes the entry of the transaction, if it needs one. */
-  end(nextSeq: () => number): void {
-    if (this.#expiring === undefined) return
-    const { at, tokens, blobs } = this.#expiring
+  flush(nextSeq: () => number): void {
+    if (this.#pendingGroup === undefined) return
+    const { at, tokens, blobs } = this.#pendingGroup
     this.#table.put(['fade', at, nextSeq()], [tokens, blobs])
   }
 
@@ -75,9 +75,9 @@ export class ExpiryTable {
     return entry
   }
 
-  #expiringAt(at: number): Expiring {
-    this.#expiring ??= { at, tokens: [], blobs: [] }
-    this.#expiring.at = Math.max(at, this.#expiring.at)
-    return this.#expiring
+  #getPendingGroup(at: number): ExpiryGroup {
+    this.#pendingGroup ??= { at, tokens: [], blobs: [] }
+    this.#pendingGroup.at = Math.max(at, this.#pendingGroup.at)
+    return this.#pendingGroup
   }
 }

@@ -6,7 +6,7 @@ import { firstAttempt, parkedAttempt } from '../attempts.js'
 import type { Key, Row, TypedTable } from './table.js'
 
 /** Most jobs in a batch, which is written again whenever some of them are settled. */
-export const batchMax = 64
+export const maxBatchSize = 64
 
 /** A job that a process holds. */
 export interface HeldJob {
@@ -22,9 +22,9 @@ export interface HeldJob {
 }
 
 /** A job of a process that has left. `attempt` counts as made if the process died. */
-export interface LeftJob extends Pick<HeldJob, 'token' | 'attempt' | 'losses' | 'batch'> {
+export interface OrphanedJob extends Pick<HeldJob, 'token' | 'attempt' | 'losses' | 'batch'> {
   /** False if the job was parked, or if its process does not record that. */
-  readonly hasBegun: boolean
+  readonly hasStarted: boolean
 }
 
 /** Jobs that were taken together, without those that have been settled. */
@@ -63,16 +63,16 @@ export class HeldTable {
   // ---- in a transaction
 
   has({ token, process, batch }: HeldJob): boolean {
-    return this.#batch(['held', process, batch]).attempts.has(token)
+    return this.#getBatch(['held', process, batch]).attempts.has(token)
   }
 
   /** Registers a process whose jobs count their losses. */
-  enter(process: string): void {
-    this.#table.put(markOf(process), [0, false])
+  registerProcess(process: string): void {
+    this.#table.put(lossTrackingKey(process), [0, false])
   }
 
   put({ token, attempt, losses, process, batch }: HeldJob, state: 'parked' | 'begun'): void {
-    const held = this.#batch(['held', process, batch])
+    const held = this.#getBatch(['held', process, batch])
     held.attempts.set(token, state === 'parked' ? parkedAttempt(attempt) : attempt)
     held.isChanged = true
     if (attempt > firstAttempt) this.#table.put(['losses', process, batch, token], [losses, state === 'parked'])
@@ -81,26 +81,26 @@ export class HeldTable {
   /** Returns whether the job was held. */
   remove({ token, attempt, process, batch }: HeldJob): boolean {
     if (attempt > firstAttempt) this.#table.remove(['losses', process, batch, token])
-    return removeFrom(this.#batch(['held', process, batch]), token)
+    return removeFrom(this.#getBatch(['held', process, batch]), token)
   }
 
   /** Removes a job from the batch of any process. Returns that process; undefined if none had it. */
   removeToken(token: string): string | undefined {
-    for (const { key, value } of this.#table.all(['held'])) if (value.includes(token)) this.#batch(key)
+    for (const { key, value } of this.#table.all(['held'])) if (value.includes(token)) this.#getBatch(key)
     for (const batch of this.#batches.values()) if (removeFrom(batch, token)) return batch.process
     return undefined
   }
 
   /** Removes and returns all jobs of a process that has no `life` any more. */
-  removeProcess(process: string): LeftJob[] {
-    for (const { key } of this.#table.all(['held', process])) this.#batch(key)
-    const isMarked = this.#table.has(markOf(process))
-    const jobs: LeftJob[] = []
+  removeProcess(process: string): OrphanedJob[] {
+    for (const { key } of this.#table.all(['held', process])) this.#getBatch(key)
+    const tracksLosses = this.#table.has(lossTrackingKey(process))
+    const jobs: OrphanedJob[] = []
     for (const [batch, held] of this.#batches) {
       if (held.process !== process) continue
       for (const [token, attempt] of held.attempts) {
         const [losses, isParked] = this.#table.get(['losses', process, batch, token]) ?? [0, attempt < firstAttempt]
-        jobs.push({ token, attempt, losses, batch, hasBegun: isMarked && !isParked })
+        jobs.push({ token, attempt, losses, batch, hasStarted: tracksLosses && !isParked })
       }
       held.attempts.clear()
       held.isChanged = true
@@ -114,21 +114,21 @@ export class HeldTable {
   }
 
   /** Begins a transaction. */
-  begin(): void {
+  beginTransaction(): void {
     this.#batches.clear()
   }
 
   /** Writes the batches that the transaction has changed. */
-  end(): void {
+  flush(): void {
     for (const [batch, { process, attempts, isChanged }] of this.#batches) {
       if (!isChanged) continue
       if (attempts.size === 0) this.#table.remove(['held', process, batch])
-      else this.#table.put(['held', process, batch], batchRow(attempts))
+      else this.#table.put(['held', process, batch], toBatchRow(attempts))
     }
   }
 
   /** A batch as this transaction has changed it so far. */
-  #batch(key: Key<'held'>): HeldBatch {
+  #getBatch(key: Key<'held'>): HeldBatch {
     const [, process, batch] = key
     let known = this.#batches.get(batch)
     if (known === undefined) {
@@ -141,7 +141,7 @@ export class HeldTable {
   }
 }
 
-function markOf(process: string): Key<'losses'> {
+function lossTrackingKey(process: string): Key<'losses'> {
   return ['losses', process, 0, '-']
 }
 
@@ -152,7 +152,7 @@ function removeFrom(batch: HeldBatch, token: string): boolean {
 }
 
 /** A loop, as `flat()` takes many times as long. */
-function batchRow(attempts: ReadonlyMap<string, number>): Row<'held'> {
+function toBatchRow(attempts: ReadonlyMap<string, number>): Row<'held'> {
   const row: (string | number)[] = []
   attempts.forEach((attempt, token) => row.push(token, attempt))
   return row

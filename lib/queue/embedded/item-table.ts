@@ -5,8 +5,8 @@ import { type Key, type Row, type Table, type TableEntry, TypedTable } from './t
 
 const version = 1
 /** A page ends after this many items or bytes, so that it holds up neither the event loop nor other writers. */
-const pageMax = 1_000
-const pageBytesMax = 16 << 20
+const maxPageItems = 1_000
+const maxPageBytes = 16 << 20
 
 export class ItemTable {
   readonly #table: TypedTable
@@ -17,40 +17,40 @@ export class ItemTable {
 
   /** @throws TelepathineError `ERR_QUEUE` if a later release stored the item */
   get(store: string, key: string, now: number): Item | undefined {
-    return itemOf(this.#table.get(['item', encode(store), encode(key)]), now)
+    return toLiveItem(this.#table.get(['item', encode(store), encode(key)]), now)
   }
 
   /** @throws TelepathineError `ERR_QUEUE` if a later release stored the item */
   change(store: string, key: string, { value, revision }: ItemChange, now: number): ItemResult {
     const [hexStore, hexKey] = [encode(store), encode(key)]
-    const place: Key<'item'> = ['item', hexStore, hexKey]
-    const row = this.#table.get(place)
-    const found = itemOf(row, now)
+    const tableKey: Key<'item'> = ['item', hexStore, hexKey]
+    const row = this.#table.get(tableKey)
+    const found = toLiveItem(row, now)
     const isOutdated = revision !== undefined && revision !== (found?.revision ?? 0)
     if (isOutdated || (value ?? found) === undefined) return { isDone: false, found }
-    if (row !== undefined) this.#removeLapse(place, row)
+    if (row !== undefined) this.#removeExpiryEntry(tableKey, row)
     if (value === undefined) {
-      this.#table.remove(place)
+      this.#table.remove(tableKey)
       return { isDone: true }
     }
     const { bytes, expiresAt } = value
     const next = (this.#table.get(['items']) ?? 0) + 1
     this.#table.put(['items'], next)
-    this.#table.put(place, [version, next, expiresAt, bytes])
+    this.#table.put(tableKey, [version, next, expiresAt, bytes])
     if (expiresAt !== Infinity) this.#table.put(['lapse', expiresAt, hexStore, hexKey], bytes.length)
     return { isDone: true }
   }
 
   keys(range: ItemRange, now: number): { keys: string[]; next: string | undefined } {
-    const { entries, next } = this.#page(range)
-    return { keys: entries.filter(({ value }) => itemOf(value, now)).map(({ key }) => nameOf(key)), next }
+    const { entries, next } = this.#readPage(range)
+    return { keys: entries.filter(({ value }) => toLiveItem(value, now)).map(({ key }) => decodeUserKey(key)), next }
   }
 
   /** Removes one page. Returns the first key of the next one. */
   clear(range: ItemRange): string | undefined {
-    const { entries, next } = this.#page(range)
+    const { entries, next } = this.#readPage(range)
     for (const { key, value } of entries) {
-      this.#removeLapse(key, value)
+      this.#removeExpiryEntry(key, value)
       this.#table.remove(key)
     }
     return next
@@ -63,9 +63,9 @@ export class ItemTable {
   }
 
   /** Removes one page of expired items, plus up to `further` items. */
-  sweep(now: number, further: number): void {
-    let bytesLeft = pageBytesMax * (1 + further / pageMax)
-    for (const { key, value } of Array.from(this.#table.scan(['lapse'], ['lapse', now], pageMax + further))) {
+  sweep(now: number, extraItems: number): void {
+    let bytesLeft = maxPageBytes * (1 + extraItems / maxPageItems)
+    for (const { key, value } of Array.from(this.#table.scan(['lapse'], ['lapse', now], maxPageItems + extraItems))) {
       const [, , store, name] = key
       this.#table.remove(['item', store, name])
       this.#table.remove(key)
@@ -73,31 +73,31 @@ export class ItemTable {
     }
   }
 
-  #page({ store, prefix, from }: ItemRange): { entries: TableEntry<'item'>[]; next: string | undefined } {
+  #readPage({ store, prefix, from }: ItemRange): { entries: TableEntry<'item'>[]; next: string | undefined } {
     const entries: TableEntry<'item'>[] = []
     const name = encode(store)
     let bytes = 0
     // `g` sorts after every hex digit, so the range covers all keys with the prefix.
     for (const entry of this.#table.scan(['item', name, encode(from)], ['item', name, `${encode(prefix)}g`])) {
-      if (entries.length === pageMax || bytes >= pageBytesMax) return { entries, next: nameOf(entry.key) }
+      if (entries.length === maxPageItems || bytes >= maxPageBytes) return { entries, next: decodeUserKey(entry.key) }
       entries.push(entry)
-      bytes += storedItem(entry.value).bytes.length
+      bytes += decodeItem(entry.value).bytes.length
     }
     return { entries, next: undefined }
   }
 
-  #removeLapse([, store, key]: Key<'item'>, [, , expiresAt]: Row<'item'>): void {
+  #removeExpiryEntry([, store, key]: Key<'item'>, [, , expiresAt]: Row<'item'>): void {
     if (expiresAt !== Infinity) this.#table.remove(['lapse', expiresAt, store, key])
   }
 }
 
 /** Undefined if the row has expired. */
-function itemOf(row: Row<'item'> | undefined, now: number): Item | undefined {
-  const item = row && storedItem(row)
+function toLiveItem(row: Row<'item'> | undefined, now: number): Item | undefined {
+  const item = row && decodeItem(row)
   return item !== undefined && item.expiresAt > now ? item : undefined
 }
 
-function storedItem([rowVersion, revision, expiresAt, bytes]: Row<'item'>): Item {
+function decodeItem([rowVersion, revision, expiresAt, bytes]: Row<'item'>): Item {
   if (rowVersion === version) return { revision, expiresAt, bytes }
   throw new TelepathineError('ERR_QUEUE', 'a later release of telepathine stored this value; upgrade this process')
 }
@@ -111,6 +111,6 @@ function encode(text: string): string {
 }
 
 /** The user's key of an item. */
-function nameOf([, , key]: Key<'item'>): string {
+function decodeUserKey([, , key]: Key<'item'>): string {
   return Buffer.from(key, 'hex').toString()
 }

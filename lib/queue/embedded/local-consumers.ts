@@ -1,33 +1,41 @@
-import { afterLong, type Clock } from '../../common/time/clock.js'
+import { setLongTimeout, type Clock } from '../../common/time/clock.js'
 import { createDebug } from '../../common/debug.js'
 import { nextAttempt } from '../attempts.js'
-import type { CancelListener, Counting, Delivery, EngineConsumer, Rules } from '../engine.js'
+import type { CancelListener, Counting, Delivery, EngineConsumer, JobControls } from '../engine.js'
 import type { HeldJob } from './held-table.js'
 import type { EmbeddedJobStore } from './job-store.js'
-import { noticedName } from './notices.js'
-import { Pace } from '../pace.js'
-import { quarantineLosses, quarantineRank, QuarantineTurn } from '../quarantine.js'
+import { toNoticeName } from './notices.js'
+import { RateLimiter } from '../pace.js'
+import { quarantineThreshold, quarantineRank, QuarantineSlot } from '../quarantine.js'
 import type { RecordTable } from './record-table.js'
-import { lastStartOf, limitsName, pausesName, rateName, rateRecord, RuleReader, rulesLookMs } from '../rules.js'
-import type { Step, Writer } from './writer.js'
+import {
+  getLastStart,
+  limitsRecordName,
+  pausesRecordName,
+  rateRecordName,
+  createRateRecord,
+  JobControlReader,
+  controlsPollMs,
+} from '../rules.js'
+import type { WriteOperation, Writer } from './writer.js'
 
 const log = createDebug('telepathine:queue')
 
 /** Pause before a failed step is tried again. */
-const againMs = 1_000
+const retryDelayMs = 1_000
 
 interface LocalConsumer {
   readonly service: string
   readonly deliver: (delivery: Delivery) => void
-  readonly pace: Pace
+  readonly rateLimiter: RateLimiter
   /** How many more jobs it may hold. */
-  free: number
-  isTaking: boolean
+  freeSlots: number
+  isClaiming: boolean
   isStopped: boolean
   /** Whether a job was settled that the current take does not know of, so that another take must follow. */
-  isTakeDue: boolean
+  needsAnotherClaim: boolean
   /** Whether a job may have been cancelled that the current take has not delivered yet. */
-  isTakeStale: boolean
+  isClaimStale: boolean
   /** Called when the current take has ended. */
   readonly onIdle: (() => void)[]
 }
@@ -36,12 +44,12 @@ interface LocalDelivery extends Delivery {
   readonly held: HeldJob
   consumer: LocalConsumer
   /** Whether the job no longer counts against the consumer, as its settlement is committed or being committed. */
-  isFree: boolean
-  isPaced: boolean
+  isSlotReleased: boolean
+  hasPermit: boolean
 }
 
 /** A step of a transaction about a job that this process holds. */
-export type HeldStep<T> = (held: HeldJob, ...args: Parameters<Step<void>>) => T
+export type HeldJobOperation<T> = (held: HeldJob, ...args: Parameters<WriteOperation<void>>) => T
 
 export interface LocalConsumersDeps {
   readonly jobStore: EmbeddedJobStore
@@ -67,36 +75,36 @@ export class LocalConsumers {
   readonly #postponed = new Set<LocalConsumer>()
   readonly #held = new Map<number, LocalDelivery>()
   readonly #parked = new Set<LocalDelivery>()
-  readonly #rules = new RuleReader()
+  readonly #rules = new JobControlReader()
   /** Consumers whose services may have quarantined jobs. */
-  readonly #withQuarantined = new Set<LocalConsumer>()
-  readonly #turn: QuarantineTurn<LocalDelivery>
+  readonly #quarantineCandidates = new Set<LocalConsumer>()
+  readonly #quarantineSlot: QuarantineSlot<LocalDelivery>
   /** The consumer whose current take has a quarantined job. */
-  #turnTaker: LocalConsumer | undefined
-  #ids = 0
+  #quarantineClaimer: LocalConsumer | undefined
+  #lastId = 0
   #isClosing = false
   /** When the timer ends; monotonic. */
-  #lookAt = Infinity
+  #nextPollAt = Infinity
   #cancelTimer: (() => void) | undefined
 
   constructor(deps: LocalConsumersDeps) {
     this.#deps = deps
-    this.#turn = new QuarantineTurn(deps.clock, () => this.#look(this.#withQuarantined))
+    this.#quarantineSlot = new QuarantineSlot(deps.clock, () => this.#poll(this.#quarantineCandidates))
   }
 
   add(service: string, concurrency: number, deliver: (delivery: Delivery) => void): EngineConsumer {
     const consumer: LocalConsumer = {
       service,
       deliver,
-      pace: new Pace(),
-      free: concurrency,
-      isTaking: false,
+      rateLimiter: new RateLimiter(),
+      freeSlots: concurrency,
+      isClaiming: false,
       isStopped: false,
-      isTakeDue: false,
-      isTakeStale: false,
+      needsAnotherClaim: false,
+      isClaimStale: false,
       onIdle: [],
     }
-    const name = noticedName(service)
+    const name = toNoticeName(service)
     const named = this.#byName.get(name) ?? new Set()
     this.#byName.set(name, named.add(consumer))
     this.#consumers.add(consumer)
@@ -104,17 +112,17 @@ export class LocalConsumers {
     for (const delivery of this.#held.values()) {
       if (delivery.service !== service || !delivery.consumer.isStopped) continue
       delivery.consumer = consumer
-      if (!delivery.isFree) consumer.free--
+      if (!delivery.isSlotReleased) consumer.freeSlots--
     }
-    this.#look([consumer])
+    this.#poll([consumer])
     return {
       stop: async () => {
         consumer.isStopped = true
         this.#consumers.delete(consumer)
         this.#postponed.delete(consumer)
-        this.#withQuarantined.delete(consumer)
+        this.#quarantineCandidates.delete(consumer)
         if (named.delete(consumer) && named.size === 0) this.#byName.delete(name)
-        if (consumer.isTaking) await new Promise<void>((resolve) => consumer.onIdle.push(resolve))
+        if (consumer.isClaiming) await new Promise<void>((resolve) => consumer.onIdle.push(resolve))
       },
     }
   }
@@ -123,153 +131,153 @@ export class LocalConsumers {
     this.#isClosing = true
     for (const consumer of this.#consumers) consumer.isStopped = true
     this.#consumers.clear()
-    this.#turn.close()
+    this.#quarantineSlot.close()
     this.#cancelTimer?.()
   }
 
   /** Returns the parked jobs to the queue, as a part of the transaction in which this process leaves. */
-  returnParked(now: number): void {
+  requeueParked(now: number): void {
     for (const { held } of this.#parked) this.#deps.jobStore.requeue(held, held.attempt, 0, now)
   }
 
   /** Returns the pauses and limits. Call it inside a read or a transaction. */
-  rules(): Rules {
+  rules(): JobControls {
     const { records } = this.#deps
-    return this.#rules.read(records.get(pausesName), records.get(limitsName))
+    return this.#rules.read(records.get(pausesRecordName), records.get(limitsRecordName))
   }
 
   // ---- taking jobs
 
   /** Takes runnable jobs, for one service or all of them, on behalf of consumers with free slots. */
-  look(service?: string): void {
-    this.#look(service === undefined ? this.#consumers : (this.#byName.get(noticedName(service)) ?? []))
+  poll(service?: string): void {
+    this.#poll(service === undefined ? this.#consumers : (this.#byName.get(toNoticeName(service)) ?? []))
   }
 
   /** Looks for jobs for these consumers, and for due delayed jobs of any service. */
-  #look(consumers: Iterable<LocalConsumer>): void {
-    for (const consumer of consumers) if (!consumer.isStopped) this.#withQuarantined.add(consumer)
+  #poll(consumers: Iterable<LocalConsumer>): void {
+    for (const consumer of consumers) if (!consumer.isStopped) this.#quarantineCandidates.add(consumer)
     // A consumer that cannot take jobs now looks again when its take ends, or when one of its jobs is settled.
-    const takers = [...consumers].filter(mayTake)
-    const any = takers[0] ?? this.#anyTaker()
-    if (any === undefined) return
+    const available = [...consumers].filter(canClaim)
+    const anyAvailable = available[0] ?? this.#findAvailableConsumer()
+    if (anyAvailable === undefined) return
     try {
-      this.#deps.read(() => this.#lookNow(takers, any))
+      this.#deps.read(() => this.#pollNow(available, anyAvailable))
     } catch (error) {
       log('%O', error)
-      for (const consumer of takers) this.#postponed.add(consumer)
-      this.#lookIn(againMs)
+      for (const consumer of available) this.#postponed.add(consumer)
+      this.#schedulePoll(retryDelayMs)
     }
   }
 
-  #anyTaker(): LocalConsumer | undefined {
-    for (const consumer of this.#consumers) if (mayTake(consumer)) return consumer
+  #findAvailableConsumer(): LocalConsumer | undefined {
+    for (const consumer of this.#consumers) if (canClaim(consumer)) return consumer
     return undefined
   }
 
-  #lookNow(takers: readonly LocalConsumer[], any: LocalConsumer): void {
+  #pollNow(available: readonly LocalConsumer[], anyAvailable: LocalConsumer): void {
     const { jobStore, clock } = this.#deps
     const now = Math.floor(clock.wall())
     const due = jobStore.nextDue()
     // each take makes due jobs ready, and their notices reach the other consumers
-    if (due <= now) void this.#take(any)
-    else if (due !== Infinity) this.#lookIn(due + 1 - now)
-    for (const consumer of takers) {
-      if (!mayTake(consumer)) continue
-      const first = jobStore.first(consumer.service)
+    if (due <= now) void this.#claimJobs(anyAvailable)
+    else if (due !== Infinity) this.#schedulePoll(due + 1 - now)
+    for (const consumer of available) {
+      if (!canClaim(consumer)) continue
+      const first = jobStore.firstReady(consumer.service)
       if (first === undefined) {
-        this.#withQuarantined.delete(consumer)
+        this.#quarantineCandidates.delete(consumer)
         continue
       }
-      const waitMs = this.#allowedAt(consumer, now) - now
-      if (waitMs > 0) this.#postpone(consumer, Math.min(Math.ceil(waitMs), rulesLookMs))
-      else if (first.rank < quarantineRank) void this.#take(consumer)
+      const waitMs = this.#nextAllowedStart(consumer, now) - now
+      if (waitMs > 0) this.#postpone(consumer, Math.min(Math.ceil(waitMs), controlsPollMs))
+      else if (first.rank < quarantineRank) void this.#claimJobs(consumer)
     }
-    const next = this.#nextInTurn(now)
-    if (next !== undefined && mayTake(next)) void this.#take(next)
+    const next = this.#nextQuarantineClaimer(now)
+    if (next !== undefined && canClaim(next)) void this.#claimJobs(next)
   }
 
   /** The consumer that may take a quarantined job now: the one whose job comes first, over all services. */
-  #nextInTurn(now: number): LocalConsumer | undefined {
-    if (!this.#turn.isFree || this.#turnTaker !== undefined) return undefined
+  #nextQuarantineClaimer(now: number): LocalConsumer | undefined {
+    if (!this.#quarantineSlot.isFree || this.#quarantineClaimer !== undefined) return undefined
     let next: { consumer: LocalConsumer; rank: number; seq: number } | undefined
-    for (const consumer of this.#withQuarantined) {
-      if (consumer.free <= 0) continue
-      const first = this.#deps.jobStore.first(consumer.service, quarantineRank)
-      if (first === undefined) this.#withQuarantined.delete(consumer)
+    for (const consumer of this.#quarantineCandidates) {
+      if (consumer.freeSlots <= 0) continue
+      const first = this.#deps.jobStore.firstReady(consumer.service, quarantineRank)
+      if (first === undefined) this.#quarantineCandidates.delete(consumer)
       else if (next !== undefined && (first.rank - next.rank || first.seq - next.seq) >= 0) continue
-      else if (this.#allowedAt(consumer, now) <= now) next = { consumer, ...first }
+      else if (this.#nextAllowedStart(consumer, now) <= now) next = { consumer, ...first }
     }
     return next?.consumer
   }
 
   #postpone(consumer: LocalConsumer, ms: number): void {
     this.#postponed.add(consumer)
-    this.#lookIn(ms)
+    this.#schedulePoll(ms)
   }
 
   /** Schedules a check for jobs in `ms`, unless one is due sooner. */
-  #lookIn(ms: number): void {
+  #schedulePoll(ms: number): void {
     const { clock } = this.#deps
-    if (clock.now() + ms >= this.#lookAt) return
-    this.#lookAt = clock.now() + ms
+    if (clock.now() + ms >= this.#nextPollAt) return
+    this.#nextPollAt = clock.now() + ms
     this.#cancelTimer?.()
-    this.#cancelTimer = afterLong(clock, ms, () => {
+    this.#cancelTimer = setLongTimeout(clock, ms, () => {
       const consumers = [...this.#postponed]
       this.#postponed.clear()
-      this.#lookAt = Infinity
-      this.#look(consumers)
+      this.#nextPollAt = Infinity
+      this.#poll(consumers)
     })
   }
 
   /** When the rules let a consumer take its next job. */
-  #allowedAt(consumer: LocalConsumer, now: number): number {
-    const { service, pace } = consumer
+  #nextAllowedStart(consumer: LocalConsumer, now: number): number {
+    const { service, rateLimiter } = consumer
     const { paused, limits } = this.rules()
     const perSecond = limits.get(service)
     if (paused.has(service)) return Infinity
     if (perSecond === undefined) return now
     // A rate-limited consumer with a parked job takes no more, or all would begin at once when slots free up.
     for (const parked of this.#parked) if (parked.consumer === consumer) return Infinity
-    return pace.dueAt(lastStartOf(this.#deps.records.get(rateName(service))), perSecond, now)
+    return rateLimiter.nextStartAt(getLastStart(this.#deps.records.get(rateRecordName(service))), perSecond, now)
   }
 
-  async #take(consumer: LocalConsumer): Promise<void> {
-    consumer.isTaking = true
-    consumer.isTakeDue = consumer.isTakeStale = false
-    let isPaced = false
+  async #claimJobs(consumer: LocalConsumer): Promise<void> {
+    consumer.isClaiming = true
+    consumer.needsAnotherClaim = consumer.isClaimStale = false
+    let hasPermit = false
     // The take runs last in its transaction, so that jobs settled in that transaction make room for new jobs.
     const taken = await this.#deps.writer
       .writeLast((jobStore, now) => {
         jobStore.promoteDue(now)
-        if (consumer.isStopped || consumer.free <= 0) return []
+        if (consumer.isStopped || consumer.freeSlots <= 0) return []
         const { paused, limits } = this.rules()
         const perSecond = limits.get(consumer.service)
-        isPaced = perSecond !== undefined
+        hasPermit = perSecond !== undefined
         if (paused.has(consumer.service)) return []
-        if (perSecond !== undefined) return this.#takePaced(consumer, perSecond, now)
-        return this.#takeSome(consumer, consumer.free, now)
+        if (perSecond !== undefined) return this.#claimRateLimited(consumer, perSecond, now)
+        return this.#claimUpTo(consumer, consumer.freeSlots, now)
       })
       .catch((error: unknown) => {
         log('%O', error)
         return undefined
       })
     for (const held of taken ?? []) {
-      if (!consumer.isTakeStale || this.#isHeld(held)) this.#deliver(consumer, held, isPaced)
+      if (!consumer.isClaimStale || this.#isHeld(held)) this.#deliver(consumer, held, hasPermit)
       else this.#dropCancelled(held)
     }
     // Cleared only after the deliveries, because a job that is settled during its delivery sets `isTakeDue`.
-    consumer.isTaking = false
+    consumer.isClaiming = false
     for (const resolve of consumer.onIdle.splice(0)) resolve()
-    if (this.#turnTaker === consumer) this.#turnTaker = undefined
-    if (taken === undefined) this.#postpone(consumer, againMs)
-    else if (consumer.isTakeDue && !consumer.isStopped) void this.#take(consumer)
-    else this.#look([consumer])
+    if (this.#quarantineClaimer === consumer) this.#quarantineClaimer = undefined
+    if (taken === undefined) this.#postpone(consumer, retryDelayMs)
+    else if (consumer.needsAnotherClaim && !consumer.isStopped) void this.#claimJobs(consumer)
+    else this.#poll([consumer])
   }
 
-  #takeSome(consumer: LocalConsumer, limit: number, now: number): HeldJob[] {
+  #claimUpTo(consumer: LocalConsumer, limit: number, now: number): HeldJob[] {
     const { jobStore, process } = this.#deps
-    if (this.#nextInTurn(now) !== consumer) return jobStore.take(consumer.service, process, limit)
-    this.#turnTaker = consumer
+    if (this.#nextQuarantineClaimer(now) !== consumer) return jobStore.take(consumer.service, process, limit)
+    this.#quarantineClaimer = consumer
     const taken = jobStore.takeQuarantined(consumer.service, process)
     return limit === taken.length
       ? taken
@@ -280,46 +288,49 @@ export class LocalConsumers {
   #dropCancelled(held: HeldJob): void {
     const { writer, clock } = this.#deps
     writer
-      .write((jobStore) => jobStore.endLingering(held.token))
+      .write((jobStore) => jobStore.unblockSuccessor(held.token))
       .catch((error: unknown) => {
         log('%O', error)
-        if (!this.#isClosing) clock.after(againMs, () => this.#dropCancelled(held))
+        if (!this.#isClosing) clock.after(retryDelayMs, () => this.#dropCancelled(held))
       })
   }
 
-  #takePaced(consumer: LocalConsumer, perSecond: number, now: number): HeldJob[] {
+  #claimRateLimited(consumer: LocalConsumer, perSecond: number, now: number): HeldJob[] {
     const { records } = this.#deps
-    const { service, pace, free } = consumer
-    if (this.#allowedAt(consumer, now) > now) return []
-    const rate = records.get(rateName(service))
-    const lastStart = lastStartOf(rate)
-    const taken = this.#takeSome(consumer, pace.allowed(lastStart, perSecond, now, free), now)
-    if (taken.length > 0) records.replace(rateRecord(service, rate, pace.use(lastStart, perSecond, now, taken.length)))
+    const { service, rateLimiter, freeSlots } = consumer
+    if (this.#nextAllowedStart(consumer, now) > now) return []
+    const rate = records.get(rateRecordName(service))
+    const lastStart = getLastStart(rate)
+    const taken = this.#claimUpTo(consumer, rateLimiter.availablePermits(lastStart, perSecond, now, freeSlots), now)
+    if (taken.length > 0)
+      records.replace(
+        createRateRecord(service, rate, rateLimiter.consumePermits(lastStart, perSecond, now, taken.length)),
+      )
     return taken
   }
 
-  #deliver(consumer: LocalConsumer, held: HeldJob, isPaced: boolean): void {
+  #deliver(consumer: LocalConsumer, held: HeldJob, hasPermit: boolean): void {
     const { token, service, bytes, attempt, losses } = held
-    const id = ++this.#ids
+    const id = ++this.#lastId
     const delivery: LocalDelivery = {
       id,
       token,
       service,
       bytes,
       attempt,
-      isDoubtful: false,
-      isPaced,
-      isQuarantined: losses >= quarantineLosses,
+      isPossibleRedelivery: false,
+      hasPermit,
+      isQuarantined: losses >= quarantineThreshold,
       held,
       consumer,
-      isFree: false,
+      isSlotReleased: false,
     }
     this.#held.set(id, delivery)
-    consumer.free--
+    consumer.freeSlots--
     if (delivery.isQuarantined) {
       this.#parked.add(delivery)
-      this.#turn.take(delivery)
-      this.#turn.limit(delivery)
+      this.#quarantineSlot.acquire(delivery)
+      this.#quarantineSlot.startTimeout(delivery)
     }
     consumer.deliver(delivery)
   }
@@ -328,9 +339,9 @@ export class LocalConsumers {
 
   /** Reports a job if it was cancelled while this process holds it. Without a token, looks at all. */
   checkCancelled(token?: string): void {
-    for (const consumer of this.#consumers) consumer.isTakeStale = true
-    for (const { id, held, isFree } of this.#held.values()) {
-      if (isFree || (token !== undefined && held.token !== token) || this.#isHeld(held)) continue
+    for (const consumer of this.#consumers) consumer.isClaimStale = true
+    for (const { id, held, isSlotReleased } of this.#held.values()) {
+      if (isSlotReleased || (token !== undefined && held.token !== token) || this.#isHeld(held)) continue
       for (const listener of this.cancelListeners) listener({ id, token: held.token })
     }
   }
@@ -346,7 +357,7 @@ export class LocalConsumers {
   }
 
   /** The job of a delivery; undefined once that is settled. */
-  heldOf({ id }: Delivery): HeldJob | undefined {
+  getHeldJob({ id }: Delivery): HeldJob | undefined {
     return this.#held.get(id)?.held
   }
 
@@ -366,56 +377,56 @@ export class LocalConsumers {
   async begin(given: Delivery): Promise<boolean> {
     const delivery = this.#held.get(given.id)
     if (delivery === undefined) return false
-    const { service, held, isPaced } = delivery
-    const mayBegin = await this.#deps.writer.write((jobStore) => {
+    const { service, held, hasPermit } = delivery
+    const mayStart = await this.#deps.writer.write((jobStore) => {
       const { paused, limits } = this.rules()
-      return !paused.has(service) && (isPaced || !limits.has(service)) && jobStore.unpark(held)
+      return !paused.has(service) && (hasPermit || !limits.has(service)) && jobStore.unpark(held)
     })
-    if (!mayBegin) await this.requeue(given, 0, 'uncounted')
+    if (!mayStart) await this.requeue(given, 0, 'uncounted')
     this.#parked.delete(delivery)
-    this.#turn.limit(delivery)
-    if (isPaced) this.look(service)
-    return mayBegin
+    this.#quarantineSlot.startTimeout(delivery)
+    if (hasPermit) this.poll(service)
+    return mayStart
   }
 
   async refund({ id }: Delivery): Promise<void> {
     const { writer, records } = this.#deps
     const delivery = this.#held.get(id)
-    if (delivery?.isPaced !== true) return
+    if (delivery?.hasPermit !== true) return
     const { service, consumer } = delivery
-    delivery.isPaced = false
+    delivery.hasPermit = false
     await writer.write(() => {
-      const rate = records.get(rateName(service))
-      const lastStart = consumer.pace.refund(lastStartOf(rate))
-      if (lastStart !== undefined) records.replace(rateRecord(service, rate, lastStart))
+      const rate = records.get(rateRecordName(service))
+      const lastStart = consumer.rateLimiter.refund(getLastStart(rate))
+      if (lastStart !== undefined) records.replace(createRateRecord(service, rate, lastStart))
     })
   }
 
   /** Runs the step that ends a delivery, unless that has ended already. */
-  settle({ id }: Delivery, settle: HeldStep<void>): Promise<void> {
+  settle({ id }: Delivery, settle: HeldJobOperation<void>): Promise<void> {
     const delivery = this.#held.get(id)
     if (delivery === undefined) return Promise.resolve()
     const { consumer, held } = delivery
     const settled = this.#deps.writer.write((jobStore, now, notices) => {
       settle(held, jobStore, now, notices)
-      if (!delivery.isFree) delivery.consumer.free++
-      delivery.isFree = true
+      if (!delivery.isSlotReleased) delivery.consumer.freeSlots++
+      delivery.isSlotReleased = true
     })
     // takes the next job in the same transaction; if a take is being committed already, in the one after it
-    if (consumer.isTaking) consumer.isTakeDue = true
-    else if (!consumer.isStopped) void this.#take(consumer)
+    if (consumer.isClaiming) consumer.needsAnotherClaim = true
+    else if (!consumer.isStopped) void this.#claimJobs(consumer)
     return settled.then(
       () => {
         this.#held.delete(id)
         if ((this.#parked.size > 0 && this.#parked.delete(delivery)) || delivery.consumer !== consumer) {
-          this.look(held.service)
+          this.poll(held.service)
         }
-        this.#turn.end(delivery)
+        this.#quarantineSlot.release(delivery)
       },
       (error: unknown) => {
-        if (delivery.isFree && this.#held.has(id)) {
-          delivery.isFree = false
-          delivery.consumer.free--
+        if (delivery.isSlotReleased && this.#held.has(id)) {
+          delivery.isSlotReleased = false
+          delivery.consumer.freeSlots--
         }
         throw error
       },
@@ -423,6 +434,6 @@ export class LocalConsumers {
   }
 }
 
-function mayTake({ isTaking, isStopped, free }: LocalConsumer): boolean {
-  return !isTaking && !isStopped && free > 0
+function canClaim({ isClaiming, isStopped, freeSlots }: LocalConsumer): boolean {
+  return !isClaiming && !isStopped && freeSlots > 0
 }

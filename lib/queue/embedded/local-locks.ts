@@ -1,11 +1,11 @@
 import { retry } from '../../common/async/retry.js'
 import type { Clock } from '../../common/time/clock.js'
 import type { EngineLock, LockRequest } from '../engine.js'
-import type { LockTable, LockUser } from './lock-table.js'
-import type { Step } from './writer.js'
+import type { LockTable, LockRequester } from './lock-table.js'
+import type { WriteOperation } from './writer.js'
 
 /** The delay before retrying a failed lock release. */
-const againMs = 1_000
+const retryDelayMs = 1_000
 
 export interface LocalLocksDeps {
   readonly table: LockTable
@@ -13,7 +13,7 @@ export interface LocalLocksDeps {
   /** The id of this process. */
   readonly process: string
   readonly read: <T>(read: () => T) => T
-  readonly write: <T>(step: Step<T>) => Promise<T>
+  readonly write: <T>(step: WriteOperation<T>) => Promise<T>
   readonly isClosed: () => boolean
 }
 
@@ -27,7 +27,7 @@ export class LocalLocks {
   readonly #deps: LocalLocksDeps
   /** Callbacks that wake a waiting request so that it rechecks its lock. */
   readonly #waiting = new Map<number, () => void>()
-  #ids = 0
+  #lastId = 0
 
   constructor(deps: LocalLocksDeps) {
     this.#deps = deps
@@ -35,66 +35,66 @@ export class LocalLocks {
 
   async lock({ name, signal }: LockRequest): Promise<EngineLock | undefined> {
     const { table, process, read, write } = this.#deps
-    const user = { process, id: ++this.#ids }
-    const turn = await write((_, now, notices) => {
-      const given = table.request(name, user)
-      addNotice(notices, table.pass(name, now))
+    const requester = { process, id: ++this.#lastId }
+    const ticket = await write((_, now, notices) => {
+      const given = table.request(name, requester)
+      addNotice(notices, table.grantNext(name, now))
       return given
     })
-    const leave = (): Promise<void> => this.#leave(name, user, turn)
-    const look = (): void => this.#waiting.get(user.id)?.()
-    signal.addEventListener('abort', look)
+    const release = (): Promise<void> => this.#release(name, requester, ticket)
+    const recheck = (): void => this.#waiting.get(requester.id)?.()
+    signal.addEventListener('abort', recheck)
     try {
       for (;;) {
-        const token = read(() => table.token(name, user))
-        if (token !== undefined) return { token, release: leave }
+        const token = read(() => table.token(name, requester))
+        if (token !== undefined) return { token, release }
         if (signal.aborted) break
-        await new Promise<void>((resolve) => this.#waiting.set(user.id, resolve))
+        await new Promise<void>((resolve) => this.#waiting.set(requester.id, resolve))
       }
     } catch (error) {
-      void leave()
+      void release()
       throw error
     } finally {
-      signal.removeEventListener('abort', look)
-      this.#waiting.delete(user.id)
+      signal.removeEventListener('abort', recheck)
+      this.#waiting.delete(requester.id)
     }
     // Not awaited, because it retries for as long as the queue is unwritable.
-    void leave()
+    void release()
     return undefined
   }
 
   /** Handles a `lock <process> <id>` notice. */
-  notified(process: string, id: string): void {
+  handleNotice(process: string, id: string): void {
     if (process === this.#deps.process) this.#waiting.get(Number(id))?.()
   }
 
   /** Notices may have been missed: all requests look at their locks. */
-  look(): void {
-    for (const look of this.#waiting.values()) look()
+  recheck(): void {
+    for (const recheck of this.#waiting.values()) recheck()
   }
 
   /** Passes on the locks of processes that are gone, as a part of a transaction. */
-  passOrphans(now: number, notices: Set<string>): void {
+  handOffOrphans(now: number, notices: Set<string>): void {
     const { table } = this.#deps
-    for (const name of table.orphans()) addNotice(notices, table.pass(name, now))
+    for (const name of table.orphans()) addNotice(notices, table.grantNext(name, now))
   }
 
   /** Hands off orphaned locks in a new transaction. A version without lock support may have removed their process. */
   async checkOrphans(): Promise<void> {
     const { table, read, write } = this.#deps
-    if (read(() => table.orphans()).length > 0) await write((_, now, notices) => this.passOrphans(now, notices))
+    if (read(() => table.orphans()).length > 0) await write((_, now, notices) => this.handOffOrphans(now, notices))
   }
 
   /** Resolves when the request is removed, or the queue is closed, which removes it as well. */
-  #leave(name: string, user: LockUser, turn: number): Promise<void> {
+  #release(name: string, requester: LockRequester, ticket: number): Promise<void> {
     const { table, clock, write, isClosed } = this.#deps
-    const leave = async (): Promise<void> => {
-      if (!isClosed()) await write((_, now, notices) => addNotice(notices, table.leave(name, user, turn, now)))
+    const release = async (): Promise<void> => {
+      if (!isClosed()) await write((_, now, notices) => addNotice(notices, table.release(name, requester, ticket, now)))
     }
-    return retry(leave, { timers: clock, pauseMs: againMs, failed: () => undefined })
+    return retry(release, { timers: clock, delayMs: retryDelayMs, onError: () => undefined })
   }
 }
 
-function addNotice(notices: Set<string>, user: LockUser | undefined): void {
-  if (user !== undefined) notices.add(`lock ${user.process} ${user.id}`)
+function addNotice(notices: Set<string>, requester: LockRequester | undefined): void {
+  if (requester !== undefined) notices.add(`lock ${requester.process} ${requester.id}`)
 }

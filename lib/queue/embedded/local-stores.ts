@@ -1,12 +1,12 @@
 import { createDebug } from '../../common/debug.js'
-import { afterLong, type Clock } from '../../common/time/clock.js'
+import { setLongTimeout, type Clock } from '../../common/time/clock.js'
 import type { EngineStores, ItemChange, ItemResult } from '../engine.js'
 import type { ItemTable } from './item-table.js'
 
 const log = createDebug('telepathine:queue')
 
 /** A sweep comes this long after an expiry, so that many items share its commit. */
-const lingerMs = 1_000
+const sweepDelayMs = 1_000
 
 export interface LocalStoresDeps {
   readonly table: ItemTable
@@ -22,13 +22,13 @@ export interface LocalStoresDeps {
 export class LocalStores implements Required<EngineStores> {
   readonly #deps: LocalStoresDeps
   /** The expiry for which a sweep is planned. */
-  #plannedFor = Infinity
-  #cancel: (() => void) | undefined
+  #scheduledExpiry = Infinity
+  #cancelTimer: (() => void) | undefined
   /**
    * The number of expiring items written during a sweep's last page. The next page is that much longer, so that writers
    * cannot outrun the sweep.
    */
-  #written = 0
+  #expiringWrites = 0
   #isSweeping = false
   #isClosed = false
 
@@ -60,56 +60,60 @@ export class LocalStores implements Required<EngineStores> {
   readonly clear: EngineStores['clear'] = (range) => this.#deps.write(() => this.#deps.table.clear(range))
 
   /** Plans a sweep for the first expiry of any process. */
-  look(): void {
+  scheduleNextSweep(): void {
     const { read, table, clock } = this.#deps
     try {
-      this.#plan(read(() => table.firstExpiry()))
+      this.#scheduleSweep(read(() => table.firstExpiry()))
     } catch (error) {
       log('%O', error)
-      this.#plan(clock.wall())
+      this.#scheduleSweep(clock.wall())
     }
   }
 
   close(): void {
     this.#isClosed = true
-    this.#cancel?.()
+    this.#cancelTimer?.()
   }
 
   #change(store: string, key: string, change: ItemChange, now: number): ItemResult {
     const expiresAt = change.value?.expiresAt ?? Infinity
-    if (expiresAt !== Infinity) this.#written++
-    this.#plan(expiresAt)
+    if (expiresAt !== Infinity) this.#expiringWrites++
+    this.#scheduleSweep(expiresAt)
     return this.#deps.table.change(store, key, change, now)
   }
 
-  #plan(expiresAt: number): void {
-    if (expiresAt >= this.#plannedFor || this.#isClosed) return
+  #scheduleSweep(expiresAt: number): void {
+    if (expiresAt >= this.#scheduledExpiry || this.#isClosed) return
     const { clock } = this.#deps
-    this.#plannedFor = expiresAt
-    this.#cancel?.()
-    this.#cancel = afterLong(clock, Math.max(0, expiresAt - clock.wall()) + lingerMs, () => void this.#sweep())
+    this.#scheduledExpiry = expiresAt
+    this.#cancelTimer?.()
+    this.#cancelTimer = setLongTimeout(
+      clock,
+      Math.max(0, expiresAt - clock.wall()) + sweepDelayMs,
+      () => void this.#sweep(),
+    )
   }
 
   async #sweep(): Promise<void> {
     const { write, table, clock } = this.#deps
-    const beganAt = Math.floor(clock.wall())
-    this.#plannedFor = Infinity
-    if (this.#isSweeping) return this.#plan(beganAt)
+    const startedAt = Math.floor(clock.wall())
+    this.#scheduledExpiry = Infinity
+    if (this.#isSweeping) return this.#scheduleSweep(startedAt)
     this.#isSweeping = true
-    this.#written = 0
+    this.#expiringWrites = 0
     try {
       // Always a transaction, because a plain read would miss items that are being committed.
-      for (let isBehind = true; isBehind;) {
-        isBehind = await write((now) => {
-          table.sweep(now, this.#written)
-          this.#written = 0
-          return table.firstExpiry() <= Math.min(now, beganAt)
+      for (let hasMore = true; hasMore;) {
+        hasMore = await write((now) => {
+          table.sweep(now, this.#expiringWrites)
+          this.#expiringWrites = 0
+          return table.firstExpiry() <= Math.min(now, startedAt)
         })
       }
     } catch (error) {
       log('%O', error)
     }
     this.#isSweeping = false
-    this.look()
+    this.scheduleNextSweep()
   }
 }

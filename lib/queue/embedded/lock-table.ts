@@ -10,7 +10,7 @@ import { type Table, TypedTable } from './table.js'
 const version = 1
 
 /** One request for a lock. */
-export interface LockUser {
+export interface LockRequester {
   readonly process: string
   /** Unique within the process. */
   readonly id: number
@@ -24,32 +24,32 @@ export class LockTable {
   }
 
   /** Adds a request. Returns its turn. Callers MUST then call {@link LockTable.pass}. */
-  request(name: string, { process, id }: LockUser): number {
+  request(name: string, { process, id }: LockRequester): number {
     // a later release may have changed what the entries mean
     this.#holder(name)
-    const turn = (this.#table.get(['turns']) ?? 0) + 1
-    this.#table.put(['turns'], turn)
-    this.#table.put(['turn', name, turn], [process, id])
-    return turn
+    const ticket = (this.#table.get(['turns']) ?? 0) + 1
+    this.#table.put(['turns'], ticket)
+    this.#table.put(['turn', name, ticket], [process, id])
+    return ticket
   }
 
   /** The token of a lock if this user holds it. */
-  token(name: string, { process, id }: LockUser): number | undefined {
+  token(name: string, { process, id }: LockRequester): number | undefined {
     const holder = this.#holder(name)
     return holder?.process === process && holder.id === id ? holder.token : undefined
   }
 
   /** Ends a request, whether it waits or holds the lock. Returns the next holder, if there is a new one. */
-  leave(name: string, user: LockUser, turn: number, now: number): LockUser | undefined {
-    this.#table.remove(['turn', name, turn])
-    const token = this.token(name, user)
+  release(name: string, requester: LockRequester, ticket: number, now: number): LockRequester | undefined {
+    this.#table.remove(['turn', name, ticket])
+    const token = this.token(name, requester)
     if (token === undefined) return undefined
     this.#free(name, token)
-    return this.pass(name, now)
+    return this.grantNext(name, now)
   }
 
   /** Gives a lock to the next user if its holder is gone. Returns that user. */
-  pass(name: string, now: number): LockUser | undefined {
+  grantNext(name: string, now: number): LockRequester | undefined {
     const holder = this.#holder(name)
     if (holder !== undefined) {
       if (this.#isAlive(holder.process)) return undefined
@@ -79,7 +79,7 @@ export class LockTable {
     this.#table.remove(['lock', name])
   }
 
-  #holder(name: string): (LockUser & { readonly token: number }) | undefined {
+  #holder(name: string): (LockRequester & { readonly token: number }) | undefined {
     const row = this.#table.get(['lock', name])
     if (row === undefined) return undefined
     const [rowVersion, token, process, id] = row

@@ -8,17 +8,17 @@
  */
 
 /** Notifies a process that it may have missed notices, and has to look at the queue itself. */
-export const lookLine = 'look'
+export const recheckNotice = 'look'
 
 /** As much of a service's name as its notice carries to another process. */
-export function noticedName(service: string): string {
+export function toNoticeName(service: string): string {
   const end = service.indexOf('\n')
   return end < 0 ? service : service.slice(0, end)
 }
 
-export interface NeighboursListener {
+export interface SiblingListener {
   /** A notice from another process; {@link lookLine} if some may have been missed. */
-  notified(line: string): void
+  onNotice(line: string): void
   /** The operating system reports that the process is gone. */
-  died(id: string): void
+  onProcessDied(id: string): void
 }

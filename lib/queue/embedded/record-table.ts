@@ -4,7 +4,7 @@ import { type Row, type Table, TypedTable } from './table.js'
 
 const version = 1
 /** Changes that are remembered. A reader that is further behind reads all records. */
-const changesMax = 2_048
+const changeLogSize = 2_048
 
 export class RecordTable {
   readonly #table: TypedTable
@@ -15,13 +15,13 @@ export class RecordTable {
 
   /** All records, except those of a later release. */
   all(): EngineRecord[] {
-    return this.#table.all(['record']).flatMap(({ key: [, name], value }) => recordOf(name, value) ?? [])
+    return this.#table.all(['record']).flatMap(({ key: [, name], value }) => parseRecordRow(name, value) ?? [])
   }
 
   /** Undefined if there is none, or a later release stored it. */
   get(name: string): EngineRecord | undefined {
     const row = this.#table.get(['record', name])
-    return row && recordOf(name, row)
+    return row && parseRecordRow(name, row)
   }
 
   /** See {@link EngineRecords.changes}. A mark is the last revision. */
@@ -34,7 +34,7 @@ export class RecordTable {
     if (seen > last) return undefined
     const names = new Set<string>()
     for (let revision = seen + 1; revision <= last; revision++) {
-      const [stored, name = ''] = this.#table.get(['change', revision % changesMax]) ?? []
+      const [stored, name = ''] = this.#table.get(['change', revision % changeLogSize]) ?? []
       if (stored !== revision) return undefined
       names.add(name)
     }
@@ -47,13 +47,13 @@ export class RecordTable {
     if (stored !== revision) return undefined
     const next = (this.#table.get(['records']) ?? 0) + 1
     this.#table.put(['records'], next)
-    this.#table.put(['change', next % changesMax], [next, name])
+    this.#table.put(['change', next % changeLogSize], [next, name])
     if (bytes === undefined) this.#table.remove(['record', name])
     else this.#table.put(['record', name], [version, next, bytes])
     return next
   }
 }
 
-function recordOf(name: string, [rowVersion, revision, bytes]: Row<'record'>): EngineRecord | undefined {
+function parseRecordRow(name: string, [rowVersion, revision, bytes]: Row<'record'>): EngineRecord | undefined {
   return rowVersion === version ? { name, revision, bytes } : undefined
 }

@@ -79,9 +79,9 @@ interface Schema {
     readonly [version: number, seq: number, expiresAt: number, since: number, due: number, failed: string],
   ]
   /** A predecessor without a final outcome. */
-  needs: [[token: string, predecessor: string], true]
+  needs: [[token: string, dependency: string], true]
   /** The reverse index of `needs`, for the step that stores the predecessor's outcome. */
-  frees: [[predecessor: string, token: string], true]
+  frees: [[dependency: string, token: string], true]
 
   // dedupe-table.ts
   /** The latest job of an id. Empty texts stand for none. */
@@ -136,7 +136,7 @@ export interface TableEntry<K extends Kind> {
 }
 
 /** Sorts after every number, token, name and id. */
-const textMax = '\u{10ffff}'
+const maxKeyPart = '\u{10ffff}'
 
 /** A table with the types of {@link Schema}. This is the only place that asserts the type of a row. */
 export class TypedTable {
@@ -175,13 +175,13 @@ export class TypedTable {
   }
 
   /** The entries below a prefix in reverse order, from the one whose key ends with `highest`. */
-  scanBack<K extends Kind>(prefix: Prefix<K>, highest: KeyPart = textMax): Iterable<TableEntry<K>> {
+  scanReverse<K extends Kind>(prefix: Prefix<K>, highest: KeyPart = maxKeyPart): Iterable<TableEntry<K>> {
     return this.#table.getRange({ start: [...prefix, highest], end: prefix, reverse: true }) as Iterable<TableEntry<K>>
   }
 
   /** The entries from one prefix to another, both included. They are read one by one. */
   scan<K extends Kind>(start: Prefix<K>, last: Prefix<K>, limit = Infinity): Iterable<TableEntry<K>> {
-    const end = [...last, textMax]
+    const end = [...last, maxKeyPart]
     const range = limit < Number.MAX_SAFE_INTEGER ? { start, end, limit } : { start, end }
     return this.#table.getRange(range) as Iterable<TableEntry<K>>
   }

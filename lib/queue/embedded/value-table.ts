@@ -15,13 +15,13 @@ export class ValueTable {
   /** @throws TelepathineError `ERR_QUEUE` if a later release stored it */
   get(group: string, key: string): EngineValue | undefined {
     const row = this.#table.get(['value', encode(group), encode(key)])
-    return row && valueOf(row)
+    return row && parseValueRow(row)
   }
 
   /** @throws TelepathineError `ERR_QUEUE` if a later release stored one of the values */
   all(group: string): Map<string, EngineValue> {
     const entries = this.#table.all(['value', encode(group)])
-    return new Map(entries.map(({ key: [, , key], value }) => [decode(key), valueOf(value)]))
+    return new Map(entries.map(({ key: [, , key], value }) => [decode(key), parseValueRow(value)]))
   }
 
   keys(group: string, after: string, limit: number): string[] {
@@ -32,21 +32,21 @@ export class ValueTable {
 
   /** Returns the new revision, which is 0 after a removal; undefined if the value has another revision. */
   replace(group: string, key: string, revision: number, bytes: Uint8Array | undefined): number | undefined {
-    const place: ['value', string, string] = ['value', encode(group), encode(key)]
-    const known = this.#table.get(place)
-    if ((known === undefined ? 0 : valueOf(known).revision) !== revision) return undefined
+    const tableKey: ['value', string, string] = ['value', encode(group), encode(key)]
+    const known = this.#table.get(tableKey)
+    if ((known === undefined ? 0 : parseValueRow(known).revision) !== revision) return undefined
     if (bytes === undefined) {
-      this.#table.remove(place)
+      this.#table.remove(tableKey)
       return 0
     }
     const next = (this.#table.get(['values']) ?? 0) + 1
     this.#table.put(['values'], next)
-    this.#table.put(place, [version, next, bytes])
+    this.#table.put(tableKey, [version, next, bytes])
     return next
   }
 }
 
-function valueOf([rowVersion, revision, bytes]: Row<'value'>): EngineValue {
+function parseValueRow([rowVersion, revision, bytes]: Row<'value'>): EngineValue {
   if (rowVersion === version) return { revision, bytes }
   throw new TelepathineError('ERR_QUEUE', 'a later release of telepathine stored this value; upgrade this process')
 }

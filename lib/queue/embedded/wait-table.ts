@@ -8,14 +8,14 @@
  * Earlier releases ignore these entries. So a job that waits is also a delayed job, whose predecessors are looked at
  * whenever its delay ends.
  */
-import type { Predecessors, Readiness } from '../engine.js'
-import type { Fate } from '../predecessors.js'
+import type { JobDependencies, Readiness } from '../engine.js'
+import type { DependencyStatus } from '../predecessors.js'
 import type { TypedTable } from './table.js'
 
 const version = 1
 
 /** A job with predecessors. Times are unix milliseconds. */
-export interface Wait {
+export interface DependencyWait {
   /** The job's sequence number, which distinguishes it from a later job with the same token. */
   readonly seq: number
   readonly expiresAt: number
@@ -28,17 +28,17 @@ export interface Wait {
 
 export class WaitTable {
   readonly #table: TypedTable
-  readonly #fateOf: (token: string) => Fate
+  readonly #dependencyStatus: (token: string) => DependencyStatus
   /** Whether any job has predecessors, as far as this transaction has looked. */
   #isUsed: boolean | undefined
 
-  constructor(table: TypedTable, fateOf: (token: string) => Fate) {
+  constructor(table: TypedTable, dependencyStatus: (token: string) => DependencyStatus) {
     this.#table = table
-    this.#fateOf = fateOf
+    this.#dependencyStatus = dependencyStatus
   }
 
   /** Begins a transaction. */
-  begin(): void {
+  beginTransaction(): void {
     this.#isUsed = undefined
   }
 
@@ -48,26 +48,26 @@ export class WaitTable {
   }
 
   /** Undefined if the job has no predecessors, or an earlier release stored it. */
-  get(token: string, seq: number): Wait | undefined {
+  get(token: string, seq: number): DependencyWait | undefined {
     const wait = this.#get(token)
     return wait?.seq === seq ? wait : undefined
   }
 
-  put(token: string, { seq, expiresAt, since, due, failed }: Wait): void {
+  put(token: string, { seq, expiresAt, since, due, failed }: DependencyWait): void {
     this.#table.put(['wait', token], [version, seq, expiresAt, since, due, failed])
     this.#isUsed = true
   }
 
   /** Links a job to those of its predecessors that have no final outcome. */
-  add(token: string, seq: number, { tokens, expiresAt }: Predecessors, now: number): Wait {
+  add(token: string, seq: number, { tokens, expiresAt }: JobDependencies, now: number): DependencyWait {
     this.remove(token)
     let failed = ''
-    for (const predecessor of tokens) {
-      const fate = predecessor === token ? 'done' : this.#fateOf(predecessor)
-      if (fate === 'failed') failed ||= predecessor
-      if (fate !== 'open' && fate !== 'dead') continue
-      this.#table.put(['needs', token, predecessor], true)
-      this.#table.put(['frees', predecessor, token], true)
+    for (const dependency of tokens) {
+      const status = dependency === token ? 'done' : this.#dependencyStatus(dependency)
+      if (status === 'failed') failed ||= dependency
+      if (status !== 'open' && status !== 'dead') continue
+      this.#table.put(['needs', token, dependency], true)
+      this.#table.put(['frees', dependency, token], true)
     }
     const wait = { seq, expiresAt, since: now, due: 0, failed }
     this.put(token, wait)
@@ -77,22 +77,22 @@ export class WaitTable {
   /** The job has its own outcome. */
   remove(token: string): void {
     if (this.#get(token) === undefined) return
-    for (const predecessor of this.#needs(token)) this.#unlink(token, predecessor)
+    for (const dependency of this.#pendingDependencies(token)) this.#unlink(token, dependency)
     this.#table.remove(['wait', token])
   }
 
   /** Whether all predecessors of a job are known to have succeeded. */
-  isFree(token: string, { failed }: Wait): boolean {
-    return failed === '' && this.#needs(token, 1).length === 0
+  hasDependenciesMet(token: string, { failed }: DependencyWait): boolean {
+    return failed === '' && this.#pendingDependencies(token, 1).length === 0
   }
 
   /** Looks at the predecessors of a job. Stores the outcomes that workers of earlier releases did not pass on. */
   check(token: string): Readiness {
     let readiness: Readiness = 'ready'
-    for (const predecessor of this.#needs(token)) {
-      const fate = this.#fateOf(predecessor)
-      if (fate === 'dead') readiness = { failed: predecessor }
-      else if (fate !== 'open') this.#pass(token, predecessor, fate !== 'failed')
+    for (const dependency of this.#pendingDependencies(token)) {
+      const status = this.#dependencyStatus(dependency)
+      if (status === 'dead') readiness = { failed: dependency }
+      else if (status !== 'open') this.#applyOutcome(token, dependency, status !== 'failed')
       else if (readiness === 'ready') readiness = 'waits'
     }
     const failed = this.#get(token)?.failed
@@ -100,29 +100,29 @@ export class WaitTable {
   }
 
   /** Passes a job's final outcome to the jobs that wait for it. Returns the jobs whose wait has ended. */
-  conclude(predecessor: string, isDone: boolean): string[] {
-    return this.waitersOf(predecessor).filter((token) => {
-      this.#pass(token, predecessor, isDone)
-      return !isDone || this.#needs(token, 1).length === 0
+  propagateOutcome(dependency: string, succeeded: boolean): string[] {
+    return this.getDependents(dependency).filter((token) => {
+      this.#applyOutcome(token, dependency, succeeded)
+      return !succeeded || this.#pendingDependencies(token, 1).length === 0
     })
   }
 
-  waitersOf(predecessor: string): string[] {
-    return this.#table.all(['frees', predecessor]).map(({ key: [, , token] }) => token)
+  getDependents(dependency: string): string[] {
+    return this.#table.all(['frees', dependency]).map(({ key: [, , token] }) => token)
   }
 
-  #pass(token: string, predecessor: string, isDone: boolean): void {
-    this.#unlink(token, predecessor)
-    const wait = isDone ? undefined : this.#get(token)
-    if (wait?.failed === '') this.put(token, { ...wait, failed: predecessor })
+  #applyOutcome(token: string, dependency: string, succeeded: boolean): void {
+    this.#unlink(token, dependency)
+    const wait = succeeded ? undefined : this.#get(token)
+    if (wait?.failed === '') this.put(token, { ...wait, failed: dependency })
   }
 
-  #unlink(token: string, predecessor: string): void {
-    this.#table.remove(['needs', token, predecessor])
-    this.#table.remove(['frees', predecessor, token])
+  #unlink(token: string, dependency: string): void {
+    this.#table.remove(['needs', token, dependency])
+    this.#table.remove(['frees', dependency, token])
   }
 
-  #get(token: string): Wait | undefined {
+  #get(token: string): DependencyWait | undefined {
     const row = this.#table.get(['wait', token])
     if (row === undefined) return undefined
     const [rowVersion, seq, expiresAt, since, due, failed] = row
@@ -130,7 +130,7 @@ export class WaitTable {
   }
 
   /** The predecessors of a job that have no final outcome. */
-  #needs(token: string, limit?: number): string[] {
-    return this.#table.all(['needs', token], limit).map(({ key: [, , predecessor] }) => predecessor)
+  #pendingDependencies(token: string, limit?: number): string[] {
+    return this.#table.all(['needs', token], limit).map(({ key: [, , dependency] }) => dependency)
   }
 }

@@ -1,6 +1,6 @@
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
-import { codeOf } from '../../common/thrown.js'
+import { errorCodeOf } from '../../common/thrown.js'
 import type { EmbeddedJobStore } from './job-store.js'
 
 const log = createDebug('telepathine:queue')
@@ -9,7 +9,7 @@ const log = createDebug('telepathine:queue')
  * One step of a transaction. It adds to `notices` what other processes need to know, except for jobs that it
  * queues: the writer reports those. A step may run again after a failed transaction, which had no effect.
  */
-export type Step<T> = (jobStore: EmbeddedJobStore, now: number, notices: Set<string>) => T
+export type WriteOperation<T> = (jobStore: EmbeddedJobStore, now: number, notices: Set<string>) => T
 
 export interface Transactions {
   /** Runs a function in a transaction. Resolves when its changes are on disk. */
@@ -24,10 +24,10 @@ export interface Transactions {
  * MDB_NOTFOUND: under heavy load, LMDB rarely fails to commit, as it splits a record of its list of free pages while it
  * reads it. Nothing of the transaction is on disk then, and the next one reads the list anew.
  */
-const freeListCode = -30_798
+const freeListErrorCode = -30_798
 
-interface PendingStep {
-  readonly step: Step<unknown>
+interface PendingWrite {
+  readonly operation: WriteOperation<unknown>
   readonly resolve: (result: unknown) => void
   readonly reject: (error: unknown) => void
   hasThrown: boolean
@@ -43,11 +43,11 @@ export class Writer {
   readonly #transactions: Transactions
   readonly #jobStore: EmbeddedJobStore
   readonly #notify: (notices: ReadonlySet<string>) => void
-  #steps: PendingStep[] = []
-  #lastSteps: PendingStep[] = []
+  #writes: PendingWrite[] = []
+  #finalWrites: PendingWrite[] = []
   #writing: Promise<void> | undefined
   /** Set once the writer has ended. */
-  #endedBy: TelepathineError | undefined
+  #closedError: TelepathineError | undefined
 
   /** @param notify called after each transaction with its notices, once its steps have resolved */
   constructor(transactions: Transactions, jobStore: EmbeddedJobStore, notify: (notices: ReadonlySet<string>) => void) {
@@ -57,8 +57,8 @@ export class Writer {
   }
 
   /** Rejects all further steps. Resolves when the current transaction has ended. */
-  async end(): Promise<void> {
-    this.#endedBy ??= new TelepathineError('ERR_QUEUE', 'the queue was closed')
+  async close(): Promise<void> {
+    this.#closedError ??= new TelepathineError('ERR_QUEUE', 'the queue was closed')
     await this.#writing
   }
 
@@ -67,31 +67,37 @@ export class Writer {
    *
    * @throws TelepathineError `ERR_QUEUE` by rejection if the step had no effect
    */
-  write<T>(step: Step<T>): Promise<T> {
-    return this.#add(this.#steps, step)
+  write<T>(operation: WriteOperation<T>): Promise<T> {
+    return this.#add(this.#writes, operation)
   }
 
   /** Like {@link Writer.write}, after all other steps of that transaction. */
-  writeLast<T>(step: Step<T>): Promise<T> {
-    return this.#add(this.#lastSteps, step)
+  writeLast<T>(operation: WriteOperation<T>): Promise<T> {
+    return this.#add(this.#finalWrites, operation)
   }
 
-  #add<T>(steps: PendingStep[], step: Step<T>): Promise<T> {
+  #add<T>(writes: PendingWrite[], operation: WriteOperation<T>): Promise<T> {
     return new Promise<T>((resolve, reject) => {
-      steps.push({ step, resolve: resolve as PendingStep['resolve'], reject, hasThrown: false, result: undefined })
+      writes.push({
+        operation,
+        resolve: resolve as PendingWrite['resolve'],
+        reject,
+        hasThrown: false,
+        result: undefined,
+      })
       this.#writing ??= new Promise((written) => this.#transactions.soon(() => void this.#writeAll().then(written)))
     })
   }
 
   async #writeAll(): Promise<void> {
-    while (this.#steps.length + this.#lastSteps.length > 0) {
-      const steps = [...this.#steps, ...this.#lastSteps]
-      this.#steps = []
-      this.#lastSteps = []
+    while (this.#writes.length + this.#finalWrites.length > 0) {
+      const writes = [...this.#writes, ...this.#finalWrites]
+      this.#writes = []
+      this.#finalWrites = []
       const notices = new Set<string>()
-      let failure = await this.#transact(steps, notices)
-      if (codeOf(failure?.cause) === freeListCode) failure = await this.#transact(steps, notices)
-      for (const { resolve, reject, hasThrown, result } of steps) {
+      let failure = await this.#transact(writes, notices)
+      if (errorCodeOf(failure?.cause) === freeListErrorCode) failure = await this.#transact(writes, notices)
+      for (const { resolve, reject, hasThrown, result } of writes) {
         if (failure !== undefined || hasThrown) reject(failure ?? result)
         else resolve(result)
       }
@@ -103,16 +109,16 @@ export class Writer {
   }
 
   /** Commits all steps together. If that fails, no step has an effect, and the error is returned. */
-  async #transact(steps: readonly PendingStep[], notices: Set<string>): Promise<TelepathineError | undefined> {
-    if (this.#endedBy !== undefined) return this.#endedBy
+  async #transact(writes: readonly PendingWrite[], notices: Set<string>): Promise<TelepathineError | undefined> {
+    if (this.#closedError !== undefined) return this.#closedError
     try {
       await this.#transactions.transaction(() => {
         const now = this.#transactions.wall()
         notices.clear()
-        this.#jobStore.begin(now)
-        for (const step of steps) run(step, this.#jobStore, now, notices)
-        this.#jobStore.end()
-        for (const service of this.#jobStore.queued) notices.add(`job ${service}`)
+        this.#jobStore.beginTransaction(now)
+        for (const operation of writes) run(operation, this.#jobStore, now, notices)
+        this.#jobStore.flush()
+        for (const service of this.#jobStore.queuedJobNames) notices.add(`job ${service}`)
       })
       return undefined
     } catch (cause) {
@@ -124,9 +130,9 @@ export class Writer {
 }
 
 /** Keeps the error of a step, so that the other steps of the transaction succeed. */
-function run(pending: PendingStep, jobStore: EmbeddedJobStore, now: number, notices: Set<string>): void {
+function run(pending: PendingWrite, jobStore: EmbeddedJobStore, now: number, notices: Set<string>): void {
   try {
-    pending.result = pending.step(jobStore, now, notices)
+    pending.result = pending.operation(jobStore, now, notices)
     pending.hasThrown = false
   } catch (error) {
     pending.result = error

@@ -1,5 +1,5 @@
 import { TelepathineError } from '../../common/errors.js'
-import { codeOf } from '../../common/thrown.js'
+import { errorCodeOf } from '../../common/thrown.js'
 
 /** Error codes of the server. */
 export const ServerCode = {
@@ -12,11 +12,11 @@ export const ServerCode = {
   /** Nothing is subscribed to the subject of a request. */
   noResponders: 503,
   /** Set by the client when an answer takes too long. */
-  noAnswer: 408,
+  timeout: 408,
 } as const
 
 /** Temporary errors: the cluster elects a leader, moves or starts, or another message is just being stored. */
-const passing: ReadonlySet<unknown> = new Set([
+const transientCodes: ReadonlySet<unknown> = new Set([
   10_004, // incomplete results
   10_005, // no suitable peers: the cluster does not know all its servers yet
   10_007, // cluster not assigned to this server
@@ -34,15 +34,19 @@ const passing: ReadonlySet<unknown> = new Set([
   10_226, // stream reconfiguration in progress
 ])
 
-const missing: ReadonlySet<unknown> = new Set([ServerCode.noStream, ServerCode.noResponders, ServerCode.noAnswer])
+const missingStreamCodes: ReadonlySet<unknown> = new Set([
+  ServerCode.noStream,
+  ServerCode.noResponders,
+  ServerCode.timeout,
+])
 
 /** Whether the error is permanent, so that a repeated request would fail as well. */
-export function isRefusal(error: unknown): boolean {
-  const code = codeOf(error)
-  return error instanceof TelepathineError || (typeof code === 'number' && code >= 10_000 && !passing.has(code))
+export function isPermanentError(error: unknown): boolean {
+  const code = errorCodeOf(error)
+  return error instanceof TelepathineError || (typeof code === 'number' && code >= 10_000 && !transientCodes.has(code))
 }
 
 /** Whether a stream may be missing. Older servers do not answer requests for a missing stream. */
-export function isMissing(error: unknown): boolean {
-  return missing.has(codeOf(error))
+export function mayBeMissingStream(error: unknown): boolean {
+  return missingStreamCodes.has(errorCodeOf(error))
 }

@@ -1,19 +1,19 @@
 /** Lists the dead letters of a service, in the order in which they were buried or in reverse. */
 import type { StoredMsg } from '@nats-io/jetstream'
 import { decodeDeadLetter } from '../dead-letter.js'
-import type { DeadLetter, ListManner } from '../engine.js'
-import type { Messages } from './messages.js'
+import type { DeadLetter, PageOptions } from '../engine.js'
+import type { StreamClient } from './messages.js'
 
 /** @param subject matches the dead letters of the service */
 export async function readDeadLetters(
-  messages: Messages,
+  messages: StreamClient,
   subject: string,
   limit: number,
-  { isNewestFirst = false }: ListManner = {},
+  { isNewestFirst = false }: PageOptions = {},
 ): Promise<Omit<DeadLetter, 'service'>[]> {
   const next: NextMessage = (seq) => messages.next('dead', subject, seq)
   const letters: Omit<DeadLetter, 'service'>[] = []
-  const found = isNewestFirst ? backwards(next, 1, await messages.lastSequence('dead')) : forwards(next)
+  const found = isNewestFirst ? scanBackward(next, 1, await messages.lastSequence('dead')) : scanForward(next)
   for await (const message of found) {
     const letter = decodeDeadLetter(message.data)
     const token = message.subject.split('.').at(-1) as string
@@ -25,16 +25,16 @@ export async function readDeadLetters(
 
 type NextMessage = (seq: number) => Promise<StoredMsg | undefined>
 
-async function* forwards(next: NextMessage): AsyncGenerator<StoredMsg> {
+async function* scanForward(next: NextMessage): AsyncGenerator<StoredMsg> {
   for (let message = await next(1); message !== undefined; message = await next(message.seq + 1)) yield message
 }
 
 /** The server searches only forwards. Halving the range costs about two requests for each message. */
-async function* backwards(next: NextMessage, low: number, high: number): AsyncGenerator<StoredMsg> {
+async function* scanBackward(next: NextMessage, low: number, high: number): AsyncGenerator<StoredMsg> {
   const first = low > high ? undefined : await next(low)
   if (first === undefined || first.seq > high) return
   const middle = Math.floor((first.seq + high) / 2)
-  yield* backwards(next, middle + 1, high)
-  yield* backwards(next, first.seq + 1, middle)
+  yield* scanBackward(next, middle + 1, high)
+  yield* scanBackward(next, first.seq + 1, middle)
   yield first
 }

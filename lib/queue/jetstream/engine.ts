@@ -45,7 +45,7 @@
  */
 import type { JetStreamManager } from '@nats-io/jetstream'
 import type { MsgHdrs, NatsConnection } from '@nats-io/transport-node'
-import { aliveTimers } from '../../common/async/timers.js'
+import { refSystemTimers } from '../../common/async/timers.js'
 import { settledWithin } from '../../common/async/wait.js'
 import { TelepathineError } from '../../common/errors.js'
 import { decodeDeadLetter } from '../dead-letter.js'
@@ -64,22 +64,29 @@ import type {
   EngineSettings,
   EngineValues,
   FoundJob,
-  ListManner,
+  PageOptions,
   NewJob,
   OutcomeListener,
 } from '../engine.js'
-import { whyUnreachable } from '../unreachable.js'
+import { describeConnectionError } from '../unreachable.js'
 import { startWatch } from '../watch.js'
 import { readDeadLetters } from './dead-letters.js'
 import { StreamDeliveries } from './deliveries.js'
 import { Leases } from './leases.js'
-import { Leftovers } from './leftovers.js'
+import { StaleJobCleaner } from './leftovers.js'
 import { StreamLocks } from './locks.js'
 import { StreamRecords } from './records.js'
-import { Messages, noneBefore, persist, persistMs, type StoredMessage, tryMs } from './messages.js'
-import { StreamRules } from './rules.js'
+import {
+  StreamClient,
+  onlyIfFirst,
+  withRetry,
+  retryTimeoutMs,
+  type StoredMessage,
+  requestTimeoutMs,
+} from './messages.js'
+import { StreamJobControls } from './rules.js'
 import { decodeName, encodeName, Streams } from './streams.js'
-import { parseUrl, withoutLogin } from './url.js'
+import { parseUrl, withoutCredentials } from './url.js'
 import { StreamValues } from './values.js'
 import { StreamWaits } from './waits.js'
 
@@ -88,12 +95,12 @@ const reconnectOptions = {
   maxReconnectAttempts: -1,
   reconnectTimeWait: 250,
   ignoreAuthErrorAbort: true,
-  timeout: persistMs,
+  timeout: retryTimeoutMs,
   pingInterval: 5_000,
 }
 /** How often a keyed job is published while the job in its place keeps changing. */
-const triesMax = 100
-const pieceBytes = 256 << 10
+const maxPublishAttempts = 100
+const chunkBytes = 256 << 10
 /** The headers on the outcome of a job that was cancelled or discarded. */
 const finalHeaders = { Final: '1' }
 
@@ -105,7 +112,7 @@ const finalHeaders = { Final: '1' }
 export async function open(
   url: string,
   settings: EngineSettings,
-  lost: (why: Error) => void = () => undefined,
+  onLost: (why: Error) => void = () => undefined,
 ): Promise<Engine> {
   const { connect, headers } = await import('@nats-io/transport-node')
   const { options, replicas } = parseUrl(url)
@@ -113,24 +120,24 @@ export async function open(
   let engine: JetStreamEngine | undefined
   try {
     nc = await connect({ ...options, ...reconnectOptions, noAsyncTraces: true })
-    const jsm = await managerOf(nc)
+    const jsm = await getJetStreamManager(nc)
     engine = new JetStreamEngine(nc, jsm, headers, settings)
     await engine.prepare(replicas)
-    engine.onLost(lost)
+    engine.onLost(onLost)
     return engine
   } catch (cause) {
     await (engine ?? nc)?.close()
-    const message = `JetStream at ${withoutLogin(url)} cannot be used: ${whyUnreachable(cause)}`
+    const message = `JetStream at ${withoutCredentials(url)} cannot be used: ${describeConnectionError(cause)}`
     throw new TelepathineError('ERR_QUEUE', message, { cause })
   }
 }
 
 /** Waits for a cluster that is still electing its leader, but not for a server without JetStream. */
-async function managerOf(nc: NatsConnection): Promise<JetStreamManager> {
+async function getJetStreamManager(nc: NatsConnection): Promise<JetStreamManager> {
   const { jetstreamManager } = await import('@nats-io/jetstream')
-  return persist(async () => {
+  return withRetry(async () => {
     try {
-      return await jetstreamManager(nc, { timeout: tryMs })
+      return await jetstreamManager(nc, { timeout: requestTimeoutMs })
     } catch (error) {
       if (!(error instanceof Error) || error.name !== 'JetStreamNotEnabled') throw error
       throw new TelepathineError('ERR_QUEUE', error.message, { cause: error })
@@ -140,7 +147,7 @@ async function managerOf(nc: NatsConnection): Promise<JetStreamManager> {
 
 /** @internal */
 export class JetStreamEngine implements Engine {
-  readonly priorityMax = 0
+  readonly maxPriority = 0
   readonly locks: EngineLocks
   readonly records: EngineRecords
   readonly values: EngineValues
@@ -159,11 +166,11 @@ export class JetStreamEngine implements Engine {
     readiness: (delivery, after) => this.#deliveries.readiness(delivery, after),
   }
   readonly #nc: NatsConnection
-  readonly #messages: Messages
+  readonly #messages: StreamClient
   readonly #streams: Streams
   readonly #leases: Leases
-  readonly #leftovers: Leftovers
-  readonly #rules: StreamRules
+  readonly #staleJobs: StaleJobCleaner
+  readonly #rules: StreamJobControls
   readonly #waits: StreamWaits
   readonly #deliveries: StreamDeliveries
   readonly #watches = new Set<OutcomeListener>()
@@ -171,16 +178,16 @@ export class JetStreamEngine implements Engine {
 
   constructor(nc: NatsConnection, jsm: JetStreamManager, newHeaders: () => MsgHdrs, { name, keepMs }: EngineSettings) {
     this.#nc = nc
-    this.#messages = new Messages(nc, jsm, newHeaders, name)
+    this.#messages = new StreamClient(nc, jsm, newHeaders, name)
     this.#streams = new Streams(nc, jsm, this.#messages, keepMs)
     this.#leases = new Leases(nc, this.#messages)
-    this.#leftovers = new Leftovers(this.#messages, this.#streams)
+    this.#staleJobs = new StaleJobCleaner(this.#messages, this.#streams)
     this.locks = new StreamLocks(nc, this.#messages, this.#streams)
     this.records = new StreamRecords(this.#messages, this.#streams, (job) => this.add(job))
     this.values = new StreamValues(this.#messages, this.#streams)
-    this.#rules = new StreamRules(nc, this.#messages, this.records)
-    const isOpen = async (token: string): Promise<boolean> => (await this.#unfinished(token)) !== undefined
-    this.#waits = new StreamWaits({ messages: this.#messages, streams: this.#streams, isOpen })
+    this.#rules = new StreamJobControls(nc, this.#messages, this.records)
+    const isUnfinished = async (token: string): Promise<boolean> => (await this.#findUnfinished(token)) !== undefined
+    this.#waits = new StreamWaits({ messages: this.#messages, streams: this.#streams, isUnfinished })
     this.#deliveries = new StreamDeliveries({
       nc,
       messages: this.#messages,
@@ -197,7 +204,7 @@ export class JetStreamEngine implements Engine {
   /** Creates the streams that are missing. */
   async prepare(replicas: number): Promise<void> {
     await this.#streams.prepare(replicas)
-    await this.#connected()
+    await this.#onConnect()
   }
 
   /** Calls `lost` if the client gives up the connection, unless the engine is closed. */
@@ -231,16 +238,17 @@ export class JetStreamEngine implements Engine {
       await this.#messages.publish(subject, bytes, headers, { id: token })
       return 'stored'
     }
-    let leftover: StoredMessage | undefined
+    let staleJob: StoredMessage | undefined
     // the stream refuses a second job with the same key, but only until the first one is done
     for (let tries = 0; (await this.outcome(token)) === undefined; tries++) {
-      if (tries === triesMax) throw new TelepathineError('ERR_QUEUE', `JetStream keeps rejecting the job ${token}`)
-      if ((await this.#messages.publish(subject, bytes, headers, { lastSubjectSequence: leftover?.seq ?? 0 })) > 0) {
-        if (leftover !== undefined) await this.#messages.remove('jobs', leftover.seq)
+      if (tries === maxPublishAttempts)
+        throw new TelepathineError('ERR_QUEUE', `JetStream keeps rejecting the job ${token}`)
+      if ((await this.#messages.publish(subject, bytes, headers, { lastSubjectSequence: staleJob?.seq ?? 0 })) > 0) {
+        if (staleJob !== undefined) await this.#messages.remove('jobs', staleJob.seq)
         return 'stored'
       }
-      leftover = await this.#messages.last('jobs', ...subject)
-      if (leftover !== undefined && !(await this.#leftovers.isAcknowledged(leftover))) break
+      staleJob = await this.#messages.last('jobs', ...subject)
+      if (staleJob !== undefined && !(await this.#staleJobs.isAcknowledged(staleJob))) break
     }
     return 'known'
   }
@@ -275,7 +283,7 @@ export class JetStreamEngine implements Engine {
 
   async #has(token: string): Promise<boolean> {
     // The job is read first. Its outcome is stored before the job is removed, so this order cannot miss both.
-    return (await this.#unfinished(token)) !== undefined || (await this.outcome(token)) !== undefined
+    return (await this.#findUnfinished(token)) !== undefined || (await this.outcome(token)) !== undefined
   }
 
   watch(token: string, listener: OutcomeListener): Promise<() => void> {
@@ -304,7 +312,7 @@ export class JetStreamEngine implements Engine {
 
   async find(token: string): Promise<FoundJob | undefined> {
     // A job's next state is stored before its last one is removed, so this order cannot miss it.
-    const job = await this.#unfinished(token)
+    const job = await this.#findUnfinished(token)
     const buried = await this.#messages.last('dead', 'dead', '*', token)
     const final = await this.#finalOutcome(token)
     if (final !== undefined) return { token, state: 'finished', dueAt: undefined, outcome: final.data }
@@ -316,9 +324,9 @@ export class JetStreamEngine implements Engine {
     return { ...known, state: 'dead', bytes: letter.job, outcome: letter.outcome }
   }
 
-  async dead(service: string, limit: number, manner?: ListManner): Promise<DeadLetter[]> {
+  async dead(service: string, limit: number, options?: PageOptions): Promise<DeadLetter[]> {
     const subject = this.#messages.subject('dead', encodeName(service), '*')
-    return (await readDeadLetters(this.#messages, subject, limit, manner)).map((letter) => ({ ...letter, service }))
+    return (await readDeadLetters(this.#messages, subject, limit, options)).map((letter) => ({ ...letter, service }))
   }
 
   async revive(token: string): Promise<boolean> {
@@ -344,50 +352,53 @@ export class JetStreamEngine implements Engine {
   async discard(token: string, outcome: Uint8Array): Promise<DiscardResult> {
     const letter = await this.#messages.last('dead', 'dead', '*', token)
     if (letter === undefined) return { kind: 'missing' }
-    await this.#messages.publish(['outcome', token], outcome, finalHeaders, noneBefore)
-    await this.#waits.passFailure({ token, bytes: decodeDeadLetter(letter.data)?.job ?? letter.data })
+    await this.#messages.publish(['outcome', token], outcome, finalHeaders, onlyIfFirst)
+    await this.#waits.propagateFailure({ token, bytes: decodeDeadLetter(letter.data)?.job ?? letter.data })
     return { kind: (await this.#messages.remove('dead', letter.seq)) ? 'discarded' : 'missing' }
   }
 
   async #cancel(token: string, outcome: Uint8Array): Promise<Uint8Array | undefined> {
-    const job = await this.#unfinished(token)
+    const job = await this.#findUnfinished(token)
     if (job === undefined) return undefined
-    const isOpen = (await this.outcome(token)) === undefined
-    if (isOpen) await this.#messages.publish(['outcome', token], outcome, finalHeaders, noneBefore)
+    const isUnfinished = (await this.outcome(token)) === undefined
+    if (isUnfinished) await this.#messages.publish(['outcome', token], outcome, finalHeaders, onlyIfFirst)
     // The first outcome counts. It may come from an earlier try of this call, which failed before the steps below.
     const known = await this.#finalOutcome(token)
     if (known?.headers.has('Final') !== true) return undefined
     this.#messages.send(this.#messages.subject('cancelled'), `${token} ${job.seq}`)
-    await this.#waits.passFailure({ token, bytes: job.data })
+    await this.#waits.propagateFailure({ token, bytes: job.data })
     await this.#messages.remove('jobs', job.seq)
-    this.#deliveries.purgeHops(job.seq)
+    this.#deliveries.purgeRequeueCounts(job.seq)
     // The job's worker may have made it a dead letter just before the cancellation.
     const letter = await this.#messages.last('dead', 'dead', '*', token)
     if (letter !== undefined) await this.#messages.remove('dead', letter.seq)
-    return isOpen ? job.data : undefined
+    return isUnfinished ? job.data : undefined
   }
 
   async depths(): Promise<Depth[]> {
-    const [jobs, counters] = await Promise.all([this.#streams.consumersOf('jobs'), this.#streams.consumersOf('dead')])
+    const [jobs, counters] = await Promise.all([
+      this.#streams.listConsumers('jobs'),
+      this.#streams.listConsumers('dead'),
+    ])
     const counted = new Map(counters.map((counter) => [counter.name, counter]))
     // a server that was killed may still count jobs as running that are done and no longer in the stream
-    const heldMax = (await this.#messages.count('jobs')) - jobs.reduce((sum, { num_pending: count }) => sum + count, 0)
+    const maxHeld = (await this.#messages.count('jobs')) - jobs.reduce((sum, { num_pending: count }) => sum + count, 0)
     return Promise.all(
       jobs.map(async ({ name, config, num_pending: waiting, num_ack_pending: held }) => {
-        const running = Math.max(0, Math.min(held, heldMax))
+        const running = Math.max(0, Math.min(held, maxHeld))
         const service = decodeName(config.description ?? '')
-        const { num_pending: dead } = counted.get(name) ?? (await this.#streams.countDead(name, service))
+        const { num_pending: dead } = counted.get(name) ?? (await this.#streams.createDeadLetterCounter(name, service))
         return { service, waiting, delayed: undefined, running, dead }
       }),
     )
   }
 
   async putBlob(id: string, bytes: Uint8Array, expires: boolean): Promise<void> {
-    const count = Math.max(1, Math.ceil(bytes.length / pieceBytes))
+    const count = Math.max(1, Math.ceil(bytes.length / chunkBytes))
     // the first piece is written last: if it exists, all others do
     for (let at = count - 1; at >= 0; at--) {
-      const piece = bytes.subarray(at * pieceBytes, (at + 1) * pieceBytes)
-      await this.#messages.publish([expires ? 'fading' : 'blob', id, String(at)], piece, { Count: String(count) })
+      const chunk = bytes.subarray(at * chunkBytes, (at + 1) * chunkBytes)
+      await this.#messages.publish([expires ? 'fading' : 'blob', id, String(at)], chunk, { Count: String(count) })
     }
   }
 
@@ -396,13 +407,13 @@ export class JetStreamEngine implements Engine {
       ['blobs', 'blob'],
       ['outcomes', 'fading'],
     ] as const) {
-      const pieces: Uint8Array[] = []
+      const chunks: Uint8Array[] = []
       for (let at = 0, count = 1; at < count; at++) {
-        const piece = await this.#messages.last(stream, kind, id, String(at))
-        if (piece === undefined) break
-        count = Number(piece.headers.get('Count'))
-        pieces.push(piece.data)
-        if (at === count - 1) return Buffer.concat(pieces)
+        const chunk = await this.#messages.last(stream, kind, id, String(at))
+        if (chunk === undefined) break
+        count = Number(chunk.headers.get('Count'))
+        chunks.push(chunk.data)
+        if (at === count - 1) return Buffer.concat(chunks)
       }
     }
     return undefined
@@ -413,7 +424,7 @@ export class JetStreamEngine implements Engine {
   }
 
   lost(peer: string): void {
-    this.#leases.lost(peer)
+    this.#leases.onPeerLost(peer)
   }
 
   async close(): Promise<void> {
@@ -422,7 +433,7 @@ export class JetStreamEngine implements Engine {
     this.#rules.close()
     await this.#deliveries.close()
     this.#leases.close()
-    await settledWithin(aliveTimers, tryMs, [this.#nc.drain()])
+    await settledWithin(refSystemTimers, requestTimeoutMs, [this.#nc.drain()])
     await this.#nc.close()
     this.#messages.close()
   }
@@ -434,28 +445,28 @@ export class JetStreamEngine implements Engine {
   }
 
   /** A job that waits or runs. */
-  async #unfinished(token: string): Promise<StoredMessage | undefined> {
+  async #findUnfinished(token: string): Promise<StoredMessage | undefined> {
     const job = await this.#messages.last('jobs', 'job', '*', token)
-    return job === undefined || (await this.#leftovers.isAcknowledged(job)) ? undefined : job
+    return job === undefined || (await this.#staleJobs.isAcknowledged(job)) ? undefined : job
   }
 
   /** Finds the jobs from before the server's start. Resolves when the stream for leases exists again. */
-  async #connected(): Promise<void> {
+  async #onConnect(): Promise<void> {
     const lastBeforeStart = this.#streams.lastBeforeStart()
-    this.#deliveries.doubtfulJobs.connected(lastBeforeStart)
-    this.#leftovers.connected(lastBeforeStart)
+    this.#deliveries.possibleRedeliveries.onConnect(lastBeforeStart)
+    this.#staleJobs.onConnect(lastBeforeStart)
     await lastBeforeStart
   }
 
   /** Follows reconnects, after which the connection may lead to another server, or to a server that lost its state. */
   async #watchConnection(): Promise<void> {
     for await (const { type } of this.#nc.status()) {
-      if (type === 'disconnect') this.#deliveries.disconnected()
-      if (type === 'disconnect' || type === 'reconnect') this.#rules.outdate()
+      if (type === 'disconnect') this.#deliveries.onDisconnect()
+      if (type === 'disconnect' || type === 'reconnect') this.#rules.invalidate()
       if (type !== 'reconnect') continue
-      this.#streams.forgetConsumers()
-      void this.#connected().then(() => this.#leases.renew())
-      this.#deliveries.reconnected()
+      this.#streams.clearConsumerCache()
+      void this.#onConnect().then(() => this.#leases.republish())
+      this.#deliveries.onReconnect()
       // outcomes may have been published while the connection was down
       for (const listener of this.#watches) listener()
     }

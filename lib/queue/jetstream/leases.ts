@@ -1,9 +1,9 @@
 import { randomBytes } from 'node:crypto'
 import type { NatsConnection, RequestError } from '@nats-io/transport-node'
 import { createDebug } from '../../common/debug.js'
-import { codeOf } from '../../common/thrown.js'
+import { errorCodeOf } from '../../common/thrown.js'
 import { ServerCode } from './codes.js'
-import { type Messages, noBytes, type StoredMessage, tryMs } from './messages.js'
+import { type StreamClient, emptyBytes, type StoredMessage, requestTimeoutMs } from './messages.js'
 import { encodeName } from './streams.js'
 
 const log = createDebug('telepathine:queue')
@@ -12,13 +12,13 @@ const log = createDebug('telepathine:queue')
  * Longest delay before a change is published. If a process is killed before that, its newest jobs are delivered again
  * after `ackWaitMs`.
  */
-const leaseMs = 50
+const maxPublishDelayMs = 50
 /** The delay grows by a millisecond for this many held deliveries, as larger leases take longer to publish. */
-const heldPerMs = 8
+const deliveriesPerDelayMs = 8
 /** Interval at which the thread of a suspect process is asked again. */
-const againMs = 3_000
+const recheckIntervalMs = 3_000
 /** Deliveries in one piece of a lease. Each takes some hundred bytes, and a server accepts a megabyte by default. */
-const pieceSize = 1_000
+const deliveriesPerChunk = 1_000
 
 /**
  * Publishes which deliveries this process holds, so that other processes can return them to the queue when this one is
@@ -30,19 +30,19 @@ const pieceSize = 1_000
  */
 export class Leases {
   readonly #nc: NatsConnection
-  readonly #messages: Messages
+  readonly #messages: StreamClient
   /** The id of this process. */
   readonly #incarnation = randomBytes(9).toString('base64url')
-  readonly #lease = new Lease()
+  readonly #lease = new ChunkedLease()
   /** Subjects of leases whose processes may be gone, with the timer of the next request. */
   readonly #suspects = new Map<string, NodeJS.Timeout | undefined>()
   #peer = ''
-  #publishing: NodeJS.Timeout | undefined
+  #publishTimer: NodeJS.Timeout | undefined
   /** When the next change is published. */
-  #dueAt = Infinity
+  #nextPublishAt = Infinity
   #isClosed = false
 
-  constructor(nc: NatsConnection, messages: Messages) {
+  constructor(nc: NatsConnection, messages: StreamClient) {
     this.#nc = nc
     this.#messages = messages
     const subject = messages.subject('life', this.#incarnation)
@@ -54,69 +54,69 @@ export class Leases {
     if (this.#peer === peer) return
     this.#peer = peer
     this.#publish()
-    await this.#suspect(this.#messages.subject('lease', '>'))
+    await this.#checkLeases(this.#messages.subject('lease', '>'))
   }
 
   /** Adds a delivery. @param held how many deliveries this process holds now */
   add(id: number, reply: string, held: number): void {
     this.#lease.add(id, reply)
-    this.#changed(Math.min(held / heldPerMs, leaseMs))
+    this.#schedulePublish(Math.min(held / deliveriesPerDelayMs, maxPublishDelayMs))
   }
 
   delete(id: number): void {
     this.#lease.delete(id)
-    this.#changed()
+    this.#schedulePublish()
   }
 
   /** Publishes everything again, as the server may have forgotten it. */
-  renew(): void {
-    this.#lease.renew()
-    this.#changed()
+  republish(): void {
+    this.#lease.republish()
+    this.#schedulePublish()
   }
 
   /** Membership reports a peer as dead. */
-  lost(peer: string): void {
+  onPeerLost(peer: string): void {
     const subjects = this.#messages.subject('lease', encodeName(peer), '>')
-    this.#suspect(subjects).catch((error: unknown) => log('%s: %O', peer, error))
+    this.#checkLeases(subjects).catch((error: unknown) => log('%s: %O', peer, error))
   }
 
   /** Publishes the last changes. */
   close(): void {
     this.#isClosed = true
-    clearTimeout(this.#publishing)
+    clearTimeout(this.#publishTimer)
     for (const timer of this.#suspects.values()) clearTimeout(timer)
     if (this.#peer !== '') this.#publish()
   }
 
-  #changed(withinMs = leaseMs): void {
+  #schedulePublish(withinMs = maxPublishDelayMs): void {
     if (this.#peer === '' || this.#isClosed) return
     const dueAt = performance.now() + withinMs
-    if (dueAt >= this.#dueAt) return
-    clearTimeout(this.#publishing)
-    this.#dueAt = dueAt
-    this.#publishing = setTimeout(() => this.#publish(), withinMs)
+    if (dueAt >= this.#nextPublishAt) return
+    clearTimeout(this.#publishTimer)
+    this.#nextPublishAt = dueAt
+    this.#publishTimer = setTimeout(() => this.#publish(), withinMs)
   }
 
   #publish(): void {
-    this.#dueAt = Infinity
+    this.#nextPublishAt = Infinity
     const subject = this.#messages.subject('lease', encodeName(this.#peer), this.#incarnation)
-    for (const [piece, text] of this.#lease.changes()) this.#messages.send(`${subject}.${piece}`, text)
+    for (const [chunk, text] of this.#lease.changes()) this.#messages.send(`${subject}.${chunk}`, text)
   }
 
   /** Checks whether the processes are alive whose leases match these subjects. */
-  async #suspect(subjects: string): Promise<void> {
+  async #checkLeases(subjects: string): Promise<void> {
     for (const subject of await this.#messages.subjects('leases', subjects)) {
       const incarnation = subject.split('.').at(-2) as string
       if (incarnation === this.#incarnation || this.#suspects.has(subject)) continue
       this.#suspects.set(subject, undefined)
-      void this.#check(subject, incarnation)
+      void this.#checkLease(subject, incarnation)
     }
   }
 
   /** Asks a process until it is gone or holds nothing. */
-  async #check(subject: string, incarnation: string): Promise<void> {
+  async #checkLease(subject: string, incarnation: string): Promise<void> {
     try {
-      const lease = await this.#messages.lastOf('leases', subject)
+      const lease = await this.#messages.lastOnSubject('leases', subject)
       if (lease === undefined || lease.data.length === 0) return void this.#suspects.delete(subject)
       if (await this.#isGone(incarnation)) {
         this.#suspects.delete(subject)
@@ -128,13 +128,13 @@ export class Leases {
     if (this.#isClosed) return
     this.#suspects.set(
       subject,
-      setTimeout(() => void this.#check(subject, incarnation), againMs),
+      setTimeout(() => void this.#checkLease(subject, incarnation), recheckIntervalMs),
     )
   }
 
   async #isGone(incarnation: string): Promise<boolean> {
     try {
-      await this.#nc.request(this.#messages.subject('life', incarnation), undefined, { timeout: tryMs })
+      await this.#nc.request(this.#messages.subject('life', incarnation), undefined, { timeout: requestTimeoutMs })
       return false
     } catch (error) {
       return (error as Partial<RequestError> | undefined)?.isNoResponders?.() === true
@@ -145,9 +145,9 @@ export class Leases {
   async #reclaim(subject: string, { seq, data }: StoredMessage): Promise<void> {
     try {
       // only one process can replace the message with this sequence number
-      await this.#messages.store(subject, noBytes, {}, seq)
+      await this.#messages.store(subject, emptyBytes, {}, seq)
     } catch (error) {
-      if (codeOf(error) === ServerCode.wrongSequence) return
+      if (errorCodeOf(error) === ServerCode.wrongSequence) return
       throw error
     }
     for (const reply of new TextDecoder().decode(data).split('\n')) {
@@ -156,7 +156,7 @@ export class Leases {
   }
 }
 
-interface LeasePiece {
+interface LeaseChunk {
   /** Subjects for acknowledgements, by the id of the delivery. */
   readonly replies: Map<number, string>
   isChanged: boolean
@@ -166,37 +166,37 @@ interface LeasePiece {
  * The deliveries that a process holds, in pieces that each fit into a message. Only changed pieces are published again.
  * Bounded by the concurrency of its consumers.
  */
-export class Lease {
-  readonly #pieces: LeasePiece[] = []
-  readonly #pieceOf = new Map<number, LeasePiece>()
+export class ChunkedLease {
+  readonly #chunks: LeaseChunk[] = []
+  readonly #chunkById = new Map<number, LeaseChunk>()
 
   add(id: number, reply: string): void {
-    let piece = this.#pieces.find(({ replies }) => replies.size < pieceSize)
-    if (piece === undefined) this.#pieces.push((piece = { replies: new Map(), isChanged: true }))
-    piece.replies.set(id, reply)
-    piece.isChanged = true
-    this.#pieceOf.set(id, piece)
+    let chunk = this.#chunks.find(({ replies }) => replies.size < deliveriesPerChunk)
+    if (chunk === undefined) this.#chunks.push((chunk = { replies: new Map(), isChanged: true }))
+    chunk.replies.set(id, reply)
+    chunk.isChanged = true
+    this.#chunkById.set(id, chunk)
   }
 
   delete(id: number): void {
-    const piece = this.#pieceOf.get(id)
-    if (piece === undefined) return
-    this.#pieceOf.delete(id)
-    piece.replies.delete(id)
-    piece.isChanged = true
+    const chunk = this.#chunkById.get(id)
+    if (chunk === undefined) return
+    this.#chunkById.delete(id)
+    chunk.replies.delete(id)
+    chunk.isChanged = true
   }
 
   /** Marks all pieces as changed. */
-  renew(): void {
-    for (const piece of this.#pieces) piece.isChanged = true
+  republish(): void {
+    for (const chunk of this.#chunks) chunk.isChanged = true
   }
 
   /** The pieces that have changed since the last call, with one reply subject per line. */
   *changes(): Generator<[at: number, text: string]> {
-    for (const [at, piece] of this.#pieces.entries()) {
-      if (!piece.isChanged) continue
-      piece.isChanged = false
-      yield [at, [...piece.replies.values()].join('\n')]
+    for (const [at, chunk] of this.#chunks.entries()) {
+      if (!chunk.isChanged) continue
+      chunk.isChanged = false
+      yield [at, [...chunk.replies.values()].join('\n')]
     }
   }
 }

@@ -1,6 +1,6 @@
 import type { ConsumerInfo } from '@nats-io/jetstream'
 import { createDebug } from '../../common/debug.js'
-import type { Messages, StoredMessage } from './messages.js'
+import type { StreamClient, StoredMessage } from './messages.js'
 import { decodeName, type Streams } from './streams.js'
 
 const log = createDebug('telepathine:queue')
@@ -16,26 +16,26 @@ type StoredJob = Pick<StoredMessage, 'subject' | 'seq'>
  * The server stores an acknowledgement and the removal of its job separately. If only the acknowledgement survives, the
  * job stays in the stream and is never delivered. It would count as running, and block its key for ever.
  */
-export class Leftovers {
-  readonly #messages: Messages
+export class StaleJobCleaner {
+  readonly #messages: StreamClient
   readonly #streams: Streams
   /** Sequence number of the last job that was stored before the server started. */
-  #upTo = Promise.resolve(0)
+  #lastSequenceBeforeStart = Promise.resolve(0)
 
-  constructor(messages: Messages, streams: Streams) {
+  constructor(messages: StreamClient, streams: Streams) {
     this.#messages = messages
     this.#streams = streams
   }
 
   /** Removes leftovers in the background. If that fails, the next connection of any process tries again. */
-  connected(lastBeforeStart: Promise<number>): void {
-    this.#upTo = lastBeforeStart
+  onConnect(lastBeforeStart: Promise<number>): void {
+    this.#lastSequenceBeforeStart = lastBeforeStart
     this.#sweep(lastBeforeStart).catch((error: unknown) => log('leftovers: %O', error))
   }
 
   /** Whether a job is certain to be acknowledged. Finds leftovers whose outcome had expired before the sweep. */
   async isAcknowledged({ subject, seq }: StoredJob): Promise<boolean> {
-    if (seq > (await this.#upTo)) return false
+    if (seq > (await this.#lastSequenceBeforeStart)) return false
     return seq <= acknowledgedUpTo(await this.#streams.consumerInfo(decodeName(subject.split('.').at(-2) as string)))
   }
 
@@ -45,20 +45,20 @@ export class Leftovers {
     if (upTo === 0) return
     const started = await messages.last('leases', 'started')
     if (started?.headers.has(sweptHeader)) return
-    for (const consumer of await this.#streams.consumersOf('jobs')) {
-      for await (const job of this.#delivered(consumer, upTo)) {
+    for (const consumer of await this.#streams.listConsumers('jobs')) {
+      for await (const job of this.#deliveredJobs(consumer, upTo)) {
         const isFinished = job.seq <= acknowledgedUpTo(consumer) || (await this.#isFinished(job))
         // after a reconnect, the same sequence number may belong to another job
-        if (this.#upTo !== lastBeforeStart) return
+        if (this.#lastSequenceBeforeStart !== lastBeforeStart) return
         if (isFinished) await messages.remove('jobs', job.seq)
       }
     }
-    if (started === undefined || this.#upTo !== lastBeforeStart) return
+    if (started === undefined || this.#lastSequenceBeforeStart !== lastBeforeStart) return
     await messages.store(started.subject, started.data, { [sweptHeader]: '1' }, started.seq)
   }
 
   /** The jobs in the stream that a consumer has delivered, up to a sequence number. */
-  async *#delivered({ config, delivered }: ConsumerInfo, upTo: number): AsyncGenerator<StoredJob> {
+  async *#deliveredJobs({ config, delivered }: ConsumerInfo, upTo: number): AsyncGenerator<StoredJob> {
     const subject = this.#messages.subject('job', config.description ?? '', '*')
     // the consumer of another program
     if (config.filter_subject !== subject) return

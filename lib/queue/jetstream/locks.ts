@@ -1,11 +1,11 @@
 import { randomBytes } from 'node:crypto'
 import type { NatsConnection } from '@nats-io/transport-node'
-import { aliveTimers } from '../../common/async/timers.js'
-import { deferred, sleep, within } from '../../common/async/wait.js'
+import { refSystemTimers } from '../../common/async/timers.js'
+import { deferred, sleep, raceTimeout } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { EngineLock, LockRequest } from '../engine.js'
-import { type Messages, noBytes } from './messages.js'
+import { type StreamClient, emptyBytes } from './messages.js'
 import { encodeName, type Streams } from './streams.js'
 
 const log = createDebug('telepathine:queue')
@@ -14,16 +14,16 @@ const version = 1
 /** Another process can acquire a lock if its holder hasn't renewed it for this long. */
 const leaseMs = 10_000
 /** The holder gives up before that, so that its function has some time to end. */
-const holdMs = 8_000
-const renewMs = 2_500
+const holderTimeoutMs = 8_000
+const renewIntervalMs = 2_500
 /** Delay before retrying a request that got no response. */
-const againMs = 250
+const retryDelayMs = 250
 /** Maximum polling interval for a waiting request, in case it misses a change notification. */
-const lookMs = 5_000
+const pollIntervalMs = 5_000
 /** How long a reading of the server's clock is used. */
-const serverTimeMs = 1_000
+const serverTimeCacheMs = 1_000
 /** How long a holder has to answer when the server's clock says that its lease has ended. */
-const answerMs = 1_000
+const holderResponseMs = 1_000
 
 /** The last message of a lock. */
 interface LockRecord {
@@ -34,7 +34,7 @@ interface LockRecord {
   readonly leaseMs: number
 }
 
-interface SeenRecord {
+interface LockSnapshot {
   /** Sequence number of the message; 0 without a message. */
   readonly seq: number
   /** Sequence number of the lock's last message, even if that message isn't valid. */
@@ -57,14 +57,14 @@ interface SeenRecord {
  */
 export class StreamLocks {
   readonly #nc: NatsConnection
-  readonly #messages: Messages
+  readonly #messages: StreamClient
   readonly #streams: Streams
   /** Resolves when all earlier local requests for a lock have finished, so only one at a time contacts the server. */
-  readonly #lines = new Map<string, Promise<unknown>>()
+  readonly #localQueues = new Map<string, Promise<unknown>>()
   /** The server's clock minus this process's monotonic one, and when that was read. */
   #serverTime = { offsetMs: 0, readAt: -Infinity }
 
-  constructor(nc: NatsConnection, messages: Messages, streams: Streams) {
+  constructor(nc: NatsConnection, messages: StreamClient, streams: Streams) {
     this.#nc = nc
     this.#messages = messages
     this.#streams = streams
@@ -72,15 +72,15 @@ export class StreamLocks {
 
   async lock(request: LockRequest): Promise<EngineLock | undefined> {
     const { name, signal } = request
-    const before = this.#lines.get(name)
+    const before = this.#localQueues.get(name)
     const { promise: left, resolve: leave } = deferred()
     const line = Promise.all([before, left]).then(() => {
-      if (this.#lines.get(name) === line) this.#lines.delete(name)
+      if (this.#localQueues.get(name) === line) this.#localQueues.delete(name)
     })
-    this.#lines.set(name, line)
+    this.#localQueues.set(name, line)
     let lock: HeldLock | undefined
     try {
-      if (before !== undefined && !(await endsBefore(before, signal))) return undefined
+      if (before !== undefined && !(await resolvesBeforeAbort(before, signal))) return undefined
       lock = await this.#lock(request)
     } finally {
       if (lock === undefined) leave()
@@ -90,28 +90,28 @@ export class StreamLocks {
   }
 
   async #lock({ name, signal, lost }: LockRequest): Promise<HeldLock | undefined> {
-    await this.#streams.use('locks')
+    await this.#streams.ensureOptional('locks')
     const subject = this.#messages.subject('lock', encodeName(name))
     const holder = randomBytes(12).toString('base64url')
     // the lock may change while it is looked up
     let hasChanged = false
-    let look = (): void => undefined
+    let wake = (): void => undefined
     const callback = (): void => {
       hasChanged = true
-      look()
+      wake()
     }
     signal.addEventListener('abort', callback)
     let changes: { unsubscribe(): void } | undefined
     try {
-      let seen = await this.#see(subject)
+      let seen = await this.#readLock(subject)
       for (;;) {
-        let waitMs = freeIn(seen, holder, seen.storedAt)
-        if (waitMs <= 0 && freeIn(seen, holder, seen.seenAt) > 0 && (await this.#answers(seen))) {
+        let waitMs = msUntilFree(seen, holder, seen.storedAt)
+        if (waitMs <= 0 && msUntilFree(seen, holder, seen.seenAt) > 0 && (await this.#isHolderAlive(seen))) {
           seen = { ...seen, storedAt: seen.seenAt }
-          waitMs = freeIn(seen, holder, seen.seenAt)
+          waitMs = msUntilFree(seen, holder, seen.seenAt)
         }
         if (waitMs <= 0) {
-          const lock = await HeldLock.take(this.#messages, { nc: this.#nc, subject, holder, lost }, seen)
+          const lock = await HeldLock.tryAcquire(this.#messages, { nc: this.#nc, subject, holder, lost }, seen)
           if (lock !== undefined) return lock
         } else if (signal.aborted) {
           return undefined
@@ -120,11 +120,11 @@ export class StreamLocks {
           changes = this.#nc.subscribe(this.#messages.subject('locked', encodeName(name)), { callback })
         } else if (!hasChanged) {
           const change = deferred()
-          look = change.resolve
-          await within(aliveTimers, Math.min(waitMs, lookMs), change.promise)
+          wake = change.resolve
+          await raceTimeout(refSystemTimers, Math.min(waitMs, pollIntervalMs), change.promise)
         }
         hasChanged = false
-        seen = await this.#see(subject, seen)
+        seen = await this.#readLock(subject, seen)
       }
     } finally {
       signal.removeEventListener('abort', callback)
@@ -132,7 +132,7 @@ export class StreamLocks {
     }
   }
 
-  async #see(subject: string, before?: SeenRecord): Promise<SeenRecord> {
+  async #readLock(subject: string, before?: LockSnapshot): Promise<LockSnapshot> {
     const { seq, last, data, timestamp = '' } = await this.#messages.current('locks', subject)
     if (before?.seq === seq) return { ...before, last }
     const record = data && decodeRecord(data)
@@ -143,12 +143,12 @@ export class StreamLocks {
 
   /** A server of version 2.9 shows its time only in the messages that it stores. NaN if it stores none. */
   async #serverOffsetMs(): Promise<number> {
-    if (performance.now() - this.#serverTime.readAt < serverTimeMs) return this.#serverTime.offsetMs
+    if (performance.now() - this.#serverTime.readAt < serverTimeCacheMs) return this.#serverTime.offsetMs
     // no encoded name contains this character
     const subject = this.#messages.subject('lock', '=time')
     try {
-      await this.#messages.store(subject, noBytes, {})
-      const { timestamp = '' } = (await this.#messages.lastOf('locks', subject)) ?? {}
+      await this.#messages.store(subject, emptyBytes, {})
+      const { timestamp = '' } = (await this.#messages.lastOnSubject('locks', subject)) ?? {}
       const readAt = performance.now()
       this.#serverTime = { offsetMs: Date.parse(timestamp) - readAt, readAt }
       return this.#serverTime.offsetMs
@@ -159,9 +159,9 @@ export class StreamLocks {
   }
 
   /** Whether the holder still believes it has the lock. A timeout proves nothing, and 1.1.0 holders never respond. */
-  #answers({ record }: SeenRecord): Promise<boolean> {
+  #isHolderAlive({ record }: LockSnapshot): Promise<boolean> {
     const subject = this.#messages.subject('holder', record?.holder ?? '')
-    return this.#nc.request(subject, '', { timeout: answerMs }).then(
+    return this.#nc.request(subject, '', { timeout: holderResponseMs }).then(
       () => true,
       () => false,
     )
@@ -169,7 +169,7 @@ export class StreamLocks {
 }
 
 /** Time until another request's lease expires, unless it is renewed. @param since when the lease started */
-function freeIn({ record }: SeenRecord, holder: string, since: number): number {
+function msUntilFree({ record }: LockSnapshot, holder: string, since: number): number {
   // an earlier try of this request may have been stored late
   if (record === undefined || record.holder === '' || record.holder === holder) return 0
   return since + record.leaseMs - performance.now()
@@ -184,19 +184,19 @@ interface LockDeps extends Pick<LockRequest, 'lost'> {
 /** A lock that this process holds, and renews until it is released or lost. */
 class HeldLock implements EngineLock {
   readonly token: number
-  readonly #messages: Messages
+  readonly #messages: StreamClient
   readonly #deps: LockDeps
-  readonly #questions: { unsubscribe(): void }
+  readonly #pingSubscription: { unsubscribe(): void }
   #seq: number
   /** Reports the lock as lost. */
-  #end: NodeJS.Timeout
-  #renewal: NodeJS.Timeout
+  #expiryTimer: NodeJS.Timeout
+  #renewalTimer: NodeJS.Timeout
   /** The in-flight renewal. */
   #renewing: Promise<void> = Promise.resolve()
   #isEnded = false
 
   /** Resolves to undefined if another process was faster, or if the server did not answer in time. */
-  static async take(messages: Messages, deps: LockDeps, seen: SeenRecord): Promise<HeldLock | undefined> {
+  static async tryAcquire(messages: StreamClient, deps: LockDeps, seen: LockSnapshot): Promise<HeldLock | undefined> {
     const token = Math.max(Date.now(), (seen.record?.token ?? 0) + 1)
     const sentAt = performance.now()
     let seq: number | undefined
@@ -207,27 +207,27 @@ class HeldLock implements EngineLock {
       // the answer may be lost although the message is stored
       const { data, last } = await messages.current('locks', deps.subject)
       if (data !== undefined && decodeRecord(data).holder === deps.holder) seq = last
-      else await sleep(aliveTimers, againMs)
+      else await sleep(refSystemTimers, retryDelayMs)
     }
     if (seq === undefined) return undefined
     const lock = new HeldLock(messages, deps, token, seq, sentAt)
-    if (!lock.#isLate(sentAt)) return lock
+    if (!lock.#hasTimedOut(sentAt)) return lock
     await lock.release()
     return undefined
   }
 
-  private constructor(messages: Messages, deps: LockDeps, token: number, seq: number, sentAt: number) {
+  private constructor(messages: StreamClient, deps: LockDeps, token: number, seq: number, sentAt: number) {
     this.token = token
     this.#messages = messages
     this.#deps = deps
     this.#seq = seq
-    this.#questions = deps.nc.subscribe(messages.subject('holder', deps.holder), {
-      callback: (error, question) => {
-        if (error === null && question.reply) messages.send(question.reply, '')
+    this.#pingSubscription = deps.nc.subscribe(messages.subject('holder', deps.holder), {
+      callback: (error, ping) => {
+        if (error === null && ping.reply) messages.send(ping.reply, '')
       },
     })
-    this.#end = this.#endAt(sentAt)
-    this.#renewal = this.#renewIn(renewMs)
+    this.#expiryTimer = this.#scheduleExpiry(sentAt)
+    this.#renewalTimer = this.#scheduleRenewal(renewIntervalMs)
   }
 
   async release(): Promise<void> {
@@ -242,57 +242,60 @@ class HeldLock implements EngineLock {
           this.#seq,
         )
         if (seq !== undefined) return
-      } while (await this.#isMine())
+      } while (await this.#isStillHeld())
     } catch (error) {
       // The lock is freed anyway when its lease expires.
       log('%s: %O', this.#deps.subject, error)
     }
   }
 
-  #isLate(sentAt: number): boolean {
-    return performance.now() >= sentAt + holdMs
+  #hasTimedOut(sentAt: number): boolean {
+    return performance.now() >= sentAt + holderTimeoutMs
   }
 
   /** @param sentAt the send time of the last message that the server stored */
-  #endAt(sentAt: number): NodeJS.Timeout {
-    return setTimeout(() => this.#lose('JetStream did not respond in time'), sentAt + holdMs - performance.now())
+  #scheduleExpiry(sentAt: number): NodeJS.Timeout {
+    return setTimeout(
+      () => this.#reportLost('JetStream did not respond in time'),
+      sentAt + holderTimeoutMs - performance.now(),
+    )
   }
 
-  #renewIn(ms: number): NodeJS.Timeout {
+  #scheduleRenewal(ms: number): NodeJS.Timeout {
     return setTimeout(() => (this.#renewing = this.#renew()), ms)
   }
 
   async #renew(): Promise<void> {
     const { subject, holder } = this.#deps
     const sentAt = performance.now()
-    let nextMs = renewMs
+    let nextMs = renewIntervalMs
     try {
       const seq = await this.#messages.storeAfter('locks', subject, encodeRecord(this.token, holder), this.#seq)
       if (seq !== undefined) {
         this.#seq = seq
-        clearTimeout(this.#end)
-        if (!this.#isEnded) this.#end = this.#endAt(sentAt)
-      } else if (await this.#isMine()) {
+        clearTimeout(this.#expiryTimer)
+        if (!this.#isEnded) this.#expiryTimer = this.#scheduleExpiry(sentAt)
+      } else if (await this.#isStillHeld()) {
         nextMs = 0
       } else {
-        return this.#lose('another process holds the lock')
+        return this.#reportLost('another process holds the lock')
       }
     } catch (error) {
       log('%s: %O', subject, error)
-      nextMs = againMs
+      nextMs = retryDelayMs
     }
-    if (!this.#isEnded) this.#renewal = this.#renewIn(nextMs)
+    if (!this.#isEnded) this.#renewalTimer = this.#scheduleRenewal(nextMs)
   }
 
   /** Whether this request still holds the lock, even though its last message was invalid or the response was lost. */
-  async #isMine(): Promise<boolean> {
+  async #isStillHeld(): Promise<boolean> {
     const { data, last } = await this.#messages.current('locks', this.#deps.subject)
     if (data === undefined || decodeRecord(data).holder !== this.#deps.holder) return false
     this.#seq = last
     return true
   }
 
-  #lose(why: string): void {
+  #reportLost(why: string): void {
     if (this.#isEnded) return
     this.#stop()
     this.#deps.lost(why)
@@ -300,9 +303,9 @@ class HeldLock implements EngineLock {
 
   #stop(): void {
     this.#isEnded = true
-    this.#questions.unsubscribe()
-    clearTimeout(this.#end)
-    clearTimeout(this.#renewal)
+    this.#pingSubscription.unsubscribe()
+    clearTimeout(this.#expiryTimer)
+    clearTimeout(this.#renewalTimer)
   }
 }
 
@@ -319,7 +322,7 @@ function decodeRecord(bytes: Uint8Array): LockRecord {
 }
 
 /** Resolves to false if the signal aborts first. */
-async function endsBefore(promise: Promise<unknown>, signal: AbortSignal): Promise<boolean> {
+async function resolvesBeforeAbort(promise: Promise<unknown>, signal: AbortSignal): Promise<boolean> {
   const ended = promise.then(() => true)
-  return (await within(aliveTimers, Infinity, ended, signal)) ?? false
+  return (await raceTimeout(refSystemTimers, Infinity, ended, signal)) ?? false
 }

@@ -1,34 +1,49 @@
 import type { JetStreamManager, MsgRequest, StoredMsg, StreamInfo } from '@nats-io/jetstream'
 import type { MsgHdrs, NatsConnection } from '@nats-io/transport-node'
-import { aliveTimers } from '../../common/async/timers.js'
+import { refSystemTimers } from '../../common/async/timers.js'
 import { sleep } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
-import { codeOf, messageOf } from '../../common/thrown.js'
+import { errorCodeOf, errorMessage } from '../../common/thrown.js'
 import { withReconnectFailure } from '../unreachable.js'
-import { isMissing, isRefusal, ServerCode } from './codes.js'
+import { mayBeMissingStream, isPermanentError, ServerCode } from './codes.js'
 import { watchReconnects } from './reconnects.js'
-import { inBatches, NatsRequests } from './requests.js'
+import { forEachInBatches, NatsRequests } from './requests.js'
 
 const log = createDebug('telepathine:queue')
 
 /** Timeout of a single request. */
-export const tryMs = 3_000
+export const requestTimeoutMs = 3_000
 /** How long a request is repeated. */
-export const persistMs = 10_000
+export const retryTimeoutMs = 10_000
 /** The same with replicas. Their election takes up to 9 s, and as long again after each split vote. */
-const replicatedPersistMs = 30_000
-const againMs = 100
+const replicatedRetryTimeoutMs = 30_000
+const retryDelayMs = 100
 /** Answers of the server if a message to be removed does not exist. */
-const absent: ReadonlySet<unknown> = new Set([ServerCode.noMessage, ServerCode.noSequence, ServerCode.notDeleted])
-export const noBytes = new Uint8Array(0)
+const notFoundCodes: ReadonlySet<unknown> = new Set([
+  ServerCode.noMessage,
+  ServerCode.noSequence,
+  ServerCode.notDeleted,
+])
+export const emptyBytes = new Uint8Array(0)
 /** Sequence number of the message that this one follows. */
 const afterHeader = 'After'
 const expectedHeader = 'Nats-Expected-Last-Subject-Sequence'
 
 /** The streams of a queue. */
-const kinds = ['jobs', 'dead', 'outcomes', 'blobs', 'hops', 'leases', 'locks', 'schedules', 'after', 'values'] as const
-export type StreamKind = (typeof kinds)[number]
+const streamKinds = [
+  'jobs',
+  'dead',
+  'outcomes',
+  'blobs',
+  'hops',
+  'leases',
+  'locks',
+  'schedules',
+  'after',
+  'values',
+] as const
+export type StreamKind = (typeof streamKinds)[number]
 /** The streams from which single messages are removed. */
 const removalKinds = ['jobs', 'dead', 'outcomes'] as const
 type RemovalKind = (typeof removalKinds)[number]
@@ -62,15 +77,15 @@ export interface StoreCondition {
 }
 
 /** For the first message of a subject. */
-export const noneBefore: StoreCondition = { lastSubjectSequence: 0 }
+export const onlyIfFirst: StoreCondition = { lastSubjectSequence: 0 }
 
-interface PublishAnswer {
+interface PublishResponse {
   readonly seq: number
   readonly error?: { readonly err_code: number; readonly description: string }
 }
 
 /** Reads and writes messages in the streams of a queue. Requests are repeated while the server is away. */
-export class Messages {
+export class StreamClient {
   /** Whether the streams have replicas, or are about to get them. */
   isReplicated = false
   isClosed = false
@@ -83,13 +98,13 @@ export class Messages {
   readonly #name: string
   readonly #reconnectFailure: () => string | undefined
   /** The headers that every outcome has. The client checks each character of new ones. */
-  #noneBefore: MsgHdrs | undefined
+  #onlyIfFirstHeaders: MsgHdrs | undefined
 
   constructor(nc: NatsConnection, jsm: JetStreamManager, newHeaders: () => MsgHdrs, name: string) {
     this.#nc = nc
     this.#jsm = jsm
     this.#newHeaders = newHeaders
-    this.#requests = new NatsRequests(nc, tryMs)
+    this.#requests = new NatsRequests(nc, requestTimeoutMs)
     this.#name = name
     this.#reconnectFailure = watchReconnects(nc)
   }
@@ -104,7 +119,7 @@ export class Messages {
 
   /** Whether a stream belongs to this queue. */
   owns(stream: string): boolean {
-    return kinds.some((kind) => this.stream(kind) === stream)
+    return streamKinds.some((kind) => this.stream(kind) === stream)
   }
 
   subject(...parts: readonly string[]): string {
@@ -130,10 +145,10 @@ export class Messages {
     const subject = this.subject(...parts)
     const { lastSubjectSequence, id } = condition
     const allHeaders = { ...headers, ...(id !== undefined && { 'Nats-Msg-Id': id }) }
-    return this.persist(() =>
+    return this.withRetry(() =>
       this.store(subject, bytes, allHeaders, lastSubjectSequence).catch((error: unknown) => {
         // the message exists already; perhaps an earlier try succeeded although its answer was lost
-        if (lastSubjectSequence === undefined || codeOf(error) !== ServerCode.wrongSequence) throw error
+        if (lastSubjectSequence === undefined || errorCodeOf(error) !== ServerCode.wrongSequence) throw error
         return 0
       }),
     )
@@ -146,35 +161,38 @@ export class Messages {
     headers: Readonly<Record<string, string>>,
     lastSubjectSequence?: number,
   ): Promise<number> {
-    const natsHeaders = this.#headersOf(headers, lastSubjectSequence)
-    const { error, seq } = (await this.#requests.request(subject, bytes, natsHeaders)).json<PublishAnswer>()
+    const natsHeaders = this.#buildHeaders(headers, lastSubjectSequence)
+    const { error, seq } = (await this.#requests.request(subject, bytes, natsHeaders)).json<PublishResponse>()
     if (error !== undefined) throw Object.assign(new Error(error.description), { code: error.err_code })
     return seq
   }
 
-  #headersOf(headers: Readonly<Record<string, string>>, lastSubjectSequence: number | undefined): MsgHdrs | undefined {
+  #buildHeaders(
+    headers: Readonly<Record<string, string>>,
+    lastSubjectSequence: number | undefined,
+  ): MsgHdrs | undefined {
     const entries = Object.entries(headers)
     const isOutcome = entries.length === 0 && lastSubjectSequence === 0
-    if (isOutcome && this.#noneBefore !== undefined) return this.#noneBefore
+    if (isOutcome && this.#onlyIfFirstHeaders !== undefined) return this.#onlyIfFirstHeaders
     if (lastSubjectSequence !== undefined) entries.push([expectedHeader, String(lastSubjectSequence)])
     const natsHeaders = entries.length === 0 ? undefined : this.#newHeaders()
     for (const [name, value] of entries) natsHeaders?.set(name, value)
-    if (isOutcome) this.#noneBefore = natsHeaders
+    if (isOutcome) this.#onlyIfFirstHeaders = natsHeaders
     return natsHeaders
   }
 
   /** The last message of a subject, which may have wildcards. */
   last(kind: StreamKind, ...parts: readonly string[]): Promise<StoredMessage | undefined> {
-    return this.lastOf(kind, this.subject(...parts))
+    return this.lastOnSubject(kind, this.subject(...parts))
   }
 
   /** Like {@link Messages.last}, for a whole subject. */
-  lastOf(kind: StreamKind, subject: string): Promise<StoredMessage | undefined> {
+  lastOnSubject(kind: StreamKind, subject: string): Promise<StoredMessage | undefined> {
     const name = this.stream(kind)
-    return this.persist(async () => {
+    return this.withRetry(async () => {
       // replicas answer direct requests, too, but receive new messages a little later than their leader
-      if (this.isReplicated) return this.#atLeader(name, { last_by_subj: subject })
-      const { data, headers } = await this.#requests.request(`$JS.API.DIRECT.GET.${name}.${subject}`, noBytes)
+      if (this.isReplicated) return this.#getFromLeader(name, { last_by_subj: subject })
+      const { data, headers } = await this.#requests.request(`$JS.API.DIRECT.GET.${name}.${subject}`, emptyBytes)
       if (headers === undefined) throw new Error('the server does not support direct requests')
       if (headers.code === 404) return undefined
       if (headers.code !== 0) throw new Error(`${headers.code} ${headers.description}`)
@@ -183,9 +201,9 @@ export class Messages {
     })
   }
 
-  async #atLeader(name: string, query: MsgRequest): Promise<StoredMessage | undefined> {
+  async #getFromLeader(name: string, query: MsgRequest): Promise<StoredMessage | undefined> {
     const found = await this.#jsm.streams.getMessage(name, query).catch((error: unknown) => {
-      if (codeOf(error) === ServerCode.noMessage) return null
+      if (errorCodeOf(error) === ServerCode.noMessage) return null
       throw error
     })
     if (found === null) return undefined
@@ -195,14 +213,14 @@ export class Messages {
 
   /** The first message of a subject with at least this sequence number. */
   next(kind: StreamKind, subject: string, seq: number): Promise<StoredMsg | undefined> {
-    return this.persist(async () => {
+    return this.withRetry(async () => {
       // as in `last`: a replica may lack the message
       const api = this.isReplicated ? this.#jsm.streams : this.#jsm.direct
       const query = { seq, next_by_subj: subject }
       try {
         return (await api.getMessage(this.stream(kind), query)) ?? undefined
       } catch (error) {
-        if (codeOf(error) === ServerCode.noMessage || codeOf(error) === 404) return undefined
+        if (errorCodeOf(error) === ServerCode.noMessage || errorCodeOf(error) === 404) return undefined
         throw error
       }
     })
@@ -221,9 +239,9 @@ export class Messages {
   async storeAfter(kind: StreamKind, subject: string, bytes: Uint8Array, after: number): Promise<number | undefined> {
     let seq: number
     try {
-      seq = await this.offerAfter(subject, bytes, after)
+      seq = await this.storeAfterUnverified(subject, bytes, after)
     } catch (error) {
-      if (codeOf(error) === ServerCode.wrongSequence) return undefined
+      if (errorCodeOf(error) === ServerCode.wrongSequence) return undefined
       throw error
     }
     if (!this.isReplicated) return seq
@@ -234,37 +252,37 @@ export class Messages {
   }
 
   /** The request of {@link Messages.storeAfter}, without its check of whether the message counts. */
-  offerAfter(subject: string, bytes: Uint8Array, after: number): Promise<number> {
+  storeAfterUnverified(subject: string, bytes: Uint8Array, after: number): Promise<number> {
     const isChecked = after > 0 || !this.isReplicated
     return this.store(subject, bytes, { [afterHeader]: String(after) }, isChecked ? after : undefined)
   }
 
   /** The last message of a subject that counts; see {@link Messages.storeAfter}. */
   async current(kind: StreamKind, subject: string): Promise<CurrentMessage> {
-    const last = await this.lastOf(kind, subject)
+    const last = await this.lastOnSubject(kind, subject)
     if (last === undefined) return { seq: 0, data: undefined, last: 0 }
-    const currentOf = ({ seq, data, timestamp }: StoredMessage | StoredMsg): CurrentMessage => ({
+    const toCurrent = ({ seq, data, timestamp }: StoredMessage | StoredMsg): CurrentMessage => ({
       seq,
       data,
       timestamp,
       last: last.seq,
     })
-    if (!this.isReplicated) return currentOf(last)
-    for (let end = last.seq, after = afterOf(last.headers); ;) {
+    if (!this.isReplicated) return toCurrent(last)
+    for (let end = last.seq, after = getAfterSequence(last.headers); ;) {
       let found: StoredMsg | undefined
       let before = after
       for (let at = after + 1; at <= end; at = before + 1) {
         const message = await this.next(kind, subject, at)
         if (message === undefined || message.seq > end) break
-        if (afterOf(message.header) === before) found = message
+        if (getAfterSequence(message.header) === before) found = message
         before = message.seq
       }
-      if (found !== undefined) return currentOf(found)
+      if (found !== undefined) return toCurrent(found)
       const earlier = after === 0 ? undefined : await this.next(kind, subject, after)
       // the stream has forgotten what came before
-      if (earlier?.seq !== after) return currentOf(last)
+      if (earlier?.seq !== after) return toCurrent(last)
       end = after
-      after = afterOf(earlier.header)
+      after = getAfterSequence(earlier.header)
     }
   }
 
@@ -275,30 +293,33 @@ export class Messages {
    * Erasing the message would last, but that server then miscounts the stream and drops other messages.
    */
   async remove(kind: RemovalKind, seq: number): Promise<boolean> {
-    await this.publish(tombstoneOf(kind, String(seq)), noBytes)
+    await this.publish(tombstoneSubjectParts(kind, String(seq)), emptyBytes)
     return this.#delete(kind, seq)
   }
 
   /** Removes the messages that a killed server has brought back, as far as their tombstones have not expired. */
-  async removeAgain(): Promise<void> {
+  async replayRemovals(): Promise<void> {
     for (const kind of removalKinds) {
-      await inBatches(await this.subjects('outcomes', this.subject(...tombstoneOf(kind, '*'))), async (subject) => {
-        const seq = Number(subject.split('.').at(-1))
-        const message = await this.persist(() => this.#atLeader(this.stream(kind), { seq }))
-        const tombstone = message && (await this.lastOf('outcomes', subject))
-        if (message === undefined || tombstone === undefined) return
-        // a stream that was created again uses the same sequence numbers for later messages
-        if (Date.parse(message.timestamp) <= Date.parse(tombstone.timestamp)) await this.#delete(kind, seq)
-      })
+      await forEachInBatches(
+        await this.subjects('outcomes', this.subject(...tombstoneSubjectParts(kind, '*'))),
+        async (subject) => {
+          const seq = Number(subject.split('.').at(-1))
+          const message = await this.withRetry(() => this.#getFromLeader(this.stream(kind), { seq }))
+          const tombstone = message && (await this.lastOnSubject('outcomes', subject))
+          if (message === undefined || tombstone === undefined) return
+          // a stream that was created again uses the same sequence numbers for later messages
+          if (Date.parse(message.timestamp) <= Date.parse(tombstone.timestamp)) await this.#delete(kind, seq)
+        },
+      )
     }
   }
 
   #delete(kind: RemovalKind, seq: number): Promise<boolean> {
-    return this.persist(async () => {
+    return this.withRetry(async () => {
       try {
         return await this.#jsm.streams.deleteMessage(this.stream(kind), seq, false)
       } catch (error) {
-        if (absent.has(codeOf(error))) return false
+        if (notFoundCodes.has(errorCodeOf(error))) return false
         throw error
       }
     })
@@ -306,16 +327,16 @@ export class Messages {
 
   /** Removes all messages of a subject, which may have wildcards. */
   async purge(kind: StreamKind, filter: string): Promise<void> {
-    await this.persist(() => this.#jsm.streams.purge(this.stream(kind), { filter }))
+    await this.withRetry(() => this.#jsm.streams.purge(this.stream(kind), { filter }))
   }
 
   /** The subjects with messages that match a filter; none if the stream does not exist. */
   async subjects(kind: StreamKind, filter: string): Promise<string[]> {
-    const info = await this.persist(async () => {
+    const info = await this.withRetry(async () => {
       try {
         return await this.#jsm.streams.info(this.stream(kind), { subjects_filter: filter })
       } catch (error) {
-        if (codeOf(error) !== ServerCode.noStream) throw error
+        if (errorCodeOf(error) !== ServerCode.noStream) throw error
         return undefined
       }
     })
@@ -323,42 +344,42 @@ export class Messages {
   }
 
   async count(kind: StreamKind): Promise<number> {
-    const { state } = await this.persist(() => this.#jsm.streams.info(this.stream(kind)))
+    const { state } = await this.withRetry(() => this.#jsm.streams.info(this.stream(kind)))
     return state.messages
   }
 
   /** The sequence number of the newest message, even if that has been removed. */
   async lastSequence(kind: StreamKind): Promise<number> {
-    const { state } = await this.persist(() => this.#jsm.streams.info(this.stream(kind)))
+    const { state } = await this.withRetry(() => this.#jsm.streams.info(this.stream(kind)))
     return state.last_seq
   }
 
   /** Undefined if the stream does not exist. */
-  infoIfAny(kind: StreamKind): Promise<StreamInfo | undefined> {
-    return this.persist(async () => {
+  getStreamInfo(kind: StreamKind): Promise<StreamInfo | undefined> {
+    return this.withRetry(async () => {
       try {
         return await this.#jsm.streams.info(this.stream(kind))
       } catch (error) {
-        if (codeOf(error) !== ServerCode.noStream) throw error
+        if (errorCodeOf(error) !== ServerCode.noStream) throw error
         return undefined
       }
     })
   }
 
   /** Repeats a request while the server is away, and creates missing streams. */
-  persist<T>(request: () => Promise<T>, { restores = true } = {}): Promise<T> {
-    const ms = this.isReplicated ? replicatedPersistMs : persistMs
-    return persist(request, () => this.isClosed, restores ? this.restore : undefined, ms, this.#reconnectFailure)
+  withRetry<T>(request: () => Promise<T>, { restores = true } = {}): Promise<T> {
+    const ms = this.isReplicated ? replicatedRetryTimeoutMs : retryTimeoutMs
+    return withRetry(request, () => this.isClosed, restores ? this.restore : undefined, ms, this.#reconnectFailure)
   }
 }
 
 /** The parts of a tombstone's subject. It is in the stream of outcomes, and expires like them. */
-function tombstoneOf(kind: RemovalKind, seq: string): string[] {
+function tombstoneSubjectParts(kind: RemovalKind, seq: string): string[] {
   return ['fading', `=${kind}`, seq]
 }
 
 /** The message that this one was meant to follow; see {@link Messages.storeAfter}. */
-export function afterOf(headers: MsgHdrs | undefined): number {
+export function getAfterSequence(headers: MsgHdrs | undefined): number {
   return Number(headers?.get(afterHeader) || 0)
 }
 
@@ -368,29 +389,29 @@ export function afterOf(headers: MsgHdrs | undefined): number {
  * @param restore creates missing streams
  * @throws TelepathineError `ERR_QUEUE` by rejection after a permanent error, or after `ms`
  */
-export async function persist<T>(
+export async function withRetry<T>(
   request: () => Promise<T>,
   isClosed: () => boolean = () => false,
   restore?: () => Promise<void>,
-  ms = persistMs,
+  ms = retryTimeoutMs,
   reconnectFailure?: () => string | undefined,
 ): Promise<T> {
-  const until = Date.now() + ms
+  const deadline = Date.now() + ms
   for (;;) {
     let repair: (() => Promise<void>) | undefined
     try {
       return await request()
     } catch (cause) {
-      repair = isMissing(cause) ? restore : undefined
-      if (isClosed() || Date.now() > until || (isRefusal(cause) && repair === undefined)) {
-        const message = withReconnectFailure(`JetStream: ${messageOf(cause)}`, reconnectFailure?.())
+      repair = mayBeMissingStream(cause) ? restore : undefined
+      if (isClosed() || Date.now() > deadline || (isPermanentError(cause) && repair === undefined)) {
+        const message = withReconnectFailure(`JetStream: ${errorMessage(cause)}`, reconnectFailure?.())
         throw new TelepathineError('ERR_QUEUE', message, { cause })
       }
-      log('%s', messageOf(cause))
+      log('%s', errorMessage(cause))
     }
     // Before a repair as well: a server up to 2.9 removes the files of a deleted stream in the background. Those of a
     // new stream with the same name would be gone too.
-    await sleep(aliveTimers, againMs)
+    await sleep(refSystemTimers, retryDelayMs)
     await repair?.()
   }
 }

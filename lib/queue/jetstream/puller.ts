@@ -1,23 +1,23 @@
 import { randomBytes } from 'node:crypto'
 import type { Msg, NatsConnection, Subscription } from '@nats-io/transport-node'
 import { retry } from '../../common/async/retry.js'
-import { aliveTimers } from '../../common/async/timers.js'
+import { refSystemTimers } from '../../common/async/timers.js'
 import { settledWithin } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
 
 const log = createDebug('telepathine:queue')
 
 /** How late the server may report the end of a request, as a fraction of the request's duration. */
-const slack = 0.15
+const expiryMargin = 0.15
 /** How long an inbox waits for the server to confirm that it is closed. Later messages to it are lost. */
-const closeMs = 1_000
+const drainTimeoutMs = 1_000
 /** Heartbeats of the server during one request, and how many may be missing before the request is repeated. */
-const heartbeats = 8
-const missedMax = 2.5
+const heartbeatsPerRequest = 8
+const maxMissedHeartbeats = 2.5
 /** Delay before retrying a rejected request. */
-const againMs = 100
+const retryDelayMs = 100
 /** In the report of an ended request: how many of its messages were not sent. */
-const leftHeader = 'Nats-Pending-Messages'
+const pendingMessagesHeader = 'Nats-Pending-Messages'
 
 /** The subject where the messages of some pull requests arrive. */
 interface PullInbox {
@@ -25,9 +25,9 @@ interface PullInbox {
   readonly subscription: Subscription
   readonly createdAt: number
   /** How many requested messages may still arrive. */
-  left: number
+  outstanding: number
   /** Closes the inbox when the last of its requests must have ended. */
-  readonly end: NodeJS.Timeout
+  readonly expiryTimer: NodeJS.Timeout
 }
 
 export interface PullerDeps {
@@ -38,7 +38,7 @@ export interface PullerDeps {
   /** Creates the consumer if it is missing. */
   readonly restore: () => Promise<unknown>
   /** Maximum number of messages that may be requested now, regardless of free slots. */
-  readonly room?: () => number
+  readonly getLimit?: () => number
 }
 
 /**
@@ -63,39 +63,42 @@ export class Puller {
   /** New requests use the last one. */
   #inboxes: readonly PullInbox[] = []
   /** Free slots, including those for which messages have been requested. */
-  #free: number
-  readonly #silence: NodeJS.Timeout
+  #freeSlots: number
+  readonly #heartbeatTimer: NodeJS.Timeout
   #isRequestDue = false
   #isRenewing = false
-  #recalls = 0
+  #pendingCancellations = 0
   #isStopped = false
 
   /** @param pullMs how long the server keeps a request open, milliseconds */
   constructor(deps: PullerDeps, slots: number, pullMs = 20_000) {
     this.#deps = deps
-    this.#free = slots
+    this.#freeSlots = slots
     this.#pullMs = pullMs
-    this.#silence = setTimeout(() => this.#heartbeatsMissing(), (pullMs / heartbeats) * missedMax)
+    this.#heartbeatTimer = setTimeout(
+      () => this.#onHeartbeatTimeout(),
+      (pullMs / heartbeatsPerRequest) * maxMissedHeartbeats,
+    )
     this.#request()
   }
 
   /** Frees a slot. */
   release(): void {
-    this.#free++
+    this.#freeSlots++
     this.#requestSoon()
   }
 
   /** Called when `room` may have increased. */
-  look(): void {
+  refill(): void {
     this.#requestSoon()
   }
 
   /** Called when `room` has decreased. Cancels the open requests, and sends new ones after `between`. */
-  async recall(between: () => Promise<void>): Promise<void> {
-    this.#recalls++
+  async cancelRequests(between: () => Promise<void>): Promise<void> {
+    this.#pendingCancellations++
     await this.#close(this.#inboxes)
     await between()
-    this.#recalls--
+    this.#pendingCancellations--
     this.#requestSoon()
   }
 
@@ -113,7 +116,7 @@ export class Puller {
   /** Ends all requests. Messages that the server has sent already are still received. */
   async stop(): Promise<void> {
     this.#isStopped = true
-    clearTimeout(this.#silence)
+    clearTimeout(this.#heartbeatTimer)
     await this.#close(this.#inboxes)
   }
 
@@ -128,20 +131,21 @@ export class Puller {
   }
 
   #request(): void {
-    const room = Math.min(this.#free, this.#deps.room?.() ?? Infinity)
-    const batch = this.#inboxes.reduce((free, { left }) => free - left, room)
-    if (batch <= 0 || this.#isRenewing || this.#recalls > 0 || this.#isStopped || this.#deps.nc.isClosed()) return
-    const inbox = this.#inbox()
-    inbox.left += batch
-    inbox.end.refresh()
-    this.#silence.refresh()
-    const [expires, heartbeat] = [nanos(this.#pullMs), nanos(this.#pullMs / heartbeats)]
+    const room = Math.min(this.#freeSlots, this.#deps.getLimit?.() ?? Infinity)
+    const batch = this.#inboxes.reduce((free, { outstanding }) => free - outstanding, room)
+    if (batch <= 0 || this.#isRenewing || this.#pendingCancellations > 0 || this.#isStopped || this.#deps.nc.isClosed())
+      return
+    const inbox = this.#getInbox()
+    inbox.outstanding += batch
+    inbox.expiryTimer.refresh()
+    this.#heartbeatTimer.refresh()
+    const [expires, heartbeat] = [msToNanos(this.#pullMs), msToNanos(this.#pullMs / heartbeatsPerRequest)]
     const request = JSON.stringify({ batch, expires, idle_heartbeat: heartbeat })
     this.#deps.nc.publish(this.#deps.subject, request, { reply: inbox.subject })
   }
 
   /** The inbox for a new request. */
-  #inbox(): PullInbox {
+  #getInbox(): PullInbox {
     const last = this.#inboxes.at(-1)
     const now = performance.now()
     if (last !== undefined && now - last.createdAt < this.#pullMs) return last
@@ -150,57 +154,57 @@ export class Puller {
       subject,
       subscription: this.#deps.nc.subscribe(subject, { callback: (_, message) => this.#receive(inbox, message) }),
       createdAt: now,
-      left: 0,
-      end: setTimeout(() => void this.#end(inbox), this.#pullMs * (1 + slack)),
+      outstanding: 0,
+      expiryTimer: setTimeout(() => void this.#onInboxExpired(inbox), this.#pullMs * (1 + expiryMargin)),
     }
     this.#inboxes = [...this.#inboxes, inbox]
     return inbox
   }
 
   #receive(inbox: PullInbox, message: Msg): void {
-    this.#silence.refresh()
+    this.#heartbeatTimer.refresh()
     const { headers, data } = message
     const code = headers?.code ?? 0
     if (code === 0 || data.length > 0) {
-      if (inbox.left > 0) inbox.left--
-      this.#free--
+      if (inbox.outstanding > 0) inbox.outstanding--
+      this.#freeSlots--
       this.#deps.receive(message)
       return
     }
-    const left = headers?.get(leftHeader)
+    const left = headers?.get(pendingMessagesHeader)
     if (left) {
-      inbox.left -= Number(left)
+      inbox.outstanding -= Number(left)
       this.#requestSoon()
     } else if (code >= 400) {
-      setTimeout(() => void this.renew(), againMs)
+      setTimeout(() => void this.renew(), retryDelayMs)
     }
   }
 
   /** All requests of an inbox must have ended. If the server did not report that, it may have lost the consumer. */
-  async #end(inbox: PullInbox): Promise<void> {
-    if (inbox.left > 0) await this.renew()
+  async #onInboxExpired(inbox: PullInbox): Promise<void> {
+    if (inbox.outstanding > 0) await this.renew()
     else await this.#close([inbox])
   }
 
-  #heartbeatsMissing(): void {
-    if (this.#inboxes.some(({ left }) => left > 0)) void this.renew()
+  #onHeartbeatTimeout(): void {
+    if (this.#inboxes.some(({ outstanding }) => outstanding > 0)) void this.renew()
   }
 
   async #restoreConsumer(): Promise<void> {
     await retry(async () => this.#isStopped || this.#deps.restore(), {
-      timers: aliveTimers,
-      pauseMs: againMs,
-      failed: (error) => log('%s: %O', this.#deps.subject, error),
+      timers: refSystemTimers,
+      delayMs: retryDelayMs,
+      onError: (error) => log('%s: %O', this.#deps.subject, error),
     })
   }
 
   /** Unsubscribes, and receives what the server has sent until then. */
   async #close(inboxes: readonly PullInbox[]): Promise<void> {
     await Promise.all(
-      inboxes.map(async ({ subscription, end }) => {
-        clearTimeout(end)
+      inboxes.map(async ({ subscription, expiryTimer }) => {
+        clearTimeout(expiryTimer)
         if (this.#deps.nc.isClosed()) return
-        await settledWithin(aliveTimers, closeMs, [subscription.drain()])
+        await settledWithin(refSystemTimers, drainTimeoutMs, [subscription.drain()])
         subscription.unsubscribe()
       }),
     )
@@ -209,6 +213,6 @@ export class Puller {
 }
 
 /** Converts milliseconds to nanoseconds, the unit of the server. */
-export function nanos(ms: number): number {
+export function msToNanos(ms: number): number {
   return Math.round(ms) * 1_000_000
 }

@@ -1,9 +1,9 @@
 import type { NatsConnection } from '@nats-io/transport-node'
 import { dropOldest } from '../../common/pure/bounded.js'
-import { whyUnreachable } from '../unreachable.js'
+import { describeConnectionError } from '../unreachable.js'
 
 /** The most servers whose failures are remembered. A cluster can announce any number of addresses. */
-const serversMax = 16
+const maxServers = 16
 
 /** The client's internal method that resolves a server's name, connects and logs in. */
 interface Dialer {
@@ -28,8 +28,8 @@ export function watchReconnects(nc: NatsConnection): () => string | undefined {
       await dial(server)
       failures.clear()
     } catch (error) {
-      failures.set(server.listen, whyUnreachable(error))
-      dropOldest(failures, serversMax)
+      failures.set(server.listen, describeConnectionError(error))
+      dropOldest(failures, maxServers)
       throw error
     }
   }

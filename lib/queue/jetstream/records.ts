@@ -2,16 +2,16 @@ import { randomBytes } from 'node:crypto'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { EngineRecord, NewJob, RecordChanges } from '../engine.js'
-import { afterOf, type Messages } from './messages.js'
-import { encodeName, nameIn, type Streams } from './streams.js'
+import { getAfterSequence, type StreamClient } from './messages.js'
+import { encodeName, decodeLastToken, type Streams } from './streams.js'
 
 const log = createDebug('telepathine:queue')
 
 const version = 1
 /** A process that has changed a record adds its jobs at once. Others do that if they find them after this time. */
-const leftMs = 2_000
+const abandonedAfterMs = 2_000
 /** Most records that are requested at a time. */
-const readsMax = 100
+const maxConcurrentReads = 100
 
 /** The last message of a record. */
 interface RecordMessage {
@@ -26,7 +26,7 @@ interface RecordMessage {
 
 type StoredJob = Omit<NewJob, 'bytes'> & { readonly bytes: string }
 
-interface KnownRecord {
+interface CachedRecord {
   readonly name: string
   /** Sequence number of the last message of the record, which may not count. */
   readonly seq: number
@@ -45,10 +45,10 @@ interface KnownRecord {
  * outcomes are kept.
  */
 export class StreamRecords {
-  readonly #messages: Messages
+  readonly #messages: StreamClient
   readonly #streams: Streams
   readonly #add: (job: NewJob) => Promise<unknown>
-  readonly #known = new Map<string, KnownRecord>()
+  readonly #cache = new Map<string, CachedRecord>()
   /** Names of the records that contain jobs. */
   readonly #withJobs = new Set<string>()
   /** The sequence number up to which the stream has been read. */
@@ -56,12 +56,12 @@ export class StreamRecords {
   /** When the stream that was read had been created. Undefined if it has to be read again. */
   #created: string | undefined
   /** Rises whenever the stream is read from its beginning. */
-  #pass = 0
+  #generation = 0
   /** The read under way or the last one, and the one that follows it. */
   #reading: Promise<unknown> = Promise.resolve()
   #nextReading: Promise<void> | undefined
 
-  constructor(messages: Messages, streams: Streams, add: (job: NewJob) => Promise<unknown>) {
+  constructor(messages: StreamClient, streams: Streams, add: (job: NewJob) => Promise<unknown>) {
     this.#messages = messages
     this.#streams = streams
     this.#add = add
@@ -69,28 +69,28 @@ export class StreamRecords {
 
   async all(): Promise<EngineRecord[]> {
     await this.#refresh()
-    return [...this.#known.values()].flatMap((known) => recordOf(known) ?? [])
+    return [...this.#cache.values()].flatMap((known) => toEngineRecord(known) ?? [])
   }
 
   async get(name: string): Promise<EngineRecord | undefined> {
     await this.#refresh()
-    const known = this.#known.get(name)
-    return known && recordOf(known)
+    const known = this.#cache.get(name)
+    return known && toEngineRecord(known)
   }
 
   async changes(mark: string | undefined): Promise<RecordChanges> {
     await this.#refresh()
-    const [pass, seq = 0] = mark?.split(' ').map(Number) ?? []
-    const next = `${this.#pass} ${this.#seq}`
-    if (pass !== this.#pass) return { mark: next, names: undefined }
-    const changed = mark === next ? [] : [...this.#known.values()].filter((known) => known.seq > seq)
+    const [generation, seq = 0] = mark?.split(' ').map(Number) ?? []
+    const next = `${this.#generation} ${this.#seq}`
+    if (generation !== this.#generation) return { mark: next, names: undefined }
+    const changed = mark === next ? [] : [...this.#cache.values()].filter((known) => known.seq > seq)
     return { mark: next, names: changed.map(({ name }) => name) }
   }
 
   /** Resolves to the new revision; to undefined if the record has another one than expected. */
   async replace({ name, revision, bytes }: EngineRecord, jobs: readonly NewJob[]): Promise<number | undefined> {
-    await this.#streams.use('schedules')
-    const known = this.#known.get(name)
+    await this.#streams.ensureOptional('schedules')
+    const known = this.#cache.get(name)
     const text = bytes === undefined ? null : Buffer.from(bytes).toString('base64')
     if (known?.seq !== revision || known.message.jobs.length === 0) {
       return this.#store(name, text, jobs.map(encodeJob), revision)
@@ -114,8 +114,8 @@ export class StreamRecords {
   }
 
   async #read(): Promise<void> {
-    const info = await this.#messages.infoIfAny('schedules')
-    if (info === undefined || info.state.messages === 0) return this.#begin(undefined, 0, [])
+    const info = await this.#messages.getStreamInfo('schedules')
+    if (info === undefined || info.state.messages === 0) return this.#resetCache(undefined, 0, [])
     const {
       created,
       config,
@@ -123,30 +123,35 @@ export class StreamRecords {
     } = info
     this.#messages.isReplicated ||= config.num_replicas > 1
     // the server may have lost the stream, or its end
-    if (created !== this.#created || last < this.#seq) this.#begin(created, last, await this.#readEach())
+    if (created !== this.#created || last < this.#seq) this.#resetCache(created, last, await this.#readLatestRecords())
     await this.#readUpTo(last)
-    await Promise.all([...this.#withJobs].map((name) => this.#addLeft(this.#known.get(name) as KnownRecord)))
+    await Promise.all([...this.#withJobs].map((name) => this.#addAbandonedJobs(this.#cache.get(name) as CachedRecord)))
   }
 
-  #begin(created: string | undefined, seq: number, records: readonly KnownRecord[]): void {
-    this.#pass++
+  #resetCache(created: string | undefined, seq: number, records: readonly CachedRecord[]): void {
+    this.#generation++
     this.#created = created
     this.#seq = seq
-    this.#known.clear()
+    this.#cache.clear()
     this.#withJobs.clear()
-    for (const record of records) this.#remember(record)
+    for (const record of records) this.#addToCache(record)
   }
 
   /** Reads the records without their histories, which have many times as many messages. */
-  async #readEach(): Promise<KnownRecord[]> {
+  async #readLatestRecords(): Promise<CachedRecord[]> {
     const subjects = await this.#messages.subjects('schedules', this.#messages.subject('schedule', '*'))
-    const records: KnownRecord[] = []
-    for (let at = 0; at < subjects.length; at += readsMax) {
+    const records: CachedRecord[] = []
+    for (let at = 0; at < subjects.length; at += maxConcurrentReads) {
       await Promise.all(
-        subjects.slice(at, at + readsMax).map(async (subject) => {
+        subjects.slice(at, at + maxConcurrentReads).map(async (subject) => {
           const { data, last } = await this.#messages.current('schedules', subject)
           if (data === undefined) return
-          records.push({ name: nameIn(subject), seq: last, message: decodeMessage(data), seenAt: performance.now() })
+          records.push({
+            name: decodeLastToken(subject),
+            seq: last,
+            message: decodeMessage(data),
+            seenAt: performance.now(),
+          })
         }),
       )
     }
@@ -159,18 +164,18 @@ export class StreamRecords {
       const next = await this.#messages.next('schedules', subjects, this.#seq + 1)
       if (next === undefined) return
       this.#seq = next.seq
-      const name = nameIn(next.subject)
-      const known = this.#known.get(name)
+      const name = decodeLastToken(next.subject)
+      const known = this.#cache.get(name)
       if (known !== undefined && known.seq >= next.seq) continue
-      const counts = known === undefined || !this.#messages.isReplicated || afterOf(next.header) === known.seq
-      const content = counts ? { message: decodeMessage(next.data), seenAt: performance.now() } : known
-      this.#remember({ ...content, name, seq: next.seq })
+      const isValid = known === undefined || !this.#messages.isReplicated || getAfterSequence(next.header) === known.seq
+      const content = isValid ? { message: decodeMessage(next.data), seenAt: performance.now() } : known
+      this.#addToCache({ ...content, name, seq: next.seq })
     }
   }
 
-  #remember(record: KnownRecord): void {
+  #addToCache(record: CachedRecord): void {
     const { name, message } = record
-    this.#known.set(name, record)
+    this.#cache.set(name, record)
     if (message.version === version && message.jobs.length > 0) this.#withJobs.add(name)
     else this.#withJobs.delete(name)
   }
@@ -188,8 +193,8 @@ export class StreamRecords {
     return (await this.#publish(name, { version, id: newId(), bytes, jobs: [] }, seq)) ?? seq
   }
 
-  async #addLeft({ name, seq, message, seenAt }: KnownRecord): Promise<void> {
-    if (performance.now() - seenAt < leftMs) return
+  async #addAbandonedJobs({ name, seq, message, seenAt }: CachedRecord): Promise<void> {
+    if (performance.now() - seenAt < abandonedAfterMs) return
     log('%s: a process left %d jobs behind', name, message.jobs.length)
     // the records stay readable while the server refuses jobs
     await this.#store(name, message.bytes, message.jobs, seq).catch((error: unknown) => log('%s: %O', name, error))
@@ -200,7 +205,7 @@ export class StreamRecords {
     const subject = this.#messages.subject('schedule', encodeName(name))
     const body = Buffer.from(JSON.stringify(message))
     let expected = revision
-    return this.#messages.persist(async () => {
+    return this.#messages.withRetry(async () => {
       for (;;) {
         const seq = await this.#messages.storeAfter('schedules', subject, body, expected)
         if (seq !== undefined) return seq
@@ -214,7 +219,7 @@ export class StreamRecords {
         // a removed record counts as none
         const isRemoved = revision === 0 && found?.bytes === null && last !== expected
         if (!isRemoved) {
-          this.#checkKnown(name, revision, last)
+          this.#invalidateIfInconsistent(name, revision, last)
           return undefined
         }
         expected = last
@@ -226,15 +231,15 @@ export class StreamRecords {
    * After a refused change: has the stream read again if no message still to be read explains the refusal. The server
    * has then lost messages, and the change would be refused for ever.
    */
-  #checkKnown(name: string, revision: number, last: number): void {
-    const known = this.#known.get(name)
-    const isAsKnown = ((known && recordOf(known))?.revision ?? 0) === revision
-    if (isAsKnown && last <= this.#seq && last !== (known?.seq ?? 0)) this.#created = undefined
+  #invalidateIfInconsistent(name: string, revision: number, last: number): void {
+    const known = this.#cache.get(name)
+    const matchesCache = ((known && toEngineRecord(known))?.revision ?? 0) === revision
+    if (matchesCache && last <= this.#seq && last !== (known?.seq ?? 0)) this.#created = undefined
   }
 }
 
 /** Undefined if it was removed, or a later release stored it. */
-function recordOf({ name, seq, message }: KnownRecord): EngineRecord | undefined {
+function toEngineRecord({ name, seq, message }: CachedRecord): EngineRecord | undefined {
   if (message.version !== version || message.bytes === null) return undefined
   // not `Buffer.from`, whose pool would be copied to the peer's thread
   return { name, revision: seq, bytes: new Uint8Array(Buffer.from(message.bytes, 'base64')) }

@@ -3,11 +3,11 @@ import type { Msg, MsgHdrs, NatsConnection } from '@nats-io/transport-node'
 import { ServerCode } from './codes.js'
 
 /** Most requests that one operation sends at a time. */
-export const requestsMax = 64
+export const maxConcurrentRequests = 64
 
-interface PendingAnswer {
+interface PendingResponse {
   readonly dueAt: number
-  readonly resolve: (answer: Msg) => void
+  readonly resolve: (response: Msg) => void
   readonly reject: (error: Error) => void
 }
 
@@ -20,8 +20,8 @@ export class NatsRequests {
   readonly #timeoutMs: number
   readonly #inbox = `_INBOX.${randomBytes(12).toString('hex')}`
   /** By serial, the oldest first. Bounded by how many requests callers send at a time. */
-  readonly #pending = new Map<string, PendingAnswer>()
-  #serials = 0
+  readonly #pending = new Map<string, PendingResponse>()
+  #lastSerial = 0
   #timer: NodeJS.Timeout | undefined
 
   constructor(nc: NatsConnection, timeoutMs: number) {
@@ -33,10 +33,10 @@ export class NatsRequests {
   /** Resolves to the server's answer, even if it reports an error. Rejects if there is no answer in time. */
   request(subject: string, bytes: Uint8Array, headers?: MsgHdrs): Promise<Msg> {
     return new Promise((resolve, reject) => {
-      const serial = (++this.#serials).toString(36)
+      const serial = (++this.#lastSerial).toString(36)
       this.#nc.publish(subject, bytes, { reply: `${this.#inbox}.${serial}`, ...(headers && { headers }) })
       this.#pending.set(serial, { dueAt: Date.now() + this.#timeoutMs, resolve, reject })
-      this.#timer ??= setTimeout(() => this.#rejectLate(), this.#timeoutMs)
+      this.#timer ??= setTimeout(() => this.#rejectTimedOut(), this.#timeoutMs)
     })
   }
 
@@ -46,30 +46,31 @@ export class NatsRequests {
     this.#pending.clear()
   }
 
-  #receive(answer: Msg): void {
-    const serial = answer.subject.slice(this.#inbox.length + 1)
+  #receive(response: Msg): void {
+    const serial = response.subject.slice(this.#inbox.length + 1)
     const code = ServerCode.noResponders
     const pending = this.#pending.get(serial)
     this.#pending.delete(serial)
-    const hasNoResponders = answer.data.length === 0 && answer.headers?.code === code
+    const hasNoResponders = response.data.length === 0 && response.headers?.code === code
     if (hasNoResponders) pending?.reject(Object.assign(new Error('no responders'), { code }))
-    else pending?.resolve(answer)
+    else pending?.resolve(response)
   }
 
-  #rejectLate(): void {
+  #rejectTimedOut(): void {
     this.#timer = undefined
     const now = Date.now()
     for (const [serial, { dueAt, reject }] of this.#pending) {
       if (dueAt > now) {
-        this.#timer = setTimeout(() => this.#rejectLate(), dueAt - now)
+        this.#timer = setTimeout(() => this.#rejectTimedOut(), dueAt - now)
         return
       }
       this.#pending.delete(serial)
-      reject(Object.assign(new Error(`no response within ${this.#timeoutMs} ms`), { code: ServerCode.noAnswer }))
+      reject(Object.assign(new Error(`no response within ${this.#timeoutMs} ms`), { code: ServerCode.timeout }))
     }
   }
 }
 
-export async function inBatches(items: readonly string[], act: (item: string) => Promise<void>): Promise<void> {
-  for (let at = 0; at < items.length; at += requestsMax) await Promise.all(items.slice(at, at + requestsMax).map(act))
+export async function forEachInBatches(items: readonly string[], act: (item: string) => Promise<void>): Promise<void> {
+  for (let at = 0; at < items.length; at += maxConcurrentRequests)
+    await Promise.all(items.slice(at, at + maxConcurrentRequests).map(act))
 }

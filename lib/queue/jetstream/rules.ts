@@ -1,10 +1,10 @@
 import type { NatsConnection } from '@nats-io/transport-node'
-import { aliveTimers, every } from '../../common/async/timers.js'
+import { refSystemTimers, every } from '../../common/async/timers.js'
 import { settledWithin } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
-import type { EngineRecords, RuleChange, Rules } from '../engine.js'
-import { limitsName, pausesName, RuleReader, rulesLookMs, storeRule } from '../rules.js'
-import { type Messages, tryMs } from './messages.js'
+import type { EngineRecords, JobControlChange, JobControls } from '../engine.js'
+import { limitsRecordName, pausesRecordName, JobControlReader, controlsPollMs, storeJobControl } from '../rules.js'
+import { type StreamClient, requestTimeoutMs } from './messages.js'
 
 const log = createDebug('telepathine:queue')
 
@@ -15,78 +15,81 @@ const log = createDebug('telepathine:queue')
  * passes on before any job that it delivers later. From a notice or a lost connection until the rules have been read
  * again, no job begins.
  */
-export class StreamRules {
+export class StreamJobControls {
   /** Undefined while they may be outdated. */
-  known: Rules | undefined
+  cached: JobControls | undefined
   readonly #nc: NatsConnection
-  readonly #messages: Messages
+  readonly #messages: StreamClient
   readonly #records: EngineRecords
-  readonly #reader = new RuleReader()
-  readonly #listeners = new Set<(rules: Rules) => void>()
-  readonly #stopLooking: () => void
-  #reading: Promise<Rules> | undefined
+  readonly #reader = new JobControlReader()
+  readonly #listeners = new Set<(rules: JobControls) => void>()
+  readonly #stopPolling: () => void
+  #reading: Promise<JobControls> | undefined
   /** How often the rules have become outdated. */
-  #notices = 0
+  #invalidations = 0
 
-  constructor(nc: NatsConnection, messages: Messages, records: EngineRecords) {
+  constructor(nc: NatsConnection, messages: StreamClient, records: EngineRecords) {
     this.#nc = nc
     this.#messages = messages
     this.#records = records
-    nc.subscribe(messages.subject('rules'), { callback: () => this.outdate() })
-    this.#stopLooking = every(aliveTimers, rulesLookMs, () => this.#look())
+    nc.subscribe(messages.subject('rules'), { callback: () => this.invalidate() })
+    this.#stopPolling = every(refSystemTimers, controlsPollMs, () => this.#poll())
   }
 
   /** The rules as they are stored now. */
-  async read(): Promise<Rules> {
-    const [pauses, limits] = await Promise.all([this.#records.get(pausesName), this.#records.get(limitsName)])
+  async read(): Promise<JobControls> {
+    const [pauses, limits] = await Promise.all([
+      this.#records.get(pausesRecordName),
+      this.#records.get(limitsRecordName),
+    ])
     return this.#reader.read(pauses, limits)
   }
 
   /** Rules that are later than the last notice. */
-  async current(): Promise<Rules> {
-    return this.known ?? this.#update()
+  async current(): Promise<JobControls> {
+    return this.cached ?? this.#update()
   }
 
-  async set(service: string, change: RuleChange): Promise<void> {
-    await storeRule(this.#records, service, change)
-    this.outdate()
+  async set(service: string, change: JobControlChange): Promise<void> {
+    await storeJobControl(this.#records, service, change)
+    this.invalidate()
     this.#messages.send(this.#messages.subject('rules'), '')
-    await settledWithin(aliveTimers, tryMs, [this.#nc.flush()])
+    await settledWithin(refSystemTimers, requestTimeoutMs, [this.#nc.flush()])
   }
 
   /** Calls the listener whenever the rules have been read. Returns a function that ends that. */
-  watch(listener: (rules: Rules) => void): () => void {
+  watch(listener: (rules: JobControls) => void): () => void {
     this.#listeners.add(listener)
     return () => void this.#listeners.delete(listener)
   }
 
   /** The rules have changed, or a notice may be missed. */
-  outdate(): void {
-    this.known = undefined
-    this.#notices++
-    this.#look()
+  invalidate(): void {
+    this.cached = undefined
+    this.#invalidations++
+    this.#poll()
   }
 
   close(): void {
-    this.#stopLooking()
+    this.#stopPolling()
   }
 
-  #look(): void {
-    if (this.#listeners.size === 0) this.known = undefined
+  #poll(): void {
+    if (this.#listeners.size === 0) this.cached = undefined
     else this.#update().catch((error: unknown) => log('rules: %O', error))
   }
 
-  #update(): Promise<Rules> {
+  #update(): Promise<JobControls> {
     return (this.#reading ??= this.#readLatest())
   }
 
-  async #readLatest(): Promise<Rules> {
+  async #readLatest(): Promise<JobControls> {
     try {
       for (;;) {
-        const notices = this.#notices
+        const invalidations = this.#invalidations
         const rules = await this.read()
-        if (notices !== this.#notices) continue
-        this.known = rules
+        if (invalidations !== this.#invalidations) continue
+        this.cached = rules
         for (const listener of this.#listeners) listener(rules)
         return rules
       }

@@ -3,10 +3,10 @@ import type { ConsumerInfo, JetStreamManager, StreamConfig, StreamInfo } from '@
 import type { NatsConnection } from '@nats-io/transport-node'
 import { createDebug } from '../../common/debug.js'
 import { TelepathineError } from '../../common/errors.js'
-import { codeOf } from '../../common/thrown.js'
+import { errorCodeOf } from '../../common/thrown.js'
 import { ServerCode } from './codes.js'
-import type { Messages, StreamKind } from './messages.js'
-import { nanos } from './puller.js'
+import type { StreamClient, StreamKind } from './messages.js'
+import { msToNanos } from './puller.js'
 import { Semaphore } from '../../common/async/semaphore.js'
 
 const log = createDebug('telepathine:queue')
@@ -17,19 +17,19 @@ const log = createDebug('telepathine:queue')
  */
 export const ackWaitMs = 10_000
 /** Longer than any delay. Most counts are removed with their job, except if the consumer is lost just then. */
-const hopsKeptMs = 400 * 86_400_000
+const requeueCountRetentionMs = 400 * 86_400_000
 /** Shortest time that outcomes are kept, so that a job whose acknowledgement was lost is known to be done. */
-const outcomeMsMin = 6 * ackWaitMs
-const leasesKeptMs = 86_400_000
+const minOutcomeRetentionMs = 6 * ackWaitMs
+const leaseRetentionMs = 86_400_000
 /** Locks that are held are renewed all the time. When a free one is forgotten, the clock alone makes its token rise. */
-const locksKeptMs = 86_400_000
+const lockRetentionMs = 86_400_000
 /**
  * Messages that are kept of a lock, schedule or value: more than processes that want to change it at the same moment.
  * See `storeAfter` in `messages.ts`.
  */
-const historyMax = 64
+const maxHistoryPerSubject = 64
 /** Consumers that are created at a time. The server reads all jobs for each, so many requests at once time out. */
-const creationsMax = 2
+const maxConcurrentCreations = 2
 
 /** Streams that are created on first use. */
 type OptionalStream = 'locks' | 'schedules' | 'after' | 'values'
@@ -39,20 +39,20 @@ type NewStream = Partial<StreamConfig> & { name: string; subjects: string[] }
 export class Streams {
   readonly #nc: NatsConnection
   readonly #jsm: JetStreamManager
-  readonly #messages: Messages
+  readonly #messages: StreamClient
   readonly #keepMs: number
   /** Names of consumers that exist, by service. */
   readonly #consumers = new Map<string, Promise<string>>()
-  readonly #creations = new Semaphore({ holdersMax: creationsMax })
+  readonly #creations = new Semaphore({ maxHolders: maxConcurrentCreations })
   /** The stream for leases. It is in memory, so a server without replicas loses it when it stops. */
-  #leases: NewStream | undefined
-  #optional: readonly NewStream[] = []
+  #leaseStream: NewStream | undefined
+  #optionalStreams: readonly NewStream[] = []
   /** Those that this process uses. */
-  readonly #used = new Map<OptionalStream, Promise<void>>()
+  readonly #usedStreams = new Map<OptionalStream, Promise<void>>()
   #replicas = 1
   #restoring: Promise<void> | undefined
 
-  constructor(nc: NatsConnection, jsm: JetStreamManager, messages: Messages, keepMs: number) {
+  constructor(nc: NatsConnection, jsm: JetStreamManager, messages: StreamClient, keepMs: number) {
     this.#nc = nc
     this.#jsm = jsm
     this.#messages = messages
@@ -75,17 +75,17 @@ export class Streams {
     this.#replicas = replicas
     // the cluster may be electing a leader just now
     this.#messages.isReplicated ||= replicas > 1
-    for (const stream of await this.#layout()) await this.#persist(() => this.#ensure(stream))
+    for (const stream of await this.#buildStreamConfigs()) await this.#withRetry(() => this.#ensure(stream))
   }
 
   /** Creates a stream that not every queue has. */
-  use(kind: OptionalStream): Promise<void> {
-    let used = this.#used.get(kind)
+  ensureOptional(kind: OptionalStream): Promise<void> {
+    let used = this.#usedStreams.get(kind)
     if (used === undefined) {
-      const stream = this.#optional.find(({ name }) => name === this.#messages.stream(kind)) as NewStream
-      used = this.#persist(() => this.#ensure(stream))
-      this.#used.set(kind, used)
-      used.catch(() => this.#used.delete(kind))
+      const stream = this.#optionalStreams.find(({ name }) => name === this.#messages.stream(kind)) as NewStream
+      used = this.#withRetry(() => this.#ensure(stream))
+      this.#usedStreams.set(kind, used)
+      used.catch(() => this.#usedStreams.delete(kind))
     }
     return used
   }
@@ -103,7 +103,7 @@ export class Streams {
       for (;;) {
         const known = await this.#messages.last('leases', 'started')
         if (known !== undefined) return Number(new TextDecoder().decode(known.data))
-        await this.#messages.removeAgain().catch((error: unknown) => log('tombstones: %O', error))
+        await this.#messages.replayRemovals().catch((error: unknown) => log('tombstones: %O', error))
         const last = await this.#messages.lastSequence('jobs')
         await this.#messages.publish(['started'], Buffer.from(String(last)), {}, { lastSubjectSequence: 0 })
       }
@@ -116,18 +116,18 @@ export class Streams {
   /** The server has lost streams, and their consumers with them. */
   async #restore(): Promise<void> {
     try {
-      this.forgetConsumers()
+      this.clearConsumerCache()
       await this.prepare(this.#replicas)
       await this.#prepareLeases()
-      const used = [...this.#used.keys()]
-      this.#used.clear()
-      for (const kind of used) await this.use(kind)
+      const used = [...this.#usedStreams.keys()]
+      this.#usedStreams.clear()
+      for (const kind of used) await this.ensureOptional(kind)
     } finally {
       this.#restoring = undefined
     }
   }
 
-  async #layout(): Promise<NewStream[]> {
+  async #buildStreamConfigs(): Promise<NewStream[]> {
     const { RetentionPolicy, StorageType, DiscardPolicy } = await import('@nats-io/jetstream')
     const messages = this.#messages
     const common = { num_replicas: this.#replicas, allow_direct: true, discard: DiscardPolicy.New }
@@ -154,28 +154,33 @@ export class Streams {
         ...last,
         name: messages.stream('outcomes'),
         subjects: [outcome, messages.subject('fading', '*', '*')],
-        max_age: nanos(Math.max(this.#keepMs, outcomeMsMin)),
-        duplicate_window: nanos(1_000),
+        max_age: msToNanos(Math.max(this.#keepMs, minOutcomeRetentionMs)),
+        duplicate_window: msToNanos(1_000),
         ...republished(outcome, '{{wildcard(1)}}', 'done'),
       },
       { ...last, name: messages.stream('blobs'), subjects: [messages.subject('blob', '*', '*')] },
-      { ...last, name: messages.stream('hops'), subjects: [messages.subject('hops', '*')], max_age: nanos(hopsKeptMs) },
+      {
+        ...last,
+        name: messages.stream('hops'),
+        subjects: [messages.subject('hops', '*')],
+        max_age: msToNanos(requeueCountRetentionMs),
+      },
     ]
-    this.#leases = {
+    this.#leaseStream = {
       ...last,
       name: messages.stream('leases'),
       subjects: [messages.subject('lease', '*', '*', '*'), messages.subject('started')],
       storage: StorageType.Memory,
-      max_age: nanos(leasesKeptMs),
+      max_age: msToNanos(leaseRetentionMs),
     }
     const lock = messages.subject('lock', '*')
-    const history = { ...last, max_msgs_per_subject: historyMax }
-    this.#optional = [
+    const history = { ...last, max_msgs_per_subject: maxHistoryPerSubject }
+    this.#optionalStreams = [
       {
         ...history,
         name: messages.stream('locks'),
         subjects: [lock],
-        max_age: nanos(locksKeptMs),
+        max_age: msToNanos(lockRetentionMs),
         republish: { src: lock, dest: messages.subject('locked', '{{wildcard(1)}}') },
       },
       { ...history, name: messages.stream('schedules'), subjects: [messages.subject('schedule', '*')] },
@@ -183,7 +188,7 @@ export class Streams {
         ...last,
         name: messages.stream('after'),
         subjects: [messages.subject('after', '*', '*')],
-        max_age: nanos(hopsKeptMs),
+        max_age: msToNanos(requeueCountRetentionMs),
       },
       {
         // values are many and large, and only replicas need their history
@@ -196,22 +201,22 @@ export class Streams {
   }
 
   async #prepareLeases(): Promise<void> {
-    const leases = this.#leases
-    if (leases !== undefined) await this.#persist(() => this.#ensure(leases))
+    const leases = this.#leaseStream
+    if (leases !== undefined) await this.#withRetry(() => this.#ensure(leases))
   }
 
-  #persist(act: () => Promise<void>): Promise<void> {
-    return this.#messages.persist(act, { restores: false })
+  #withRetry(act: () => Promise<void>): Promise<void> {
+    return this.#messages.withRetry(act, { restores: false })
   }
 
   /** Creates a stream if it is missing, and updates one that does not satisfy this queue. */
   async #ensure(stream: NewStream): Promise<void> {
     const { name, republish } = stream
     const info = await this.#inspect(name).catch((error: unknown) => {
-      if (codeOf(error) !== ServerCode.noStream) throw error
+      if (errorCodeOf(error) !== ServerCode.noStream) throw error
       return this.#create(stream)
     })
-    const update = updateFor(stream, info)
+    const update = getRequiredUpdate(stream, info)
     if (update !== undefined) await this.#jsm.streams.update(name, update)
     if (republish === undefined || info.config.republish?.dest === republish.dest) return
     throw new TelepathineError('ERR_QUEUE', `stream ${name} must republish ${republish.src} to ${republish.dest}`)
@@ -231,7 +236,9 @@ export class Streams {
         ['hops', 'hops.*'],
         ['leases', 'started'],
       ] as const) {
-        await this.#jsm.streams.purge(messages.stream(kind), { filter: messages.subject(subject) }).catch(unlessMissing)
+        await this.#jsm.streams
+          .purge(messages.stream(kind), { filter: messages.subject(subject) })
+          .catch(ignoreMissingStream)
       }
     }
     await this.#jsm.streams.add(stream)
@@ -239,7 +246,7 @@ export class Streams {
   }
 
   /** Makes {@link Streams.consumer} look for each consumer again, as the server may have lost them. */
-  forgetConsumers(): void {
+  clearConsumerCache(): void {
     this.#consumers.clear()
   }
 
@@ -258,9 +265,9 @@ export class Streams {
     const { AckPolicy, DeliverPolicy } = await import('@nats-io/jetstream')
     const name = createHash('sha256').update(service).digest('hex').slice(0, 32)
     const stream = this.#messages.stream('jobs')
-    await this.#messages.persist(() =>
+    await this.#messages.withRetry(() =>
       this.#jsm.consumers.info(stream, name).catch((error: unknown) => {
-        if (codeOf(error) !== ServerCode.noConsumer) throw error
+        if (errorCodeOf(error) !== ServerCode.noConsumer) throw error
         return this.#creations.run(() =>
           this.#jsm.consumers.add(stream, {
             durable_name: name,
@@ -268,7 +275,7 @@ export class Streams {
             filter_subject: this.#messages.subject('job', encodeName(service), '*'),
             ack_policy: AckPolicy.Explicit,
             deliver_policy: DeliverPolicy.All,
-            ack_wait: nanos(ackWaitMs),
+            ack_wait: msToNanos(ackWaitMs),
             max_deliver: -1,
             // without a limit: jobs that were returned with a delay count as unacknowledged, and would block all others
             max_ack_pending: -1,
@@ -282,11 +289,11 @@ export class Streams {
 
   async consumerInfo(service: string): Promise<ConsumerInfo> {
     const name = await this.consumer(service)
-    return this.#messages.persist(() => this.#jsm.consumers.info(this.#messages.stream('jobs'), name))
+    return this.#messages.withRetry(() => this.#jsm.consumers.info(this.#messages.stream('jobs'), name))
   }
 
-  consumersOf(kind: StreamKind): Promise<ConsumerInfo[]> {
-    return this.#messages.persist(async () => {
+  listConsumers(kind: StreamKind): Promise<ConsumerInfo[]> {
+    return this.#messages.withRetry(async () => {
       const all: ConsumerInfo[] = []
       for await (const info of this.#jsm.consumers.list(this.#messages.stream(kind))) all.push(info)
       return all
@@ -297,9 +304,9 @@ export class Streams {
    * Creates a consumer for the dead letters of a service that never requests any. The server counts what is pending for
    * it, which is much faster than a list of their subjects.
    */
-  async countDead(name: string, service: string): Promise<ConsumerInfo> {
+  async createDeadLetterCounter(name: string, service: string): Promise<ConsumerInfo> {
     const { AckPolicy, DeliverPolicy } = await import('@nats-io/jetstream')
-    return this.#messages.persist(() =>
+    return this.#messages.withRetry(() =>
       this.#jsm.consumers.add(this.#messages.stream('dead'), {
         durable_name: name,
         filter_subject: this.#messages.subject('dead', encodeName(service), '*'),
@@ -315,7 +322,7 @@ export class Streams {
  *
  * @throws TelepathineError `ERR_QUEUE` for replicas without a cluster: a single server accepts any number, and has none
  */
-function updateFor(wanted: NewStream, { config, cluster }: StreamInfo): Partial<StreamConfig> | undefined {
+function getRequiredUpdate(wanted: NewStream, { config, cluster }: StreamInfo): Partial<StreamConfig> | undefined {
   const { num_replicas: replicas = 1, max_age: maxAge = 0, max_msgs_per_subject: history = 1 } = wanted
   if (replicas > 1 && !cluster?.name) {
     throw new TelepathineError('ERR_QUEUE', `replicas must be 1 on a server without a cluster, got ${replicas}`)
@@ -332,8 +339,8 @@ function updateFor(wanted: NewStream, { config, cluster }: StreamInfo): Partial<
   }
 }
 
-function unlessMissing(error: unknown): void {
-  if (codeOf(error) !== ServerCode.noStream) throw error
+function ignoreMissingStream(error: unknown): void {
+  if (errorCodeOf(error) !== ServerCode.noStream) throw error
 }
 
 /** Encodes any text as one token of a subject. */
@@ -342,7 +349,7 @@ export function encodeName(name: string): string {
 }
 
 /** The name that a subject ends with. */
-export function nameIn(subject: string): string {
+export function decodeLastToken(subject: string): string {
   return decodeName(subject.split('.').at(-1) as string)
 }
 

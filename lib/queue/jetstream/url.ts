@@ -13,21 +13,21 @@ export function parseUrl(url: string): JetStreamUrl {
   const pattern = /^nats:\/\/(?:([^:/?]+)(?::([^/?]*))?@)?([^/?@]+)\/?(?:\?(.*))?$/
   const [, user, pass, hosts = '', query] = pattern.exec(url) ?? []
   const replicas = Number(new URLSearchParams(query).get('replicas') ?? 1)
-  const login = user === undefined ? {} : loginOf(user, pass)
-  if (hosts === '' || login === undefined || !Number.isInteger(replicas) || replicas < 1 || replicas > 5) {
+  const credentials = user === undefined ? {} : parseCredentials(user, pass)
+  if (hosts === '' || credentials === undefined || !Number.isInteger(replicas) || replicas < 1 || replicas > 5) {
     const form = 'nats://[user:password@]host[:port][,host[:port]]…[?replicas=1..5]'
     throw new TelepathineError('ERR_OPTION', `queue url must be ${form}`)
   }
-  return { options: { servers: hosts.split(','), ...login }, replicas }
+  return { options: { servers: hosts.split(','), ...credentials }, replicas }
 }
 
 /** The URL without its login. */
-export function withoutLogin(url: string): string {
+export function withoutCredentials(url: string): string {
   return url.replace(/\/\/[^/?]*@/, '//')
 }
 
 /** Undefined if the login has an invalid escape sequence. */
-function loginOf(
+function parseCredentials(
   user: string,
   pass: string | undefined,
 ): { token: string } | { user: string; pass: string } | undefined {

@@ -1,20 +1,20 @@
 import { randomBytes } from 'node:crypto'
 import { TelepathineError } from '../../common/errors.js'
-import { codeOf } from '../../common/thrown.js'
+import { errorCodeOf } from '../../common/thrown.js'
 import type { EngineValue, EngineValues } from '../engine.js'
 import { ServerCode } from './codes.js'
-import { afterOf, type CurrentMessage, type Messages } from './messages.js'
+import { getAfterSequence, type CurrentMessage, type StreamClient } from './messages.js'
 import { Semaphore } from '../../common/async/semaphore.js'
-import { inBatches, requestsMax } from './requests.js'
-import { encodeName, nameIn, type Streams } from './streams.js'
+import { forEachInBatches, maxConcurrentRequests } from './requests.js'
+import { encodeName, decodeLastToken, type Streams } from './streams.js'
 
 /** A message has one byte for the version, one that is 1 for a removal, a random id, and then the value. */
 const version = 1
-const headBytes = 14
+const headerBytes = 14
 /** Most calls that use the server at a time. More would only wait there, until their requests time out. */
-const callsMax = 256
+const maxConcurrentCalls = 256
 /** How often a change is published while messages that leave the revision unchanged come first. */
-const triesMax = 100
+const maxPublishAttempts = 100
 
 /**
  * Values as the last messages of subjects; the revision is the sequence number. A message counts only if it follows the
@@ -22,25 +22,25 @@ const triesMax = 100
  * conditional. With replicas, only the stream's leader answers reads.
  */
 export class StreamValues implements EngineValues {
-  readonly #messages: Messages
+  readonly #messages: StreamClient
   readonly #streams: Streams
-  readonly #slots = new Semaphore({ holdersMax: callsMax })
+  readonly #semaphore = new Semaphore({ maxHolders: maxConcurrentCalls })
 
-  constructor(messages: Messages, streams: Streams) {
+  constructor(messages: StreamClient, streams: Streams) {
     this.#messages = messages
     this.#streams = streams
   }
 
   get(group: string, key: string): Promise<EngineValue | undefined> {
-    return this.#call(async () => valueOf(await this.#current(this.#subject(group, encodeName(key)))))
+    return this.#call(async () => decodeMessage(await this.#current(this.#subject(group, encodeName(key)))))
   }
 
   all(group: string): Promise<Map<string, EngineValue>> {
     return this.#call(async () => {
       const values = new Map<string, EngineValue>()
-      await inBatches(await this.#messages.subjects('values', this.#subject(group, '*')), async (subject) => {
-        const value = valueOf(await this.#current(subject))
-        if (value !== undefined) values.set(nameIn(subject), value)
+      await forEachInBatches(await this.#messages.subjects('values', this.#subject(group, '*')), async (subject) => {
+        const value = decodeMessage(await this.#current(subject))
+        if (value !== undefined) values.set(decodeLastToken(subject), value)
       })
       return values
     })
@@ -56,10 +56,10 @@ export class StreamValues implements EngineValues {
       const all = await this.#messages.subjects('values', this.#subject(group, '*'))
       const subjects = all.filter((subject) => after === '' || subject > start).sort()
       const keys: string[] = []
-      for (let at = 0; at < subjects.length && keys.length < limit; at += requestsMax) {
-        const batch = subjects.slice(at, at + requestsMax)
-        const values = await Promise.all(batch.map(async (subject) => valueOf(await this.#current(subject))))
-        keys.push(...batch.filter((_, i) => values[i] !== undefined).map(nameIn))
+      for (let at = 0; at < subjects.length && keys.length < limit; at += maxConcurrentRequests) {
+        const batch = subjects.slice(at, at + maxConcurrentRequests)
+        const values = await Promise.all(batch.map(async (subject) => decodeMessage(await this.#current(subject))))
+        keys.push(...batch.filter((_, i) => values[i] !== undefined).map(decodeLastToken))
       }
       return keys.slice(0, limit)
     })
@@ -72,43 +72,43 @@ export class StreamValues implements EngineValues {
   async #replace(subject: string, revision: number, bytes: Uint8Array | undefined): Promise<number | undefined> {
     // a cluster stores any first message, so blind tries would push the value out of the subject's history
     const readsFirst = revision === 0 && (bytes === undefined || this.#messages.isReplicated)
-    for (let tries = 0; tries < triesMax; tries++) {
+    for (let tries = 0; tries < maxPublishAttempts; tries++) {
       let after = revision
       if (tries > 0 || readsFirst) {
         const current = await this.#current(subject)
-        if ((valueOf(current)?.revision ?? 0) !== revision) return undefined
+        if ((decodeMessage(current)?.revision ?? 0) !== revision) return undefined
         if (revision === 0 && bytes === undefined) return 0
         after = current.last
       }
-      const seq = await this.#publish(subject, messageOf(bytes), after)
+      const seq = await this.#publish(subject, encodeMessage(bytes), after)
       if (seq !== undefined) return bytes === undefined ? 0 : seq
     }
-    throw new TelepathineError('ERR_QUEUE', `JetStream rejected a value ${triesMax} times`)
+    throw new TelepathineError('ERR_QUEUE', `JetStream rejected a value ${maxPublishAttempts} times`)
   }
 
   /** Resolves to the sequence number; to undefined if it is certain that the message does not count. */
   async #publish(subject: string, message: Buffer, after: number): Promise<number | undefined> {
     const messages = this.#messages
     let tries = 0
-    const seq = await messages.persist(() => {
+    const seq = await messages.withRetry(() => {
       tries++
-      return messages.offerAfter(subject, message, after).catch((error: unknown) => {
-        if (codeOf(error) !== ServerCode.wrongSequence) throw error
+      return messages.storeAfterUnverified(subject, message, after).catch((error: unknown) => {
+        if (errorCodeOf(error) !== ServerCode.wrongSequence) throw error
         return undefined
       })
     })
     if (seq === undefined ? tries === 1 : !messages.isReplicated) return seq
     // the answer to an earlier try was lost, or a cluster has accepted several messages: the first one counts
     const first = await messages.next('values', subject, after + 1)
-    if (first === undefined || afterOf(first.header) !== after) {
+    if (first === undefined || getAfterSequence(first.header) !== after) {
       throw new TelepathineError('ERR_QUEUE', 'JetStream no longer shows whether a value was stored')
     }
-    return message.subarray(0, headBytes).equals(first.data.subarray(0, headBytes)) ? first.seq : undefined
+    return message.subarray(0, headerBytes).equals(first.data.subarray(0, headerBytes)) ? first.seq : undefined
   }
 
   #call<T>(act: () => Promise<T>): Promise<T> {
-    return this.#slots.run(async () => {
-      await this.#streams.use('values')
+    return this.#semaphore.run(async () => {
+      await this.#streams.ensureOptional('values')
       return act()
     })
   }
@@ -122,17 +122,17 @@ export class StreamValues implements EngineValues {
   }
 }
 
-function messageOf(bytes: Uint8Array | undefined): Buffer {
-  const head = [Uint8Array.of(version, bytes === undefined ? 1 : 0), randomBytes(headBytes - 2)]
+function encodeMessage(bytes: Uint8Array | undefined): Buffer {
+  const head = [Uint8Array.of(version, bytes === undefined ? 1 : 0), randomBytes(headerBytes - 2)]
   return Buffer.concat(bytes === undefined ? head : [...head, bytes])
 }
 
 /** @throws TelepathineError `ERR_QUEUE` if a later release stored it */
-function valueOf({ seq, data }: CurrentMessage): EngineValue | undefined {
+function decodeMessage({ seq, data }: CurrentMessage): EngineValue | undefined {
   if (data === undefined) return undefined
   if (data[0] !== version) {
     throw new TelepathineError('ERR_QUEUE', 'a later release of telepathine stored this value; upgrade this process')
   }
   // The value is copied, because a view would send the connection's whole buffer to the peer's thread.
-  return data[1] === 1 ? undefined : { revision: seq, bytes: new Uint8Array(data.subarray(headBytes)) }
+  return data[1] === 1 ? undefined : { revision: seq, bytes: new Uint8Array(data.subarray(headerBytes)) }
 }

@@ -1,21 +1,21 @@
 import { createHash } from 'node:crypto'
 import type { Readiness } from '../engine.js'
-import { type Fate, isSuccess } from '../predecessors.js'
-import { type Messages, noBytes } from './messages.js'
-import { inBatches, requestsMax } from './requests.js'
+import { type DependencyStatus, isSuccess } from '../predecessors.js'
+import { type StreamClient, emptyBytes } from './messages.js'
+import { forEachInBatches, maxConcurrentRequests } from './requests.js'
 import type { Streams } from './streams.js'
 
 /** A job, whose token may have been used before. */
-export interface Waiter {
+export interface DependentJob {
   readonly token: string
   readonly bytes: Uint8Array
 }
 
 export interface StreamWaitsDeps {
-  readonly messages: Messages
+  readonly messages: StreamClient
   readonly streams: Streams
   /** Whether the job waits or runs. */
-  readonly isOpen: (token: string) => Promise<boolean>
+  readonly isUnfinished: (token: string) => Promise<boolean>
 }
 
 /**
@@ -40,19 +40,19 @@ export class StreamWaits {
    * Links a job to its open predecessors, and records a predecessor that has already failed. Resolves to the token of
    * an unknown predecessor, if there is one.
    */
-  async link(waiter: Waiter, tokens: readonly string[]): Promise<string | undefined> {
-    const id = idOf(waiter)
+  async link(waiter: DependentJob, tokens: readonly string[]): Promise<string | undefined> {
+    const id = getWaiterId(waiter)
     let unknown = tokens.find((token) => token === waiter.token)
-    await inBatches(
+    await forEachInBatches(
       tokens.filter((token) => token !== waiter.token),
       async (token) => {
-        let fate = await this.#fateOf(token)
-        if (fate === 'open' || fate === 'dead') {
-          await this.#store(token, id, noBytes)
-          fate = (await this.#finalFateOf(token)) ?? fate
+        let status = await this.#dependencyStatus(token)
+        if (status === 'open' || status === 'dead') {
+          await this.#store(token, id, emptyBytes)
+          status = (await this.#finalStatus(token)) ?? status
         }
-        if (fate === 'failed') await this.#store('failed', id, Buffer.from(token))
-        if (fate === 'unknown') unknown ??= token
+        if (status === 'failed') await this.#store('failed', id, Buffer.from(token))
+        if (status === 'unknown') unknown ??= token
       },
     )
     return unknown
@@ -62,24 +62,26 @@ export class StreamWaits {
    * Looks at the predecessors of a linked job. `wasWaiting`: whether the job still had links, and so cannot have begun
    * before.
    */
-  async check(waiter: Waiter): Promise<{ readonly readiness: Readiness; readonly wasWaiting: boolean }> {
-    const id = idOf(waiter)
-    const links = await this.#links(id)
+  async check(waiter: DependentJob): Promise<{ readonly readiness: Readiness; readonly wasWaiting: boolean }> {
+    const id = getWaiterId(waiter)
+    const links = await this.#listLinks(id)
     return { readiness: await this.#check(id, links), wasWaiting: links.length > 0 }
   }
 
   /**
    * If a job has failed permanently, records the failure for its waiters and removes the job's own links.
    */
-  async passFailure(job: Waiter): Promise<void> {
+  async propagateFailure(job: DependentJob): Promise<void> {
     const { messages } = this.#deps
-    const id = idOf(job)
+    const id = getWaiterId(job)
     const [links, own] = await Promise.all([
       messages.subjects('after', messages.subject('after', job.token, '*')),
-      this.#links(id),
+      this.#listLinks(id),
     ])
-    if (links.length + own.length === 0 || (await this.#finalFateOf(job.token)) !== 'failed') return
-    await inBatches(links, (link) => this.#store('failed', link.split('.').at(-1) as string, Buffer.from(job.token)))
+    if (links.length + own.length === 0 || (await this.#finalStatus(job.token)) !== 'failed') return
+    await forEachInBatches(links, (link) =>
+      this.#store('failed', link.split('.').at(-1) as string, Buffer.from(job.token)),
+    )
     if (own.length > 0) await messages.purge('after', messages.subject('after', '*', id))
   }
 
@@ -88,8 +90,10 @@ export class StreamWaits {
     const failure = links.includes('failed') && (await messages.last('after', 'after', 'failed', id))
     if (failure) return { failed: new TextDecoder().decode(failure.data) }
     const tokens = links.filter((link) => link !== 'failed')
-    for (let at = 0; at < tokens.length; at += requestsMax) {
-      const found = await Promise.all(tokens.slice(at, at + requestsMax).map((token) => this.#look(token, id)))
+    for (let at = 0; at < tokens.length; at += maxConcurrentRequests) {
+      const found = await Promise.all(
+        tokens.slice(at, at + maxConcurrentRequests).map((token) => this.#checkDependency(token, id)),
+      )
       // The check may stop at an open predecessor: other failures are passed on anyway, and dead letters stay stored.
       const first = found.find((each) => typeof each === 'object') ?? found.find((each) => each === 'waits')
       if (first !== undefined) return first
@@ -98,12 +102,12 @@ export class StreamWaits {
   }
 
   /** Looks at one predecessor, and stores its final outcome with the waiter. */
-  async #look(token: string, id: string): Promise<Readiness> {
+  async #checkDependency(token: string, id: string): Promise<Readiness> {
     const { messages } = this.#deps
-    const fate = await this.#fateOf(token)
-    if (fate === 'open') return 'waits'
-    if (fate === 'failed') await this.#store('failed', id, Buffer.from(token))
-    if (fate === 'failed' || fate === 'dead') return { failed: token }
+    const status = await this.#dependencyStatus(token)
+    if (status === 'open') return 'waits'
+    if (status === 'failed') await this.#store('failed', id, Buffer.from(token))
+    if (status === 'failed' || status === 'dead') return { failed: token }
     await messages.purge('after', messages.subject('after', token, id))
     return 'ready'
   }
@@ -112,23 +116,24 @@ export class StreamWaits {
    * Reads the streams in the order in which a job moves, so that a moving job is not missed. A revived job moves back,
    * so the open jobs are read again at the end.
    */
-  async #fateOf(token: string): Promise<Fate> {
-    const { messages, isOpen } = this.#deps
-    if (await isOpen(token)) return 'open'
+  async #dependencyStatus(token: string): Promise<DependencyStatus> {
+    const { messages, isUnfinished } = this.#deps
+    if (await isUnfinished(token)) return 'open'
     const letter = await messages.last('dead', 'dead', '*', token)
     return (
-      (await this.#finalFateOf(token)) ?? (letter !== undefined ? 'dead' : (await isOpen(token)) ? 'open' : 'unknown')
+      (await this.#finalStatus(token)) ??
+      (letter !== undefined ? 'dead' : (await isUnfinished(token)) ? 'open' : 'unknown')
     )
   }
 
-  async #finalFateOf(token: string): Promise<Fate | undefined> {
+  async #finalStatus(token: string): Promise<DependencyStatus | undefined> {
     const { messages } = this.#deps
     const outcome = await messages.last('outcomes', 'outcome', token)
     return outcome && (isSuccess(outcome.data) ? 'done' : 'failed')
   }
 
   /** Returns the second-to-last segment of each of a waiter's subjects: a predecessor's token, or `failed`. */
-  async #links(id: string): Promise<string[]> {
+  async #listLinks(id: string): Promise<string[]> {
     const { messages } = this.#deps
     const subjects = await messages.subjects('after', messages.subject('after', '*', id))
     return subjects.map((subject) => subject.split('.').at(-2) as string)
@@ -136,12 +141,12 @@ export class StreamWaits {
 
   async #store(what: string, id: string, bytes: Uint8Array): Promise<void> {
     const { messages, streams } = this.#deps
-    await streams.use('after')
+    await streams.ensureOptional('after')
     await messages.publish(['after', what, id], bytes)
   }
 }
 
 /** Differs between two jobs with one key, as their bytes contain the time of `enqueue`. */
-function idOf({ token, bytes }: Waiter): string {
+function getWaiterId({ token, bytes }: DependentJob): string {
   return createHash('sha256').update(token).update(bytes).digest('base64url').slice(0, 24)
 }

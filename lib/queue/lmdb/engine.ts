@@ -7,57 +7,57 @@
  * - `transaction.ts` writes without making other processes wait for this one's event loop
  */
 import { unlink } from 'node:fs/promises'
-import { codeOf } from '../../common/thrown.js'
+import { errorCodeOf } from '../../common/thrown.js'
 import { systemClock } from '../../common/time/clock.js'
 import { createDebug } from '../../common/debug.js'
-import { whyUnwritable } from '../../common/disk/unwritable.js'
+import { explainWriteError } from '../../common/disk/unwritable.js'
 import { TelepathineError } from '../../common/errors.js'
 import { EmbeddedEngine, type EmbeddedHost } from '../embedded/engine.js'
 import type { Engine, EngineBackup, EngineSettings } from '../engine.js'
-import { type Environment, type EnvironmentShare, folderAt, openEnvironment } from './environment.js'
-import { Neighbours } from './neighbours.js'
-import { Gate } from './opening.js'
+import { type Environment, type EnvironmentHandle, ensureDirectory, openEnvironment } from './environment.js'
+import { SiblingProcesses } from './neighbours.js'
+import { TransactionGate } from './opening.js'
 import { batchOptions, type Database } from './transaction.js'
 
 const log = createDebug('telepathine:queue')
 
 /** Most processes that have a queue open. Each takes 64 bytes in the lock file, which is allocated at once. */
-const processesMax = 4_096
+const maxProcesses = 4_096
 
 /** Opens a queue in a folder. @throws TelepathineError `ERR_QUEUE` by rejection if it cannot be opened */
 export async function open(path: string, { keepMs }: EngineSettings): Promise<Engine> {
-  const gate = new Gate()
-  let neighbours: Neighbours | undefined
-  let share: EnvironmentShare | undefined
+  const gate = new TransactionGate()
+  let siblings: SiblingProcesses | undefined
+  let handle: EnvironmentHandle | undefined
   try {
     const lmdb = await import('lmdb')
-    const folder = await folderAt(path)
-    neighbours = new Neighbours(folder, gate)
-    const { opening } = neighbours
-    await neighbours.listen()
+    const dir = await ensureDirectory(path)
+    siblings = new SiblingProcesses(dir, gate)
+    const { openCoordinator } = siblings
+    await siblings.listen()
     const options = {
-      path: folder,
+      path: dir,
       noSubdir: false,
       encoding: 'msgpack',
-      maxReaders: processesMax,
+      maxReaders: maxProcesses,
       // A commit must be on disk before anyone sees it. With overlapping syncs, other processes could report an outcome
       // that a power failure then takes back. Without any sync, the meta page could reach the disk before its pages.
       overlappingSync: false,
       ...batchOptions,
     } as const
-    share = await openEnvironment(
-      folder,
+    handle = await openEnvironment(
+      dir,
       (): Database => lmdb.open(options),
-      (act) => opening.alone(act),
+      (act) => openCoordinator.runExclusive(act),
     )
-    const engine = new LMDBEngine(new Folder(share, neighbours, gate), keepMs)
-    neighbours.meet(await engine.enter(), engine)
+    const engine = new LMDBEngine(new DirectoryHost(handle, siblings, gate), keepMs)
+    siblings.connectTo(await engine.register(), engine)
     return engine
   } catch (cause) {
-    neighbours?.close()
-    await share?.close().catch((error: unknown) => log('%O', error))
-    if (codeOf(cause) === 'ERR_MODULE_NOT_FOUND') throw cause
-    const why = cause instanceof TelepathineError ? cause.message : whyUnwritable(cause)
+    siblings?.close()
+    await handle?.close().catch((error: unknown) => log('%O', error))
+    if (errorCodeOf(cause) === 'ERR_MODULE_NOT_FOUND') throw cause
+    const why = cause instanceof TelepathineError ? cause.message : explainWriteError(cause)
     throw new TelepathineError('ERR_QUEUE', `the queue in ${path} cannot be opened: ${why}`, { cause })
   }
 }
@@ -65,32 +65,32 @@ export async function open(path: string, { keepMs }: EngineSettings): Promise<En
 class LMDBEngine extends EmbeddedEngine {
   readonly backup: EngineBackup
 
-  constructor(folder: Folder, keepMs: number) {
-    super(folder, keepMs)
+  constructor(dir: DirectoryHost, keepMs: number) {
+    super(dir, keepMs)
     this.backup = {
       copyTo: async (path) => {
         this.checkOpen()
-        await folder.table.backup(path)
+        await dir.table.backup(path)
       },
     }
   }
 }
 
 /** A folder as this process has it open. */
-class Folder implements EmbeddedHost {
+class DirectoryHost implements EmbeddedHost {
   readonly table: Environment
   readonly process: string
   /** Its times are compared with those of other processes. */
   readonly clock = systemClock
-  readonly #share: EnvironmentShare
-  readonly #neighbours: Neighbours
-  readonly #gate: Gate
+  readonly #handle: EnvironmentHandle
+  readonly #siblings: SiblingProcesses
+  readonly #gate: TransactionGate
 
-  constructor(share: EnvironmentShare, neighbours: Neighbours, gate: Gate) {
-    this.table = share.environment
-    this.process = neighbours.id
-    this.#share = share
-    this.#neighbours = neighbours
+  constructor(handle: EnvironmentHandle, siblings: SiblingProcesses, gate: TransactionGate) {
+    this.table = handle.environment
+    this.process = siblings.id
+    this.#handle = handle
+    this.#siblings = siblings
     this.#gate = gate
   }
 
@@ -100,39 +100,39 @@ class Folder implements EmbeddedHost {
 
   async transaction(act: () => void): Promise<void> {
     await this.#reopen()
-    return this.#gate.pass(() => this.table.transaction(act)).finally(() => void this.#reopen())
+    return this.#gate.run(() => this.table.transaction(act)).finally(() => void this.#reopen())
   }
 
   refresh(): void {
     this.table.refresh()
   }
 
-  release(): void {
-    this.table.release()
+  releaseSnapshot(): void {
+    this.table.releaseSnapshot()
   }
 
-  failed(): void {
+  onReadError(): void {
     void this.#reopen()
   }
 
   notify(lines: readonly string[]): void {
-    this.#neighbours.notify(`${lines.join('\n')}\n`)
+    this.#siblings.notify(`${lines.join('\n')}\n`)
   }
 
-  async forget(process: string): Promise<void> {
-    await unlink(this.#neighbours.sockets.addressOf(process)).catch(() => undefined)
+  async cleanUpProcess(process: string): Promise<void> {
+    await unlink(this.#siblings.sockets.addressOf(process)).catch(() => undefined)
   }
 
   async close(): Promise<void> {
     // only now: without the socket, an opening process could not ask this one to hold its commits
-    this.#neighbours.close()
-    await this.#share.close()
+    this.#siblings.close()
+    await this.#handle.close()
   }
 
   /** Opens the folder again if LMDB has failed. If that fails, the next read or write tries it again. */
   async #reopen(): Promise<void> {
     try {
-      await this.table.reopen((act) => this.#neighbours.opening.alone(act))
+      await this.table.reopen((act) => this.#siblings.openCoordinator.runExclusive(act))
     } catch (error) {
       log('%O', error)
     }

@@ -9,10 +9,10 @@ import { canJoinBatches, type Database, transact } from './transaction.js'
 const log = createDebug('telepathine:queue')
 
 /** Numbers the temporary folders of backups, of which several may have the same target. */
-let backups = 0
+let backupCount = 0
 
 /** Runs a function while no other process opens the folder or commits; see `opening.ts`. */
-type Alone = <T>(act: () => T) => Promise<T>
+type RunExclusive = <T>(act: () => T) => Promise<T>
 
 /**
  * An LMDB environment: a folder that this process has open.
@@ -28,15 +28,15 @@ export class Environment implements Table {
   readonly #open: () => Database
   #database: Database
   /** The current transaction, or the last one. */
-  #last: Promise<unknown> = Promise.resolve()
+  #lastTransaction: Promise<unknown> = Promise.resolve()
   /** Why LMDB failed; undefined while it works. */
-  #fault: TelepathineError | undefined
+  #fatalError: TelepathineError | undefined
   #reopening: Promise<void> | undefined
   /** Copies under way. LMDB crashes the process if the database is closed during one. */
-  readonly #copies = new Set<Promise<void>>()
+  readonly #backups = new Set<Promise<void>>()
   #isClosed = false
   /** Undefined until a trial has decided it, normally before the transaction of `openQueue`. */
-  #joinsBatches: boolean | undefined
+  #canJoinBatches: boolean | undefined
 
   constructor(open: () => Database) {
     this.#open = open
@@ -45,19 +45,19 @@ export class Environment implements Table {
 
   /** Makes later reads see what other processes have written by now. */
   refresh(): void {
-    this.#usable().resetReadTxn()
+    this.#getDatabase().resetReadTxn()
   }
 
   /**
    * Ends the snapshot of the last reads. No process can reuse a page while a snapshot lasts, and lmdb-js ends it only
    * by a timer, which a blocked event loop does not run.
    */
-  release(): void {
-    if (this.#fault === undefined) this.#database.resetReadTxn()
+  releaseSnapshot(): void {
+    if (this.#fatalError === undefined) this.#database.resetReadTxn()
   }
 
   get(key: KeyPart[]): unknown {
-    return this.#usable().get(key)
+    return this.#getDatabase().get(key)
   }
 
   put(key: KeyPart[], value: unknown): unknown {
@@ -69,14 +69,14 @@ export class Environment implements Table {
   }
 
   getRange(range: TableRange): Iterable<{ key: unknown; value: unknown }> {
-    return this.#usable().getRange(range)
+    return this.#getDatabase().getRange(range)
   }
 
   /** Runs transactions one at a time: one that begins after LMDB has failed would never end. */
   async transaction(act: () => void): Promise<void> {
-    const before = this.#last
+    const before = this.#lastTransaction
     const transaction = before.then(() => this.#transact(act))
-    this.#last = transaction.catch(() => undefined)
+    this.#lastTransaction = transaction.catch(() => undefined)
     return transaction
   }
 
@@ -86,22 +86,19 @@ export class Environment implements Table {
    * @throws TelepathineError by rejection: `ERR_OPTION` if the folder has files in it. System errors are passed on.
    */
   async backup(path: string): Promise<void> {
-    const folder = resolve(path)
-    const found = await readdir(folder).catch((error: NodeJS.ErrnoException) => {
+    const dir = resolve(path)
+    const found = await readdir(dir).catch((error: NodeJS.ErrnoException) => {
       if (error.code === 'ENOENT') return []
       throw error
     })
     if (found.length > 0) {
-      throw redactedError(
-        'ERR_OPTION',
-        `backup directory must be new or empty, got ${folder}, which contains ${found[0]}`,
-      )
+      throw redactedError('ERR_OPTION', `backup directory must be new or empty, got ${dir}, which contains ${found[0]}`)
     }
-    const temporary = `${folder}.${process.pid}-${++backups}.tmp`
+    const temporary = `${dir}.${process.pid}-${++backupCount}.tmp`
     try {
       await mkdir(temporary, { recursive: true, mode: 0o700 })
       await this.#copyTo(temporary)
-      await rename(temporary, folder)
+      await rename(temporary, dir)
     } catch (error) {
       await rm(temporary, { recursive: true, force: true })
       throw error
@@ -109,9 +106,9 @@ export class Environment implements Table {
   }
 
   /** Opens the folder again if LMDB has failed. */
-  reopen(alone: Alone): Promise<void> {
-    if (this.#fault === undefined) return Promise.resolve()
-    return (this.#reopening ??= this.#reopen(alone).finally(() => (this.#reopening = undefined)))
+  reopen(runExclusive: RunExclusive): Promise<void> {
+    if (this.#fatalError === undefined) return Promise.resolve()
+    return (this.#reopening ??= this.#reopen(runExclusive).finally(() => (this.#reopening = undefined)))
   }
 
   /** Waits for the backups that have begun to copy. */
@@ -121,48 +118,48 @@ export class Environment implements Table {
     await this.#closeDatabase()
   }
 
-  async #copyTo(folder: string): Promise<void> {
+  async #copyTo(dir: string): Promise<void> {
     if (this.#isClosed) throw new TelepathineError('ERR_QUEUE', 'the queue was closed')
-    const copy = this.#usable().backup(folder, true)
-    this.#copies.add(copy)
-    await copy.finally(() => this.#copies.delete(copy))
+    const copy = this.#getDatabase().backup(dir, true)
+    this.#backups.add(copy)
+    await copy.finally(() => this.#backups.delete(copy))
   }
 
   async #closeDatabase(): Promise<void> {
-    await Promise.allSettled(this.#copies)
+    await Promise.allSettled(this.#backups)
     await this.#database.close()
   }
 
   async #transact(act: () => void): Promise<void> {
-    const database = this.#usable()
+    const database = this.#getDatabase()
     try {
-      this.#joinsBatches ??= await canJoinBatches(database)
-      if (this.#joinsBatches === true) await transact(database, act)
+      this.#canJoinBatches ??= await canJoinBatches(database)
+      if (this.#canJoinBatches === true) await transact(database, act)
       else database.transactionSync(act)
     } catch (error) {
-      const cause = await causeOf(error)
+      const cause = await getCommitError(error)
       // the code does not say whether LMDB still works: ENOSPC and EIO occur in both cases
       if (!isUsable(database)) {
-        this.#fault = new TelepathineError('ERR_QUEUE', `the queue is being reopened: ${String(cause)}`, { cause })
+        this.#fatalError = new TelepathineError('ERR_QUEUE', `the queue is being reopened: ${String(cause)}`, { cause })
       }
       throw cause
     }
   }
 
-  async #reopen(alone: Alone): Promise<void> {
+  async #reopen(runExclusive: RunExclusive): Promise<void> {
     await this.#closeDatabase()
-    this.#database = await alone(this.#open)
-    this.#fault = undefined
+    this.#database = await runExclusive(this.#open)
+    this.#fatalError = undefined
   }
 
-  #usable(): Database {
-    if (this.#fault !== undefined) throw this.#fault
+  #getDatabase(): Database {
+    if (this.#fatalError !== undefined) throw this.#fatalError
     return this.#database
   }
 }
 
 /** lmdb-js reports why a commit failed in a second promise. Its rejection ends the process unless it is handled. */
-async function causeOf(error: unknown): Promise<unknown> {
+async function getCommitError(error: unknown): Promise<unknown> {
   const { commitError } = error as { commitError?: Promise<never> }
   return commitError === undefined ? error : commitError.catch((cause: unknown) => cause)
 }
@@ -181,7 +178,7 @@ function isUsable(database: Database): boolean {
 }
 
 /** One of several uses of an environment in this process. */
-export interface EnvironmentShare {
+export interface EnvironmentHandle {
   readonly environment: Environment
   /** The last share to close closes the environment. */
   close(): Promise<void>
@@ -189,44 +186,49 @@ export interface EnvironmentShare {
 
 interface SharedEnvironment {
   readonly environment: Promise<Environment>
-  users: number
+  refCount: number
 }
 
 /** Open environments by folder. */
-const shared = new Map<string, SharedEnvironment>()
+const openEnvironments = new Map<string, SharedEnvironment>()
 /** Environments that are being closed. */
-const closing = new Map<string, Promise<void>>()
+const closingEnvironments = new Map<string, Promise<void>>()
 
 /** Creates the folder if it is missing. Resolves to its real path, which is the same for all processes. */
-export async function folderAt(path: string): Promise<string> {
+export async function ensureDirectory(path: string): Promise<string> {
   await mkdir(path, { recursive: true, mode: 0o700 })
   return realpath(path)
 }
 
 /** Opens a folder, or shares the environment if this process has it open. */
-export async function openEnvironment(folder: string, open: () => Database, alone: Alone): Promise<EnvironmentShare> {
-  await closing.get(folder)
-  let known = shared.get(folder)
+export async function openEnvironment(
+  dir: string,
+  open: () => Database,
+  runExclusive: RunExclusive,
+): Promise<EnvironmentHandle> {
+  await closingEnvironments.get(dir)
+  let known = openEnvironments.get(dir)
   const isFirst = known === undefined
-  if (known === undefined) shared.set(folder, (known = { environment: alone(() => new Environment(open)), users: 0 }))
+  if (known === undefined)
+    openEnvironments.set(dir, (known = { environment: runExclusive(() => new Environment(open)), refCount: 0 }))
   const current = known
-  current.users++
+  current.refCount++
   const leave = async (): Promise<void> => {
-    if (--current.users > 0) return
-    shared.delete(folder)
+    if (--current.refCount > 0) return
+    openEnvironments.delete(dir)
     const closed = current.environment.then(
       (environment) => environment.close(),
       () => undefined,
     )
-    closing.set(
-      folder,
-      closed.catch(() => undefined).finally(() => closing.delete(folder)),
+    closingEnvironments.set(
+      dir,
+      closed.catch(() => undefined).finally(() => closingEnvironments.delete(dir)),
     )
     await closed
   }
   try {
     // a new user waits as well: a process that is opening the folder now did not ask it to hold its commits
-    if (!isFirst) await alone(() => undefined)
+    if (!isFirst) await runExclusive(() => undefined)
     return { environment: await current.environment, close: leave }
   } catch (error) {
     await leave()

@@ -1,17 +1,17 @@
 /** The processes of a queue talk to each other in lines of text. */
 import type { Socket } from 'node:net'
 
-const lineBytesMax = 4_096
+const maxLineBytes = 4_096
 
 /** Calls `take` with each line that arrives. Destroys the socket if a line is too long, and ignores its errors. */
-export function readLines(socket: Socket, take: (line: string) => void): void {
+export function readLines(socket: Socket, onLine: (line: string) => void): void {
   let rest = ''
   socket.setEncoding('utf8')
   socket.on('error', () => undefined)
   socket.on('data', (text: string) => {
     const lines = (rest + text).split('\n')
     rest = lines.pop() as string
-    if (rest.length > lineBytesMax) socket.destroy()
-    for (const line of lines) take(line)
+    if (rest.length > maxLineBytes) socket.destroy()
+    for (const line of lines) onLine(line)
   })
 }

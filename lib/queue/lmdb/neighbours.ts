@@ -1,18 +1,18 @@
 import { randomBytes } from 'node:crypto'
 import { createConnection, createServer, type Server, type Socket } from 'node:net'
 import { createDebug } from '../../common/debug.js'
-import { lookLine, type NeighboursListener } from '../embedded/notices.js'
-import { type LifeLocks, lifeLocks } from './life-lock.js'
+import { recheckNotice, type SiblingListener } from '../embedded/notices.js'
+import { type LivenessLocks, createLivenessLocks } from './life-lock.js'
 import { readLines } from './lines.js'
-import { type Gate, Opening } from './opening.js'
-import { type SocketFolder, socketFolder } from './socket-folder.js'
+import { type TransactionGate, OpenCoordinator } from './opening.js'
+import { type SocketDirectory, openSocketDirectory } from './socket-folder.js'
 
 const log = createDebug('telepathine:queue')
 
 /** A neighbour gets no more notices while this many bytes wait for it to read. */
-const waitingBytesMax = 1 << 20
+const maxBufferedBytes = 1 << 20
 /** Pause before a connection is tried again that neither succeeded nor proved the neighbour dead. */
-const againMs = 1_000
+const retryDelayMs = 1_000
 
 /**
  * The other processes on this machine that have the same queue open. Each listens on a socket and is connected to all
@@ -23,30 +23,30 @@ const againMs = 1_000
  *   busy, blocked or stopped, and refuses them as soon as the process is gone. So a live process never loses its jobs,
  *   and those of a dead one are free at once, without heartbeats or timeouts. macOS needs {@link LifeLocks} too.
  */
-export class Neighbours {
+export class SiblingProcesses {
   /** The id of this process: 12 letters, digits, `_` and `.`. */
   readonly id = randomBytes(9).toString('base64url').replaceAll('-', '.')
-  readonly sockets: SocketFolder
-  readonly opening: Opening
-  #listener: NeighboursListener | undefined
+  readonly sockets: SocketDirectory
+  readonly openCoordinator: OpenCoordinator
+  #listener: SiblingListener | undefined
   readonly #server: Server
   /** Connections by neighbour. */
   readonly #connections = new Map<string, Set<Socket>>()
   /** Connections on which the other side has not yet sent its id. */
-  readonly #strangers = new Set<Socket>()
+  readonly #unidentified = new Set<Socket>()
   /** Connections on which notices were left out, as the neighbour did not read. */
-  readonly #behind = new Set<Socket>()
+  readonly #missedNotices = new Set<Socket>()
   readonly #timers = new Set<NodeJS.Timeout>()
-  readonly #locks: LifeLocks | undefined
+  readonly #locks: LivenessLocks | undefined
   #unlock: (() => void) | undefined
   #isClosed = false
 
   /** @param folder the folder of the queue, by the same path in all processes */
-  constructor(folder: string, gate: Gate, locks = lifeLocks()) {
+  constructor(dir: string, gate: TransactionGate, locks = createLivenessLocks()) {
     this.#locks = locks
-    this.sockets = socketFolder(folder, this.id)
-    this.opening = new Opening(this.sockets, this.id, gate)
-    this.#server = createServer((socket) => this.#welcome(socket))
+    this.sockets = openSocketDirectory(dir, this.id)
+    this.openCoordinator = new OpenCoordinator(this.sockets, this.id, gate)
+    this.#server = createServer((socket) => this.#accept(socket))
     this.#server.on('error', (error) => log('neighbours: %s', error.message))
   }
 
@@ -60,7 +60,7 @@ export class Neighbours {
   }
 
   /** Connects to these processes, and reports events from now on. Processes that are gone are reported as dead. */
-  meet(ids: readonly string[], listener: NeighboursListener): void {
+  connectTo(ids: readonly string[], listener: SiblingListener): void {
     this.#listener = listener
     for (const id of ids) if (id !== this.id && !this.#connections.has(id)) this.#connect(id)
   }
@@ -69,7 +69,7 @@ export class Neighbours {
   notify(text: string): void {
     for (const [socket] of this.#connections.values()) {
       if (socket === undefined) continue
-      if (socket.writableLength > waitingBytesMax) this.#behind.add(socket)
+      if (socket.writableLength > maxBufferedBytes) this.#missedNotices.add(socket)
       else socket.write(text)
     }
   }
@@ -78,33 +78,33 @@ export class Neighbours {
     this.#isClosed = true
     for (const timer of this.#timers) clearTimeout(timer)
     for (const sockets of this.#connections.values()) for (const socket of sockets) socket.destroy()
-    for (const socket of this.#strangers) socket.destroy()
+    for (const socket of this.#unidentified) socket.destroy()
     this.#unlock?.()
     this.#unlock = undefined
     // closing the server removes its socket, for which it needs the address
     this.#server.close(() => this.sockets.close())
   }
 
-  #welcome(socket: Socket): void {
-    this.#strangers.add(socket)
+  #accept(socket: Socket): void {
+    this.#unidentified.add(socket)
     socket.unref()
-    let known: string | undefined
+    let siblingId: string | undefined
     socket.on('close', () => {
-      this.#strangers.delete(socket)
-      if (known !== undefined) this.#disconnected(known, socket)
+      this.#unidentified.delete(socket)
+      if (siblingId !== undefined) this.#onDisconnect(siblingId, socket)
     })
     readLines(socket, (line) => {
-      if (known !== undefined) return this.#listener?.notified(line)
+      if (siblingId !== undefined) return this.#listener?.onNotice(line)
       const [command, id = '', pid, namespace] = line.split(' ')
       if (!isId(id)) return void socket.destroy()
-      if (command === 'open') return this.opening.let(id, socket, pid, namespace)
+      if (command === 'open') return this.openCoordinator.handleOpenRequest(id, socket, pid, namespace)
       if (command !== 'hello') return void socket.destroy()
-      known = id
-      this.#strangers.delete(socket)
-      this.#connected(known, socket)
+      siblingId = id
+      this.#unidentified.delete(socket)
+      this.#onConnect(siblingId, socket)
       // either may have sent notices before the two were connected
-      socket.write(`${lookLine}\n`)
-      this.#listener?.notified(lookLine)
+      socket.write(`${recheckNotice}\n`)
+      this.#listener?.onNotice(recheckNotice)
     })
   }
 
@@ -115,39 +115,39 @@ export class Neighbours {
     socket.on('connect', () => {
       isConnected = true
       socket.write(`hello ${this.id}\n`)
-      this.#connected(id, socket)
+      this.#onConnect(id, socket)
     })
-    socket.on('close', () => isConnected && this.#disconnected(id, socket))
+    socket.on('close', () => isConnected && this.#onDisconnect(id, socket))
     socket.on('error', ({ code }: NodeJS.ErrnoException) => {
       if (isConnected || this.#isClosed) return
       // only that process ever listened on this socket, so it is gone
       const isRefused = code === 'ECONNREFUSED' || code === 'ENOENT'
-      if (isRefused && !this.#locks?.isHeld(this.sockets.addressOf(id))) return this.#listener?.died(id)
+      if (isRefused && !this.#locks?.isHeld(this.sockets.addressOf(id))) return this.#listener?.onProcessDied(id)
       log('neighbour %s: %s', id, code)
       const timer = setTimeout(() => {
         this.#timers.delete(timer)
         this.#connect(id)
-      }, againMs).unref()
+      }, retryDelayMs).unref()
       this.#timers.add(timer)
     })
-    readLines(socket, (line) => this.#listener?.notified(line))
+    readLines(socket, (line) => this.#listener?.onNotice(line))
   }
 
-  #connected(id: string, socket: Socket): void {
+  #onConnect(id: string, socket: Socket): void {
     const sockets = this.#connections.get(id)
     if (sockets === undefined) this.#connections.set(id, new Set([socket]))
     else sockets.add(socket)
     socket.on('drain', () => {
-      if (this.#behind.delete(socket)) socket.write(`${lookLine}\n`)
+      if (this.#missedNotices.delete(socket)) socket.write(`${recheckNotice}\n`)
     })
   }
 
-  #disconnected(id: string, socket: Socket): void {
+  #onDisconnect(id: string, socket: Socket): void {
     const sockets = this.#connections.get(id)
-    this.#behind.delete(socket)
+    this.#missedNotices.delete(socket)
     sockets?.delete(socket)
     // there is another connection: the neighbour may not have read the last notices on this one
-    for (const other of sockets ?? []) return void other.write(`${lookLine}\n`)
+    for (const other of sockets ?? []) return void other.write(`${recheckNotice}\n`)
     if (sockets === undefined) return
     this.#connections.delete(id)
     // a refusal proves that the neighbour is dead

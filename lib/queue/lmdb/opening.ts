@@ -1,20 +1,20 @@
 import { once } from 'node:events'
 import { readlinkSync } from 'node:fs'
 import { createConnection, type Socket } from 'node:net'
-import { aliveTimers, every } from '../../common/async/timers.js'
-import { deferred, within } from '../../common/async/wait.js'
+import { refSystemTimers, every } from '../../common/async/timers.js'
+import { deferred, raceTimeout } from '../../common/async/wait.js'
 import { TelepathineError } from '../../common/errors.js'
 import { readLines } from './lines.js'
-import type { SocketFolder } from './socket-folder.js'
+import type { SocketDirectory } from './socket-folder.js'
 
 /** A process that opens the folder stops waiting for another one that has been silent for this long. */
-const answerMs = 2_000
+const responseTimeoutMs = 2_000
 /** Interval at which a process that is still committing answers `wait`. */
-const waitMs = 500
+const waitHeartbeatMs = 500
 /** The others resume commits after this time, even if the opening process has not closed its connection. */
-const openMs = 5_000
+const maxCommitPauseMs = 5_000
 /** Refuses a process that LMDB would take for this one. */
-const twinLine = 'twin'
+const pidConflictLine = 'twin'
 
 /**
  * Prevents commits while a process opens the folder.
@@ -34,15 +34,15 @@ const twinLine = 'twin'
  * Each process also reports its process id and pid namespace. LMDB distinguishes processes by their ids alone: of two
  * with the same id, the second would block its event loop until the first closes the folder.
  */
-export class Opening {
-  readonly #sockets: SocketFolder
+export class OpenCoordinator {
+  readonly #sockets: SocketDirectory
   readonly #id: string
-  readonly #gate: Gate
+  readonly #gate: TransactionGate
   /** Answers to processes that open after this one; undefined while this process does not open the folder. */
-  #later: (() => void)[] | undefined
+  #deferredGrants: (() => void)[] | undefined
 
   /** @param id the id of this process's socket */
-  constructor(sockets: SocketFolder, id: string, gate: Gate) {
+  constructor(sockets: SocketDirectory, id: string, gate: TransactionGate) {
     this.#sockets = sockets
     this.#id = id
     this.#gate = gate
@@ -54,25 +54,25 @@ export class Opening {
    * @throws TelepathineError `ERR_QUEUE` by rejection if a process with the same id, in another pid namespace, has the
    * folder open
    */
-  async alone<T>(open: () => T): Promise<T> {
-    this.#later = []
+  async runExclusive<T>(open: () => T): Promise<T> {
+    this.#deferredGrants = []
     try {
       for (;;) {
-        const { count } = this.#gate
-        const asked = await this.#askAll()
+        const { holdCount } = this.#gate
+        const asked = await this.#pauseAllCommits()
         try {
           // a process that came meanwhile was not asked, and one that closed its connection may commit again
-          const isAlone = this.#gate.count === count && !this.#gate.isHeld
-          if (isAlone && asked.every(({ destroyed }) => !destroyed)) return open()
+          const isExclusive = this.#gate.holdCount === holdCount && !this.#gate.isHeld
+          if (isExclusive && asked.every(({ destroyed }) => !destroyed)) return open()
         } finally {
           for (const socket of asked) socket.destroy()
         }
-        await this.#gate.clear()
+        await this.#gate.waitForRelease()
       }
     } finally {
-      const later = this.#later
-      this.#later = undefined
-      for (const answer of later) answer()
+      const deferredGrants = this.#deferredGrants
+      this.#deferredGrants = undefined
+      for (const grant of deferredGrants) grant()
     }
   }
 
@@ -82,35 +82,37 @@ export class Opening {
    * @param pid the other's process id, if it reports one
    * @param namespace the pid namespace in which it has that id
    */
-  let(id: string, socket: Socket, pid?: string, namespace?: string): void {
-    if (isTwin(pid, namespace)) return void socket.end(`${twinLine}\n`)
+  handleOpenRequest(id: string, socket: Socket, pid?: string, namespace?: string): void {
+    if (isPidConflict(pid, namespace)) return void socket.end(`${pidConflictLine}\n`)
     const closed = once(socket, 'close').catch(() => undefined)
     const wait = (): void => void socket.write('wait\n')
-    const stopBeat = every(aliveTimers, waitMs, wait)
+    const stopHeartbeat = every(refSystemTimers, waitHeartbeatMs, wait)
     wait()
     const go = async (): Promise<void> => {
       const release = await this.#gate.hold()
-      stopBeat()
+      stopHeartbeat()
       if (!socket.destroyed) {
         socket.write('go\n')
         // keeps the process alive meanwhile: a transaction may be waiting at the gate
-        await within(aliveTimers, openMs, closed)
+        await raceTimeout(refSystemTimers, maxCommitPauseMs, closed)
         socket.destroy()
       }
       release()
     }
-    if (this.#later !== undefined && this.#id < id) this.#later.push(() => void go())
+    if (this.#deferredGrants !== undefined && this.#id < id) this.#deferredGrants.push(() => void go())
     else void go()
   }
 
   /** Asks all other processes not to commit. Returns the connections; a process may commit again when its own ends. */
-  async #askAll(): Promise<Socket[]> {
-    const others = (await this.#sockets.all()).filter((id) => id !== this.#id)
-    let isRefused = false
-    const refused = (): void => void (isRefused = true)
-    const answers = await Promise.all(others.map((id) => this.#ask(this.#sockets.addressOf(id), refused)))
-    const asked = answers.flatMap((socket) => socket ?? [])
-    if (!isRefused) return asked
+  async #pauseAllCommits(): Promise<Socket[]> {
+    const others = (await this.#sockets.listIds()).filter((id) => id !== this.#id)
+    let hasPidConflict = false
+    const onPidConflict = (): void => void (hasPidConflict = true)
+    const responses = await Promise.all(
+      others.map((id) => this.#requestPause(this.#sockets.addressOf(id), onPidConflict)),
+    )
+    const asked = responses.flatMap((socket) => socket ?? [])
+    if (!hasPidConflict) return asked
     for (const socket of asked) socket.destroy()
     throw new TelepathineError(
       'ERR_QUEUE',
@@ -121,13 +123,13 @@ export class Opening {
   }
 
   /** Undefined if the other process is gone, silent or refuses. */
-  #ask(address: string, refused: () => void): Promise<Socket | undefined> {
+  #requestPause(address: string, onPidConflict: () => void): Promise<Socket | undefined> {
     return new Promise((resolve) => {
       const socket = createConnection(address, () => socket.write(`open ${this.#id} ${process.pid} ${ownNamespace}\n`))
-      const timer = setTimeout(() => socket.destroy(), answerMs)
+      const timer = setTimeout(() => socket.destroy(), responseTimeoutMs)
       readLines(socket, (line) => {
         timer.refresh()
-        if (line === twinLine) refused()
+        if (line === pidConflictLine) onPidConflict()
         if (line !== 'go') return
         clearTimeout(timer)
         resolve(socket)
@@ -152,19 +154,19 @@ function readNamespace(): string {
 }
 
 /** Whether another process has the same process id as this one, in another pid namespace. */
-function isTwin(pid = '', namespace = ''): boolean {
+function isPidConflict(pid = '', namespace = ''): boolean {
   return pid === String(process.pid) && namespace !== '' && ownNamespace !== '' && namespace !== ownNamespace
 }
 
 /** Blocks transactions while other processes hold it. Bounded by the number of processes. */
-export class Gate {
+export class TransactionGate {
   readonly #holds = new Set<Promise<void>>()
-  #passing: Promise<unknown> | undefined
-  #count = 0
+  #currentTransaction: Promise<unknown> | undefined
+  #holdCount = 0
 
   /** How often the gate has been held so far. */
-  get count(): number {
-    return this.#count
+  get holdCount(): number {
+    return this.#holdCount
   }
 
   get isHeld(): boolean {
@@ -172,24 +174,24 @@ export class Gate {
   }
 
   /** Resolves when the present holds have ended. */
-  async clear(): Promise<void> {
+  async waitForRelease(): Promise<void> {
     for (const hold of this.#holds) await hold
   }
 
   /** Runs a transaction once the gate is not held. Callers MUST run one at a time. */
-  async pass<T>(act: () => Promise<T>): Promise<T> {
-    while (this.isHeld) await this.clear()
-    const passing = act()
-    this.#passing = passing
-    return passing
+  async run<T>(act: () => Promise<T>): Promise<T> {
+    while (this.isHeld) await this.waitForRelease()
+    const transaction = act()
+    this.#currentTransaction = transaction
+    return transaction
   }
 
   /** Blocks new transactions. Resolves when the current one has ended, to a function that releases the gate. */
   async hold(): Promise<() => void> {
     const { promise: hold, resolve } = deferred()
     this.#holds.add(hold)
-    this.#count++
-    await this.#passing?.catch(() => undefined)
+    this.#holdCount++
+    await this.#currentTransaction?.catch(() => undefined)
     return () => {
       this.#holds.delete(hold)
       resolve()

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
 /** Longest socket path that all systems accept, in bytes. */
-const pathBytesMax = 100
+const maxPathBytes = 100
 const suffix = '.sock'
 
 /**
@@ -14,11 +14,11 @@ const suffix = '.sock'
  * queue's folder where possible. So every process with access to the folder finds them, also from a container or with
  * a temporary folder of its own.
  */
-export interface SocketFolder {
+export interface SocketDirectory {
   /** The address of a process, valid in this process only. */
   addressOf(id: string): string
   /** The ids of all sockets, including those that dead processes left behind. */
-  all(): Promise<string[]>
+  listIds(): Promise<string[]>
   /** Makes all addresses invalid. */
   close(): void
 }
@@ -27,24 +27,24 @@ export interface SocketFolder {
  * @param folder the folder of the queue, by the same path in all processes
  * @param id the id of any process; all ids have the same length
  */
-export function socketFolder(folder: string, id: string): SocketFolder {
-  const mark = createHash('sha256').update(folder).digest('base64url').slice(0, 16)
-  const prefix = `telepathine-queue-${mark}-`
-  if (process.platform === 'win32') return socketsIn('\\\\.\\pipe\\', prefix, '')
-  if (Buffer.byteLength(join(folder, id + suffix)) <= pathBytesMax) return socketsIn(folder, '', suffix)
-  if (process.platform !== 'linux') return socketsIn(tmpdir(), prefix, suffix)
+export function openSocketDirectory(dir: string, id: string): SocketDirectory {
+  const pathHash = createHash('sha256').update(dir).digest('base64url').slice(0, 16)
+  const prefix = `telepathine-queue-${pathHash}-`
+  if (process.platform === 'win32') return createSocketDirectory('\\\\.\\pipe\\', prefix, '')
+  if (Buffer.byteLength(join(dir, id + suffix)) <= maxPathBytes) return createSocketDirectory(dir, '', suffix)
+  if (process.platform !== 'linux') return createSocketDirectory(tmpdir(), prefix, suffix)
   // the path is too long for a socket, but a path through an open file descriptor is short
-  const file = openSync(folder, constants.O_RDONLY | constants.O_DIRECTORY)
-  return { ...socketsIn(`/proc/self/fd/${file}`, '', suffix), close: () => closeSync(file) }
+  const file = openSync(dir, constants.O_RDONLY | constants.O_DIRECTORY)
+  return { ...createSocketDirectory(`/proc/self/fd/${file}`, '', suffix), close: () => closeSync(file) }
 }
 
-function socketsIn(folder: string, prefix: string, ending: string): SocketFolder {
+function createSocketDirectory(dir: string, prefix: string, extension: string): SocketDirectory {
   return {
-    addressOf: (id) => join(folder, prefix + id + ending),
-    all: async () => {
-      const names = await readdir(folder)
-      const ours = names.filter((name) => name.startsWith(prefix) && name.endsWith(ending))
-      return ours.map((name) => name.slice(prefix.length, name.length - ending.length))
+    addressOf: (id) => join(dir, prefix + id + extension),
+    listIds: async () => {
+      const names = await readdir(dir)
+      const ours = names.filter((name) => name.startsWith(prefix) && name.endsWith(extension))
+      return ours.map((name) => name.slice(prefix.length, name.length - extension.length))
     },
     close: () => undefined,
   }

@@ -13,7 +13,7 @@
  */
 import type { RootDatabase, TransactionFlags } from 'lmdb'
 import { sleepSync } from '../../common/async/sleep-sync.js'
-import { codeOf, messageOf } from '../../common/thrown.js'
+import { errorCodeOf, errorMessage } from '../../common/thrown.js'
 import { warnOnce } from '../../common/warnings.js'
 import type { KeyPart } from '../embedded/table.js'
 
@@ -23,15 +23,15 @@ export type Database = RootDatabase<unknown, KeyPart[]>
 export const batchOptions = { eventTurnBatching: false, batchStartThreshold: 1, txnStartThreshold: 1 } as const
 
 /** How long each batch blocks the event loop while it waits for the lock, milliseconds. */
-const waitsMs = [2, 10, 50]
+const lockTimeoutsMs = [2, 10, 50]
 /** First pause between two looks at the lock. It grows with the time that has passed. */
-const pollMs = 0.02
+const initialPollMs = 0.02
 /** Neither abortable nor committed at once, so that it is a part of the batch. */
 const joinFlags = 0 as TransactionFlags
 /** A key that no row has. */
-const absent = ['absent']
+const nonexistentKey = ['absent']
 /** The key of the counter that each trial raises. */
-const trials = ['trials']
+const trialCounterKey = ['trials']
 
 /** Runs a function in a transaction. Resolves when its changes are on disk. Callers MUST run one at a time. */
 export async function transact(database: Database, act: () => void): Promise<void> {
@@ -45,12 +45,12 @@ export async function transact(database: Database, act: () => void): Promise<voi
  * which proves nothing. Rejects if the disk fails.
  */
 export async function canJoinBatches(database: Database): Promise<boolean | undefined> {
-  const stored = (): number => Number(database.get(trials) ?? 0)
+  const stored = (): number => Number(database.get(trialCounterKey) ?? 0)
   let written = Infinity
   try {
     const hasRun = await tryBatches(database, () => {
       written = stored() + 1
-      void database.put(trials, written)
+      void database.put(trialCounterKey, written)
       if (stored() !== written) throw new Error('a transaction does not read its own write')
     })
     if (!hasRun) return undefined
@@ -58,9 +58,9 @@ export async function canJoinBatches(database: Database): Promise<boolean | unde
     if (stored() < written) throw new Error('a batch ends without the write that has joined it')
     return true
   } catch (error) {
-    if (typeof codeOf(error) === 'number' || 'commitError' in Object(error)) throw error
+    if (typeof errorCodeOf(error) === 'number' || 'commitError' in Object(error)) throw error
     const message =
-      `this version of lmdb behaves unexpectedly (${messageOf(error)}), so a queue in a directory blocks the event ` +
+      `this version of lmdb behaves unexpectedly (${errorMessage(error)}), so a queue in a directory blocks the event ` +
       'loop while it writes: install lmdb 3.5.9'
     warnOnce('lmdb batches', message, 'ERR_QUEUE')
     return false
@@ -69,15 +69,15 @@ export async function canJoinBatches(database: Database): Promise<boolean | unde
 
 /** Resolves to whether the function has run. */
 async function tryBatches(database: Database, act: () => void): Promise<boolean> {
-  for (const waitMs of waitsMs) if (await tryBatch(database, act, waitMs)) return true
+  for (const waitMs of lockTimeoutsMs) if (await tryBatch(database, act, waitMs)) return true
   return false
 }
 
 async function tryBatch(database: Database, act: () => void, waitMs: number): Promise<boolean> {
   let outcome: { readonly error: unknown } | boolean = false
   await database.batch(() => {
-    void database.remove(absent)
-    void database.remove(absent)
+    void database.remove(nonexistentKey)
+    void database.remove(nonexistentKey)
     // an error that left the batch would leave its promise unhandled
     try {
       outcome = hasLockWithin(database, waitMs)
@@ -92,10 +92,10 @@ async function tryBatch(database: Database, act: () => void, waitMs: number): Pr
 
 /** Throws if the batch has not begun, as with an lmdb-js that ignores {@link batchOptions}. */
 function hasLockWithin(database: Database, ms: number): boolean {
-  for (const beganAt = performance.now(); database.getWriteTxnId() === 0;) {
-    const passedMs = performance.now() - beganAt
-    if (passedMs >= ms) return false
-    sleepSync(pollMs + passedMs / 64)
+  for (const startedAt = performance.now(); database.getWriteTxnId() === 0;) {
+    const elapsedMs = performance.now() - startedAt
+    if (elapsedMs >= ms) return false
+    sleepSync(initialPollMs + elapsedMs / 64)
   }
   return true
 }

@@ -1,8 +1,8 @@
-import { keepingAlive } from '../../common/async/timers.js'
-import { deferred, within } from '../../common/async/wait.js'
+import { refTimers } from '../../common/async/timers.js'
+import { deferred, raceTimeout } from '../../common/async/wait.js'
 import type { Clock } from '../../common/time/clock.js'
 import { TelepathineError } from '../../common/errors.js'
-import { happens, type Random } from '../../common/pure/random.js'
+import { randomChance, type Random } from '../../common/pure/random.js'
 import { EmbeddedEngine, type EmbeddedHost } from '../embedded/engine.js'
 import type { Engine } from '../engine.js'
 import { EmbeddedJobStore } from '../embedded/job-store.js'
@@ -10,33 +10,33 @@ import type { Faults } from './faults.js'
 import { MemoryTable } from './table.js'
 
 /** The state shared by all processes that use an in-memory queue. */
-export class MemoryStore {
+export class MemoryQueueState {
   readonly table = new MemoryTable()
   readonly connections = new Set<MemoryConnection>()
   readonly keepMs: number
-  #ids = 0
+  #lastProcessId = 0
 
   constructor(keepMs: number) {
     this.keepMs = keepMs
   }
 
   /** Registers a process, and returns its id. */
-  enter(): string {
-    const process = `p${++this.#ids}`
-    new EmbeddedJobStore(this.table).enter(process)
+  registerProcess(): string {
+    const process = `p${++this.#lastProcessId}`
+    new EmbeddedJobStore(this.table).registerProcess(process)
     return process
   }
 }
 
 export interface ConnectionDeps {
-  readonly store: MemoryStore
+  readonly store: MemoryQueueState
   readonly clock: Clock
   readonly random: Random
   readonly faults: () => Faults
 }
 
 /** Blocks a crashed process forever. Each call creates a new promise, so that its callbacks can be collected. */
-const never = (): Promise<never> => new Promise(() => undefined)
+const hangForever = (): Promise<never> => new Promise(() => undefined)
 
 /** One process's connection to an in-memory queue, with simulated latency and failures. */
 export class MemoryConnection implements EmbeddedHost {
@@ -47,7 +47,7 @@ export class MemoryConnection implements EmbeddedHost {
   readonly #deps: ConnectionDeps
   readonly #embedded: EmbeddedEngine
   /** Functions that end a delay early. */
-  readonly #delays = new Set<() => void>()
+  readonly #delayCancellers = new Set<() => void>()
   #isClosing = false
   #isCrashed = false
 
@@ -55,7 +55,7 @@ export class MemoryConnection implements EmbeddedHost {
     const { store, clock } = deps
     this.#deps = deps
     this.table = store.table
-    this.process = store.enter()
+    this.process = store.registerProcess()
     this.clock = clock
     this.#embedded = new EmbeddedEngine(this, store.keepMs)
     this.engine = this.#withFaults(this.#embedded)
@@ -75,10 +75,10 @@ export class MemoryConnection implements EmbeddedHost {
   }
 
   async transaction(act: () => void): Promise<void> {
-    await this.#travel()
+    await this.#simulateLatency()
     this.refresh()
     act()
-    await this.#travel()
+    await this.#simulateLatency()
   }
 
   refresh(): void {
@@ -86,36 +86,36 @@ export class MemoryConnection implements EmbeddedHost {
   }
 
   notify(lines: readonly string[]): void {
-    this.#toOthers((other) => {
-      for (const line of lines) other.notified(line)
+    this.#notifyOthers((other) => {
+      for (const line of lines) other.onNotice(line)
     })
   }
 
   async close(): Promise<void> {
-    if (this.#deps.store.connections.delete(this)) this.#toOthers((other) => other.died(this.process))
+    if (this.#deps.store.connections.delete(this)) this.#notifyOthers((other) => other.onProcessDied(this.process))
   }
 
-  #toOthers(report: (other: EmbeddedEngine) => void): void {
+  #notifyOthers(report: (other: EmbeddedEngine) => void): void {
     for (const other of this.#deps.store.connections) {
       if (other !== this) other.clock.soon(() => other.#isCrashed || report(other.#embedded))
     }
   }
 
   /** Simulates one-way latency. */
-  async #travel(): Promise<void> {
+  async #simulateLatency(): Promise<void> {
     const { faults, random } = this.#deps
     const [shortest, longest] = faults().latencyMs
     if (longest > 0 && !this.#isClosing) {
       const { promise: cutShort, resolve: end } = deferred()
-      this.#delays.add(end)
-      await within(keepingAlive(this.clock), shortest + random.unit() * (longest - shortest), cutShort)
-      this.#delays.delete(end)
+      this.#delayCancellers.add(end)
+      await raceTimeout(refTimers(this.clock), shortest + random.unit() * (longest - shortest), cutShort)
+      this.#delayCancellers.delete(end)
     }
-    if (this.#isCrashed) await never()
+    if (this.#isCrashed) await hangForever()
   }
 
-  #failWith(chance: number): void {
-    if (!happens(this.#deps.random, chance)) return
+  #maybeFail(chance: number): void {
+    if (!randomChance(this.#deps.random, chance)) return
     throw new TelepathineError('ERR_QUEUE', 'simulated random queue failure (failures)')
   }
 
@@ -123,92 +123,92 @@ export class MemoryConnection implements EmbeddedHost {
     const { clock, random, faults } = this.#deps
     type Call<A extends unknown[], R> = (...args: A) => Promise<R>
     /** Wraps a call that acquires a resource that only its result can release. It fails only before taking effect. */
-    const begins =
+    const wrapAcquire =
       <A extends unknown[], R>(call: Call<A, R>): Call<A, R> =>
       async (...args) => {
-        if (this.#isCrashed) await never()
-        this.#failWith(faults().failures)
+        if (this.#isCrashed) await hangForever()
+        this.#maybeFail(faults().failures)
         return call.apply(engine, args)
       }
     /** Wraps a write, which may fail before or after its effect. Its transaction adds the delay. */
-    const writes =
+    const wrapWrite =
       <A extends unknown[], R>(call: Call<A, R>): Call<A, R> =>
       async (...args) => {
-        if (this.#isCrashed) await never()
+        if (this.#isCrashed) await hangForever()
         const half = faults().failures / 2
-        this.#failWith(half)
+        this.#maybeFail(half)
         const result = await call.apply(engine, args)
-        this.#failWith(half / (1 - half))
+        this.#maybeFail(half / (1 - half))
         return result
       }
-    const reads =
+    const wrapRead =
       <A extends unknown[], R>(call: Call<A, R>): Call<A, R> =>
       async (...args) => {
-        await this.#travel()
-        const result = await writes(call)(...args)
-        await this.#travel()
+        await this.#simulateLatency()
+        const result = await wrapWrite(call)(...args)
+        await this.#simulateLatency()
         return result
       }
     const { locks, records, values, stores, control, lists } = engine
     return {
-      priorityMax: engine.priorityMax,
+      maxPriority: engine.maxPriority,
       get random() {
         return clock.simulated && random
       },
-      locks: { lock: begins(locks.lock) },
+      locks: { lock: wrapAcquire(locks.lock) },
       records: {
-        all: reads(records.all),
-        get: reads(records.get),
-        changes: reads(records.changes),
-        replace: writes(records.replace),
+        all: wrapRead(records.all),
+        get: wrapRead(records.get),
+        changes: wrapRead(records.changes),
+        replace: wrapWrite(records.replace),
       },
       values: {
-        get: reads(values.get),
-        replace: writes(values.replace),
-        all: reads(values.all),
-        keys: reads(values.keys),
+        get: wrapRead(values.get),
+        replace: wrapWrite(values.replace),
+        all: wrapRead(values.all),
+        keys: wrapRead(values.keys),
       },
       stores: {
-        get: reads(stores.get),
-        change: writes(stores.change),
-        changeInPlace: writes(stores.changeInPlace),
-        keys: reads(stores.keys),
-        clear: writes(stores.clear),
+        get: wrapRead(stores.get),
+        change: wrapWrite(stores.change),
+        changeInPlace: wrapWrite(stores.changeInPlace),
+        keys: wrapRead(stores.keys),
+        clear: wrapWrite(stores.clear),
       },
       control: {
-        has: reads(control.has),
-        cancel: writes(control.cancel),
+        has: wrapRead(control.has),
+        cancel: wrapWrite(control.cancel),
         onCancel: control.onCancel,
-        rules: reads(control.rules),
-        setRule: writes(control.setRule),
-        park: writes(control.park),
-        begin: writes(control.begin),
-        refund: writes(control.refund),
-        readiness: writes(control.readiness),
+        rules: wrapRead(control.rules),
+        setRule: wrapWrite(control.setRule),
+        park: wrapWrite(control.park),
+        begin: wrapWrite(control.begin),
+        refund: wrapWrite(control.refund),
+        readiness: wrapWrite(control.readiness),
       },
-      deduping: { add: writes(engine.deduping.add) },
-      lists: { page: reads(lists.page), held: reads(lists.held), survey: reads(lists.survey) },
-      join: writes(engine.join),
-      add: writes(engine.add),
-      consume: begins(engine.consume),
-      isCurrent: reads(engine.isCurrent),
-      finish: writes(engine.finish),
-      requeue: writes(engine.requeue),
-      bury: writes(engine.bury),
-      outcome: reads(engine.outcome),
-      watch: begins(engine.watch),
-      find: reads(engine.find),
-      dead: reads(engine.dead),
-      revive: writes(engine.revive),
-      discard: writes(engine.discard),
-      depths: reads(engine.depths),
-      putBlob: writes(engine.putBlob),
-      blob: reads(engine.blob),
-      dropBlob: writes(engine.dropBlob),
+      deduping: { add: wrapWrite(engine.deduping.add) },
+      lists: { page: wrapRead(lists.page), held: wrapRead(lists.held), survey: wrapRead(lists.survey) },
+      join: wrapWrite(engine.join),
+      add: wrapWrite(engine.add),
+      consume: wrapAcquire(engine.consume),
+      isCurrent: wrapRead(engine.isCurrent),
+      finish: wrapWrite(engine.finish),
+      requeue: wrapWrite(engine.requeue),
+      bury: wrapWrite(engine.bury),
+      outcome: wrapRead(engine.outcome),
+      watch: wrapAcquire(engine.watch),
+      find: wrapRead(engine.find),
+      dead: wrapRead(engine.dead),
+      revive: wrapWrite(engine.revive),
+      discard: wrapWrite(engine.discard),
+      depths: wrapRead(engine.depths),
+      putBlob: wrapWrite(engine.putBlob),
+      blob: wrapRead(engine.blob),
+      dropBlob: wrapWrite(engine.dropBlob),
       lost: () => engine.lost(),
       close: async () => {
         this.#isClosing = true
-        for (const end of this.#delays) end()
+        for (const end of this.#delayCancellers) end()
         if (!this.#isCrashed) await engine.close()
       },
     }

@@ -1,5 +1,5 @@
-import { refuse } from '../../common/arguments.js'
-import { checkFlag, checkNumber, OptionReader, type Filled } from '../../common/options.js'
+import { invalidArgument } from '../../common/arguments.js'
+import { checkFlag, checkNumber, OptionReader, type WithDefaults } from '../../common/options.js'
 
 /** The faults to inject into an in-memory queue. See {@link MemoryQueue.setFaults}. */
 export interface QueueFaults {
@@ -14,21 +14,22 @@ export interface QueueFaults {
   isAway?: boolean | undefined
 }
 
-export type Faults = Readonly<Filled<QueueFaults>>
+export type Faults = Readonly<WithDefaults<QueueFaults>>
 
 export const noFaults: Faults = { failures: 0, latencyMs: [0, 0], isAway: false }
 
-const latencyMsMax = 3_600_000
+const maxLatencyMs = 3_600_000
 const faultOptions = new OptionReader<QueueFaults>(['failures', 'latencyMs', 'isAway'])
 
 /** @throws TelepathineError `ERR_OPTION` */
 export function checkFaults(given: QueueFaults): Faults {
   const { failures = 0, latencyMs = noFaults.latencyMs, isAway = false } = faultOptions.read(given)
-  if (!Array.isArray(latencyMs) || latencyMs.length !== 2) throw refuse('latencyMs', latencyMs, '[shortest, longest]')
-  const shortest = checkNumber('latencyMs[0]', latencyMs[0], 0, latencyMsMax)
+  if (!Array.isArray(latencyMs) || latencyMs.length !== 2)
+    throw invalidArgument('latencyMs', latencyMs, '[shortest, longest]')
+  const shortest = checkNumber('latencyMs[0]', latencyMs[0], 0, maxLatencyMs)
   return {
     failures: checkNumber('failures', failures, 0, 1),
-    latencyMs: [shortest, checkNumber('latencyMs[1]', latencyMs[1], shortest, latencyMsMax)],
+    latencyMs: [shortest, checkNumber('latencyMs[1]', latencyMs[1], shortest, maxLatencyMs)],
     isAway: checkFlag('isAway', isAway),
   }
 }

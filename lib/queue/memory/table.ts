@@ -6,7 +6,7 @@ interface Row {
 }
 
 /** Most rows in a block, so that an insertion moves few of them. */
-const blockMax = 256
+const maxBlockRows = 256
 
 /** A sorted table in memory. Like a table on disk, it shares no bytes with its callers. */
 export class MemoryTable implements Table {
@@ -16,39 +16,39 @@ export class MemoryTable implements Table {
   get(key: KeyPart[]): unknown {
     const [block, at] = this.#find(key)
     const row = this.#blocks[block]?.[at]
-    return row !== undefined && compare(row.key, key) === 0 ? copyOf(row.value) : undefined
+    return row !== undefined && compare(row.key, key) === 0 ? cloneValue(row.value) : undefined
   }
 
   put(key: KeyPart[], value: unknown): void {
     const [block, at] = this.#find(key)
     const rows = (this.#blocks[block] ??= [])
-    rows.splice(at, isAt(rows, at, key) ? 1 : 0, { key, value: copyOf(value) })
-    if (rows.length > blockMax) this.#blocks.splice(block + 1, 0, rows.splice(blockMax / 2))
+    rows.splice(at, hasKeyAt(rows, at, key) ? 1 : 0, { key, value: cloneValue(value) })
+    if (rows.length > maxBlockRows) this.#blocks.splice(block + 1, 0, rows.splice(maxBlockRows / 2))
   }
 
   remove(key: KeyPart[]): void {
     const [block, at] = this.#find(key)
     const rows = this.#blocks[block]
-    if (rows === undefined || !isAt(rows, at, key)) return
+    if (rows === undefined || !hasKeyAt(rows, at, key)) return
     rows.splice(at, 1)
     if (rows.length === 0) this.#blocks.splice(block, 1)
   }
 
   *getRange({ start, end, limit = Infinity, reverse = false }: TableRange): Iterable<Row> {
     let left = limit
-    for (const { key, value } of reverse ? this.#downFrom(start) : this.#upFrom(start)) {
+    for (const { key, value } of reverse ? this.#descendFrom(start) : this.#ascendFrom(start)) {
       if (left-- <= 0 || (reverse ? compare(end, key) : compare(key, end)) >= 0) return
-      yield { key, value: copyOf(value) }
+      yield { key, value: cloneValue(value) }
     }
   }
 
-  *#upFrom(start: KeyPart[]): Iterable<Row> {
+  *#ascendFrom(start: KeyPart[]): Iterable<Row> {
     for (let [block, at] = this.#find(start); block < this.#blocks.length; block++, at = 0) {
       for (const rows = this.#blocks[block] as Row[]; at < rows.length; at++) yield rows[at] as Row
     }
   }
 
-  *#downFrom(start: KeyPart[]): Iterable<Row> {
+  *#descendFrom(start: KeyPart[]): Iterable<Row> {
     for (let [block] = this.#find(start); block >= 0; block--) {
       yield* this.#blocks[block]?.filter(({ key }) => compare(key, start) <= 0).reverse() ?? []
     }
@@ -57,19 +57,19 @@ export class MemoryTable implements Table {
   /** The place of a key: that of the first row which does not sort before it, or the end of the last block. */
   #find(key: KeyPart[]): [block: number, at: number] {
     const blocks = this.#blocks
-    const block = firstWhere(blocks.length - 1, (at) => compare(((blocks[at] as Row[]).at(-1) as Row).key, key) >= 0)
+    const block = lowerBound(blocks.length - 1, (at) => compare(((blocks[at] as Row[]).at(-1) as Row).key, key) >= 0)
     const rows = blocks[block] ?? []
-    return [block, firstWhere(rows.length, (at) => compare((rows[at] as Row).key, key) >= 0)]
+    return [block, lowerBound(rows.length, (at) => compare((rows[at] as Row).key, key) >= 0)]
   }
 }
 
-function isAt(rows: readonly Row[], at: number, key: KeyPart[]): boolean {
+function hasKeyAt(rows: readonly Row[], at: number, key: KeyPart[]): boolean {
   const row = rows[at]
   return row !== undefined && compare(row.key, key) === 0
 }
 
 /** Binary search below `end`, which is the result if nothing matches. */
-function firstWhere(end: number, matches: (at: number) => boolean): number {
+function lowerBound(end: number, matches: (at: number) => boolean): number {
   let [low, high] = [0, end]
   while (low < high) {
     const middle = (low + high) >>> 1
@@ -85,7 +85,7 @@ function compare(a: readonly KeyPart[], b: readonly KeyPart[]): number {
     const one = a[at] as KeyPart
     const other = b[at] as KeyPart
     if (one === other) continue
-    if (typeof one === 'string' && typeof other === 'string') return compareTexts(one, other)
+    if (typeof one === 'string' && typeof other === 'string') return compareStrings(one, other)
     if (typeof one !== typeof other) return typeof one === 'number' ? -1 : 1
     return one < other ? -1 : 1
   }
@@ -93,13 +93,13 @@ function compare(a: readonly KeyPart[], b: readonly KeyPart[]): number {
 }
 
 /** By code points, as LMDB does. `<` compares UTF-16 units, and would put U+FFFD behind the end of every range. */
-function compareTexts(a: string, b: string): number {
+function compareStrings(a: string, b: string): number {
   let at = 0
   while (a.charCodeAt(at) === b.charCodeAt(at)) at++
   return (a.codePointAt(at) ?? -1) - (b.codePointAt(at) ?? -1)
 }
 
-function copyOf(value: unknown): unknown {
+function cloneValue(value: unknown): unknown {
   if (value instanceof Uint8Array) return Buffer.from(value)
-  return Array.isArray(value) ? value.map(copyOf) : value
+  return Array.isArray(value) ? value.map(cloneValue) : value
 }

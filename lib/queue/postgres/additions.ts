@@ -1,25 +1,25 @@
 import type { AddResult, NewJob } from '../engine.js'
-import { type Call, Calls } from './calls.js'
-import { linkBytes } from './sql/define.js'
-import type { StepPart } from './steps.js'
-import { jobArgument, type StepArguments, type StepEvents } from './wire.js'
+import { type PendingCall, CallQueue } from './calls.js'
+import { linkCostBytes } from './sql/define.js'
+import type { BatchParticipant } from './steps.js'
+import { toJobArgument, type BatchArguments, type BatchEvents } from './wire.js'
 
 /** New jobs on their way into a step. */
-export class Additions implements StepPart {
-  readonly #jobs = new Calls<NewJob, AddResult>()
-  #sent: readonly Call<NewJob, AddResult>[] = []
+export class PendingJobs implements BatchParticipant {
+  readonly #jobs = new CallQueue<NewJob, AddResult>()
+  #sent: readonly PendingCall<NewJob, AddResult>[] = []
 
   get isDue(): boolean {
     return !this.#jobs.isEmpty
   }
 
   add(job: NewJob): Promise<AddResult> {
-    return this.#jobs.add(job, job.bytes.length + job.service.length + linkBytes * (job.after?.tokens.length ?? 0))
+    return this.#jobs.add(job, job.bytes.length + job.service.length + linkCostBytes * (job.after?.tokens.length ?? 0))
   }
 
-  contribute(args: StepArguments): (events: StepEvents) => void {
+  contribute(args: BatchArguments): (events: BatchEvents) => void {
     this.#sent = this.#jobs.take(({ token }) => token)
-    args.jobs = this.#sent.map(({ item }) => jobArgument(item))
+    args.jobs = this.#sent.map(({ item }) => toJobArgument(item))
     args.may_postpone = true
     return ({ dropped = [], orphan = [], added: [[firstId] = [Infinity]] = [], postponed }) => {
       if (postponed !== undefined) return this.#jobs.putBack(this.#sent)
@@ -30,7 +30,7 @@ export class Additions implements StepPart {
     }
   }
 
-  failed(error: unknown): void {
+  onBatchFailed(error: unknown): void {
     this.#jobs.fail(this.#sent, error)
   }
 }

@@ -23,15 +23,15 @@ interface PoolOptions {
 const host = String.raw`(?:\[[^\]@]*\]|[^/?#@:,]*)(?::\d*)?`
 const query = String.raw`(?:[^#&=@]*(?:=[^#&]*)?&)*[^#&=@]*(?:=[^#&]*)?`
 /** A password with a bare `/`, `?` or `#` does not match: `pg` would take a part of it for the host, and show it. */
-const pattern = new RegExp(String.raw`^(postgres(?:ql)?://)(?:[^/?#]*@)?(${host}(?:/[^?#@]*)?)(?:\?${query})?$`)
+const urlPattern = new RegExp(String.raw`^(postgres(?:ql)?://)(?:[^/?#]*@)?(${host}(?:/[^?#@]*)?)(?:\?${query})?$`)
 
 /**
  * A URL without its login and its query, which may have a password too.
  *
  * @throws TelepathineError `ERR_OPTION` if it is malformed
  */
-export function shownUrl(url: string): string {
-  const [, scheme, place] = pattern.exec(url) ?? []
+export function redactUrl(url: string): string {
+  const [, scheme, place] = urlPattern.exec(url) ?? []
   if (scheme !== undefined) return `${scheme}${place}`
   const rule = 'postgres://user:password@host:port/database, with one host, and encodeURIComponent() for the password'
   throw new TelepathineError('ERR_OPTION', `queue url must be ${rule}`)
@@ -46,7 +46,7 @@ export function isPool(value: unknown): value is DatabasePool {
 export function poolUrl({ options }: DatabasePool): string {
   const { connectionString, host: name = '', port, database = '' } = options as PoolOptions
   if (!connectionString) return `postgres://${name}${port ? `:${port}` : ''}/${database}`
-  return connectionString.startsWith('postgres') ? shownUrl(connectionString) : 'postgres://'
+  return connectionString.startsWith('postgres') ? redactUrl(connectionString) : 'postgres://'
 }
 
 /** The options by which a pool reaches its database. These are read from a client, which applies `pg`'s defaults. */
@@ -64,52 +64,52 @@ const otherOptions = [
 ]
 
 /** What another thread needs to connect like a pool; undefined if that includes a function or a class. */
-export function configOf(pool: DatabasePool): object | undefined {
+export function getPoolConfig(pool: DatabasePool): object | undefined {
   const options = pool.options as Readonly<Record<string, unknown>>
   const { Client } = pool as { readonly Client?: new (options: object) => Readonly<Record<string, unknown>> }
   // Other drivers, such as Neon's, have their own client class, which cannot be copied to a thread.
   if (Client?.name !== 'Client' || ['Client', 'stream', 'onConnect'].some((name) => options[name])) return undefined
   const client = new Client(options)
-  return copyOf([
+  return cloneOptions([
     ...resolvedOptions.map((name) => [name, client[name]]),
     ...otherOptions.map((name) => [name, options[name]]),
   ])
 }
 
 /** Whether a pool verifies its server without the default certificate authorities. */
-export function hasOwnAuthorities(pool: DatabasePool): boolean {
+export function hasCustomCa(pool: DatabasePool): boolean {
   const { Client } = pool as { readonly Client?: new (options: object) => { readonly ssl?: ConnectionOptions } }
   const ssl = Client && new Client(pool.options).ssl
   return Boolean(ssl?.ca ?? ssl?.secureContext)
 }
 
 /** The module `pg`, as far as this thread needs it. */
-export interface Driver {
+export interface PgModule {
   readonly defaults: Readonly<Record<string, unknown>>
   readonly Pool: new (options: object) => DatabasePool
 }
 
 /** The module `pg`, if the program has loaded it. If not, the program cannot have changed the module's defaults. */
-export function loadedDriver(): Driver | undefined {
+export function getLoadedPgModule(): PgModule | undefined {
   try {
     const load = createRequire(import.meta.url)
     // The name is computed, because a bundler would resolve a literal name and fail where `pg` is not installed.
     const cached = load.cache[load.resolve(['p', 'g'].join(''))]
     // While an `import` is under way, the cache already has the module, without its exports.
-    return cached?.loaded === true ? (cached.exports as Driver) : undefined
+    return cached?.loaded === true ? (cached.exports as PgModule) : undefined
   } catch {
     return undefined
   }
 }
 
 /** The defaults of `pg` for another thread; undefined if they include a function. */
-export function defaultsOf({ defaults }: Driver): object | undefined {
-  return copyOf(
+export function getPgDefaults({ defaults }: PgModule): object | undefined {
+  return cloneOptions(
     [...resolvedOptions, 'options', 'application_name', 'sslnegotiation'].map((name) => [name, defaults[name]]),
   )
 }
 
-function copyOf(options: readonly unknown[][]): object | undefined {
+function cloneOptions(options: readonly unknown[][]): object | undefined {
   const config = Object.fromEntries(options) as {
     ssl?: boolean | { readonly key?: unknown; readonly secureContext?: unknown }
   }

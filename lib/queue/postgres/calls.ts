@@ -1,11 +1,11 @@
-import { factsOf, unsent } from '../failures.js'
-import { bytesMax, rowsMax, sentBytesMax } from './sql/define.js'
+import { getFailureInfo, markUnsent } from '../failures.js'
+import { maxResultBytes, maxRows, maxArgumentBytes } from './sql/define.js'
 
 /** Approximate size of the JSON around the bytes of an item. */
-const itemBytes = 128
+const itemOverheadBytes = 128
 
 /** A call of the engine that waits for its statement. */
-export interface Call<Item, Result> {
+export interface PendingCall<Item, Result> {
   readonly item: Item
   /** The size that the call adds to a statement. */
   readonly bytes: number
@@ -14,8 +14,8 @@ export interface Call<Item, Result> {
 }
 
 /** Calls that will share a statement. Bounded by what the callers request at a time. */
-export class Calls<Item, Result> {
-  #waiting: Call<Item, Result>[] = []
+export class CallQueue<Item, Result> {
+  #waiting: PendingCall<Item, Result>[] = []
 
   get isEmpty(): boolean {
     return this.#waiting.length === 0
@@ -23,7 +23,7 @@ export class Calls<Item, Result> {
 
   /** @param size the bytes in the item, which travel as hex */
   add(item: Item, size = 0): Promise<Result> {
-    const bytes = itemBytes + 2 * size
+    const bytes = itemOverheadBytes + 2 * size
     return new Promise((resolve, reject) => this.#waiting.push({ item, bytes, resolve, reject }))
   }
 
@@ -32,15 +32,15 @@ export class Calls<Item, Result> {
    *
    * @param keyOf a call that repeats an earlier call's key waits for a later statement
    */
-  take(keyOf?: (item: Item) => string): Call<Item, Result>[] {
-    const taken: Call<Item, Result>[] = []
-    const skipped: Call<Item, Result>[] = []
+  take(keyOf?: (item: Item) => string): PendingCall<Item, Result>[] {
+    const taken: PendingCall<Item, Result>[] = []
+    const skipped: PendingCall<Item, Result>[] = []
     const keys = new Set<string | undefined>()
     let bytes = 0
     for (const call of this.#waiting) {
-      if (taken.length + skipped.length === rowsMax || (bytes > 0 && bytes + call.bytes > sentBytesMax)) break
-      const isRepeated = keyOf !== undefined && keys.size === keys.add(keyOf(call.item)).size
-      if (isRepeated) skipped.push(call)
+      if (taken.length + skipped.length === maxRows || (bytes > 0 && bytes + call.bytes > maxArgumentBytes)) break
+      const isDuplicate = keyOf !== undefined && keys.size === keys.add(keyOf(call.item)).size
+      if (isDuplicate) skipped.push(call)
       else taken.push(call)
       bytes += call.bytes
     }
@@ -49,7 +49,7 @@ export class Calls<Item, Result> {
   }
 
   /** Returns calls that a statement has not answered. */
-  putBack(calls: readonly Call<Item, Result>[]): void {
+  putBack(calls: readonly PendingCall<Item, Result>[]): void {
     this.#waiting.unshift(...calls)
   }
 
@@ -57,18 +57,18 @@ export class Calls<Item, Result> {
    * Rejects the calls of a failed statement, and the waiting calls, which would otherwise sit out another timeout.
    * After a transient failure, the calls that were not sent stay.
    */
-  fail(taken: readonly Call<Item, Result>[], error: unknown): void {
-    const { isUnsent, isTransient } = factsOf(error)
+  fail(taken: readonly PendingCall<Item, Result>[], error: unknown): void {
+    const { isUnsent, isTransient } = getFailureInfo(error)
     if (isUnsent && isTransient) return this.putBack(taken)
     for (const { reject } of taken) reject(error)
     if (isTransient) return
-    const forWaiting = unsent(error)
+    const forWaiting = markUnsent(error)
     for (const { reject } of this.#waiting.splice(0)) reject(forWaiting)
   }
 }
 
 /** The first `count` items, without iterating over the rest. */
-export function firstOf<Item>(items: Iterable<Item>, count: number): Item[] {
+export function takeFirst<Item>(items: Iterable<Item>, count: number): Item[] {
   const first: Item[] = []
   for (const item of items) if (first.push(item) === count) break
   return first
@@ -84,13 +84,13 @@ export function batched<Item, Result>(
   run: (items: Item[]) => Promise<Result[]>,
 ): (item: Item, size?: number, group?: string) => Promise<Result> {
   /** The groups, in the order of their turns. A group stays here while its statement runs. */
-  const groups = new Map<string, Calls<Item, Result>>()
+  const groups = new Map<string, CallQueue<Item, Result>>()
 
   const runOne = async (): Promise<void> => {
-    const parts: { group: string; calls: Calls<Item, Result>; taken: Call<Item, Result>[] }[] = []
+    const parts: { group: string; calls: CallQueue<Item, Result>; taken: PendingCall<Item, Result>[] }[] = []
     let [rows, bytes] = [0, 0]
     for (const [group, calls] of groups) {
-      if (rows >= rowsMax || bytes >= bytesMax) break
+      if (rows >= maxRows || bytes >= maxResultBytes) break
       const taken = calls.take()
       parts.push({ group, calls, taken })
       rows += taken.length
@@ -122,7 +122,7 @@ export function batched<Item, Result>(
   return (item, size, group = '') => {
     if (!isRunning) setImmediate(() => void runAll())
     isRunning = true
-    const calls = groups.get(group) ?? new Calls<Item, Result>()
+    const calls = groups.get(group) ?? new CallQueue<Item, Result>()
     groups.set(group, calls)
     return calls.add(item, size)
   }

@@ -1,26 +1,28 @@
 import type { Socket } from 'node:net'
 import type { Pool, PoolClient } from 'pg'
-import { aliveTimers } from '../../common/async/timers.js'
-import { within } from '../../common/async/wait.js'
+import { refSystemTimers } from '../../common/async/timers.js'
+import { raceTimeout } from '../../common/async/wait.js'
 import { redactedError } from '../../common/arguments.js'
 import { TelepathineError } from '../../common/errors.js'
-import { codeOf, messageOf } from '../../common/thrown.js'
-import { delayMsMax } from '../../common/time/clock.js'
-import { whyUntrusted } from '../authorities.js'
-import { unsent } from '../failures.js'
-import { hasOwnAuthorities } from './address.js'
+import { errorCodeOf, errorMessage } from '../../common/thrown.js'
+import { maxTimerDelayMs } from '../../common/time/clock.js'
+import { explainUntrustedCert } from '../authorities.js'
+import { markUnsent } from '../failures.js'
+import { hasCustomCa } from './address.js'
 import { watchStandby } from './standby.js'
 
 /** Time limit of a statement. It also limits opening a connection, unless the pool sets its own limit. */
-export const statementMs = 5_000
+export const statementTimeoutMs = 5_000
 /** Time that the server has to confirm the end of a connection. */
-const closingMs = 1_000
+const closeTimeoutMs = 1_000
 
 export const insufficientPrivilege = '42501'
 
 /** Resolves to undefined if the role lacks a right. */
-export function ifAllowed<T>(answer: Promise<T>): Promise<T | undefined> {
-  return answer.catch((error: unknown) => (codeOf(error) === insufficientPrivilege ? undefined : Promise.reject(error)))
+export function ignorePermissionError<T>(response: Promise<T>): Promise<T | undefined> {
+  return response.catch((error: unknown) =>
+    errorCodeOf(error) === insufficientPrivilege ? undefined : Promise.reject(error),
+  )
 }
 
 const ignore = (): void => undefined
@@ -29,46 +31,52 @@ const ignore = (): void => undefined
 export type Query = (text: string, values?: unknown[]) => Promise<(string | null)[][]>
 
 /** A client of `pg` from the moment that its pool lends it. */
-export class Connection {
+export class PgConnection {
   readonly #client: PoolClient
-  readonly #mark: string
-  readonly #broke: () => void
+  readonly #sqlComment: string
+  readonly #onBroken: () => void
   readonly #checkStandby: () => void
-  #isOver = false
+  #isReleased = false
   #isBroken = false
-  #isAnswerDue = false
+  #isQueryInFlight = false
 
   /**
    * @param mark a comment that begins each statement
    * @param broke called if the server or the network ends the connection
    */
-  static async open(pool: Pool, mark: string, broke: (connection: Connection) => void): Promise<Connection> {
-    const limitMs = connectMsOf(pool.options)
+  static async open(
+    pool: Pool,
+    sqlComment: string,
+    onBroken: (connection: PgConnection) => void,
+  ): Promise<PgConnection> {
+    const timeoutMs = getConnectTimeoutMs(pool.options)
     // A callback attaches the error listener at once. With a promise, the client could emit an unhandled error first.
-    const opening = new Promise<Connection>((resolve, reject) => {
-      pool.connect((error, client) => (client ? resolve(new Connection(client, mark, broke)) : reject(error)))
+    const opening = new Promise<PgConnection>((resolve, reject) => {
+      pool.connect((error, client) =>
+        client ? resolve(new PgConnection(client, sqlComment, onBroken)) : reject(error),
+      )
     })
     // The pool's own timeout may fire first. Its message names no duration, so the error below replaces it.
-    const connection = await within(aliveTimers, limitMs, opening).catch((error: unknown) => {
-      const why = whyUntrusted(error)
-      if (why !== undefined && !hasOwnAuthorities(pool)) {
+    const connection = await raceTimeout(refSystemTimers, timeoutMs, opening).catch((error: unknown) => {
+      const why = explainUntrustedCert(error)
+      if (why !== undefined && !hasCustomCa(pool)) {
         throw redactedError('ERR_QUEUE', `PostgreSQL: ${why}`, { cause: error })
       }
-      if (!/connection timeout|when trying to connect|timeout expired/.test(messageOf(error))) throw error
+      if (!/connection timeout|when trying to connect|timeout expired/.test(errorMessage(error))) throw error
     })
     if (connection !== undefined) return connection
     opening.then((late) => late.close(), ignore)
-    throw new Error(`connection timeout after ${limitMs} ms`)
+    throw new Error(`connection timeout after ${timeoutMs} ms`)
   }
 
-  private constructor(client: PoolClient, mark: string, broke: (connection: Connection) => void) {
+  private constructor(client: PoolClient, sqlComment: string, onBroken: (connection: PgConnection) => void) {
     this.#client = client
-    this.#mark = mark
-    this.#broke = () => {
+    this.#sqlComment = sqlComment
+    this.#onBroken = () => {
       this.#isBroken = true
-      broke(this)
+      onBroken(this)
     }
-    client.on('error', this.#broke)
+    client.on('error', this.#onBroken)
     this.#checkStandby = watchStandby(client)
   }
 
@@ -87,26 +95,26 @@ export class Connection {
   }
 
   readonly query: Query = async (text, values = []) => {
-    if (this.#isOver) throw new Error('the connection was closed')
-    this.#isAnswerDue = true
+    if (this.#isReleased) throw new Error('the connection was closed')
+    this.#isQueryInFlight = true
     const results = await this.#client
-      .query<string[]>({ text: this.#mark + text, values, rowMode: 'array' })
-      .finally(() => (this.#isAnswerDue = false))
+      .query<string[]>({ text: this.#sqlComment + text, values, rowMode: 'array' })
+      .finally(() => (this.#isQueryInFlight = false))
     this.#checkStandby()
     // a text with several statements has a result for each
     return [results].flat().at(-1)?.rows ?? []
   }
 
   /** Whether a statement has failed because the connection ended. A server reports that before it hangs up. */
-  isLostBy(error: unknown): boolean {
-    return this.#isBroken || /^(57P|08)/.test(String(codeOf(error)))
+  isDisconnectError(error: unknown): boolean {
+    return this.#isBroken || /^(57P|08)/.test(String(errorCodeOf(error)))
   }
 
   /** Returns the client to its pool. */
   release(): void {
-    if (this.#isOver) return
-    this.#isOver = true
-    this.#client.off('error', this.#broke).release()
+    if (this.#isReleased) return
+    this.#isReleased = true
+    this.#client.off('error', this.#onBroken).release()
   }
 
   /**
@@ -114,13 +122,13 @@ export class Connection {
    * that the server process has exited.
    */
   async close(): Promise<void> {
-    if (this.#isOver) return
-    this.#isOver = true
+    if (this.#isReleased) return
+    this.#isReleased = true
     const ended = new Promise((resolve) => this.#client.once('end', resolve))
     this.#client.release(true)
     // With `pipeline`, `pg` would keep the socket until the answer comes, which may be never.
-    if (this.#isAnswerDue) this.#socket?.destroy?.()
-    await within(aliveTimers, closingMs, ended)
+    if (this.#isQueryInFlight) this.#socket?.destroy?.()
+    await raceTimeout(refSystemTimers, closeTimeoutMs, ended)
   }
 }
 
@@ -130,36 +138,38 @@ export class Connection {
  * 0 gives the default, because one connection that never opens would stop the queue for good. `pg` ignores the
  * variable, so a low value is meant for other programs, and does not shorten the default.
  */
-export function connectMsOf(options: Pick<Pool['options'], 'connectionString' | 'connectionTimeoutMillis'>): number {
+export function getConnectTimeoutMs(
+  options: Pick<Pool['options'], 'connectionString' | 'connectionTimeoutMillis'>,
+): number {
   const seconds = /[?&]connect_timeout=(\d+)/.exec(options.connectionString ?? '')?.[1]
-  const defaultMs = Math.max(Number(process.env['PGCONNECT_TIMEOUT']) * 1_000 || 0, statementMs)
+  const defaultMs = Math.max(Number(process.env['PGCONNECT_TIMEOUT']) * 1_000 || 0, statementTimeoutMs)
   const given = [Number(options.connectionTimeoutMillis), Number(seconds) * 1_000]
-  return Math.min(given.find((ms) => ms > 0) ?? defaultMs, delayMsMax)
+  return Math.min(given.find((ms) => ms > 0) ?? defaultMs, maxTimerDelayMs)
 }
 
 /**
  * Whether PgBouncer has refused a statement because it has no server. Only the text shows that: the code is the same
  * for a server that is lost within the statement.
  */
-export function isRefusedByPooler(error: unknown): boolean {
-  const refusal = /^(pgbouncer cannot connect to server|server login has been failing|query_wait_timeout)/
-  return codeOf(error) === '08P01' && refusal.test(messageOf(error))
+export function isPoolerRejection(error: unknown): boolean {
+  const rejectionPattern = /^(pgbouncer cannot connect to server|server login has been failing|query_wait_timeout)/
+  return errorCodeOf(error) === '08P01' && rejectionPattern.test(errorMessage(error))
 }
 
 /** Whether a read-only server has refused a statement. The statement has then written nothing. */
-export function isReadOnlyRefusal(error: unknown): boolean {
-  return codeOf(error instanceof TelepathineError ? error.cause : error) === '25006'
+export function isReadOnlyError(error: unknown): boolean {
+  return errorCodeOf(error instanceof TelepathineError ? error.cause : error) === '25006'
 }
 
 /** A read-only server refuses a whole statement for one write in it. A read in that statement then goes on `alone`. */
-export function orIfReadOnly<T>(shared: Promise<T>, alone: () => Promise<T>): Promise<T> {
-  return shared.catch((error: unknown) => (isReadOnlyRefusal(error) ? alone() : Promise.reject(error)))
+export function withReadOnlyFallback<T>(shared: Promise<T>, fallback: () => Promise<T>): Promise<T> {
+  return shared.catch((error: unknown) => (isReadOnlyError(error) ? fallback() : Promise.reject(error)))
 }
 
 /** The error of a failed statement. A host with several addresses fails with an error for each, and no message. */
-export function queueError(cause: unknown): TelepathineError {
+export function toQueueError(cause: unknown): TelepathineError {
   if (cause instanceof TelepathineError) return cause
-  const message = cause instanceof AggregateError ? cause.errors.map(messageOf).join(', ') : messageOf(cause)
+  const message = cause instanceof AggregateError ? cause.errors.map(errorMessage).join(', ') : errorMessage(cause)
   const error = redactedError('ERR_QUEUE', `PostgreSQL: ${message}`, { cause })
-  return isReadOnlyRefusal(cause) ? unsent(error) : error
+  return isReadOnlyError(cause) ? markUnsent(error) : error
 }

@@ -1,27 +1,27 @@
-import { aliveTimers } from '../../common/async/timers.js'
+import { refSystemTimers } from '../../common/async/timers.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { DedupedJob } from '../engine.js'
-import { factsOf, unsent } from '../failures.js'
-import type { Call } from './calls.js'
-import { sentBytesMax } from './sql/define.js'
-import type { StepPart, Steps } from './steps.js'
-import { dedupedArgument, type Installed, type StepArguments, type StepEvents } from './wire.js'
+import { getFailureInfo, markUnsent } from '../failures.js'
+import type { PendingCall } from './calls.js'
+import { maxArgumentBytes } from './sql/define.js'
+import type { BatchParticipant, BatchRunner } from './steps.js'
+import { toDedupedArgument, type SchemaInfo, type BatchArguments, type BatchEvents } from './wire.js'
 
 /** Most ids in a step. */
-const idsMax = 200
+const maxIdsPerBatch = 200
 /** Approximate size of the JSON around the bytes of a job, which travel as hex. */
-const jsonBytes = 200
+const jsonOverheadBytes = 200
 /** A locked job is retried after a pause that doubles from `lockedMs` to `lockedMsMax`. */
-const lockedMs = 2
-const lockedMsMax = 250
+const minLockRetryMs = 2
+const maxLockRetryMs = 250
 /** The longest pause grows by this much for each locked job, so that their retries leave time for other work. */
-const pauseMsPerJob = 10
+const retryMsPerLockedJob = 10
 
 /** The calls for one id, oldest first. */
 interface IdCalls {
   readonly id: string
-  readonly calls: Omit<Call<DedupedJob, string>, 'bytes'>[]
-  pauseMs: number
+  readonly calls: Omit<PendingCall<DedupedJob, string>, 'bytes'>[]
+  retryDelayMs: number
 }
 
 /** The first `count` calls of an id, as one job of a step. */
@@ -32,12 +32,12 @@ interface SentCalls {
 }
 
 /** The pause before retrying a job that another transaction has locked. `count` is the number of locked jobs. */
-export function nextPauseMs(lastMs: number, count: number): number {
-  return Math.min(Math.max(lockedMs, 2 * lastMs), Math.max(lockedMsMax, pauseMsPerJob * count))
+export function nextLockRetryMs(lastMs: number, count: number): number {
+  return Math.min(Math.max(minLockRetryMs, 2 * lastMs), Math.max(maxLockRetryMs, retryMsPerLockedJob * count))
 }
 
 /** @throws TelepathineError `ERR_OPTION` if the schema has the functions of release 1.2.0 */
-export function checkDeduping({ version, schema }: Installed): void {
+export function assertDedupeSupported({ version, schema }: SchemaInfo): void {
   if (version > 1) return
   const remedy = 'have its owner run the SQL that "telepathine sql <name>" prints, and restart'
   throw new TelepathineError('ERR_OPTION', `dedupe requires an upgrade of the schema ${schema}: ${remedy}`)
@@ -47,16 +47,16 @@ export function checkDeduping({ version, schema }: Installed): void {
  * Jobs with an id of `dedupe` on their way into a step. The calls for one id keep their order, and share one argument.
  * An id that another transaction has locked waits here, so that it delays no other work.
  */
-export class Deduping implements StepPart {
-  readonly #steps: Steps
+export class PendingDedupedJobs implements BatchParticipant {
+  readonly #runner: BatchRunner
   readonly #byId = new Map<string, IdCalls>()
   readonly #due = new Set<IdCalls>()
   /** The locked ids, with functions that cancel their timers. */
-  readonly #paused = new Map<IdCalls, () => void>()
+  readonly #retryTimers = new Map<IdCalls, () => void>()
   #sent: readonly SentCalls[] = []
 
-  constructor(steps: Steps) {
-    this.#steps = steps
+  constructor(runner: BatchRunner) {
+    this.#runner = runner
   }
 
   get isDue(): boolean {
@@ -65,69 +65,69 @@ export class Deduping implements StepPart {
 
   add(job: DedupedJob): Promise<string> {
     const { id } = job
-    const waiting = this.#byId.get(id) ?? { id, calls: [], pauseMs: 0 }
+    const waiting = this.#byId.get(id) ?? { id, calls: [], retryDelayMs: 0 }
     if (waiting.calls.length === 0) this.#due.add(waiting)
     this.#byId.set(id, waiting)
-    this.#steps.request()
+    this.#runner.request()
     return new Promise((resolve, reject) => waiting.calls.push({ item: job, resolve, reject }))
   }
 
-  contribute(args: StepArguments): (events: StepEvents) => void {
+  contribute(args: BatchArguments): (events: BatchEvents) => void {
     const sent: SentCalls[] = []
     this.#sent = sent
     let bytes = 0
     for (const waiting of this.#due) {
-      const merged = merge(waiting.calls)
-      bytes += jsonBytes + 2 * (merged.job.bytes.length + merged.job.service.length)
-      if (sent.length === idsMax || (sent.length > 0 && bytes > sentBytesMax)) break
+      const merged = mergeCalls(waiting.calls)
+      bytes += jsonOverheadBytes + 2 * (merged.job.bytes.length + merged.job.service.length)
+      if (sent.length === maxIdsPerBatch || (sent.length > 0 && bytes > maxArgumentBytes)) break
       sent.push({ waiting, ...merged })
     }
-    if (sent.length > 0) args.deduped = sent.map(({ job }) => dedupedArgument(job))
+    if (sent.length > 0) args.deduped = sent.map(({ job }) => toDedupedArgument(job))
     return ({ deduped = [] }) => {
       for (const [at, token] of deduped) {
         const { waiting, count } = sent[at] as SentCalls
         this.#due.delete(waiting)
-        if (token === null) this.#pause(waiting)
+        if (token === null) this.#scheduleRetry(waiting)
         else for (const { resolve } of this.#remove(waiting, count)) resolve(token)
       }
     }
   }
 
-  failed(error: unknown): void {
-    const { isUnsent, isTransient } = factsOf(error)
+  onBatchFailed(error: unknown): void {
+    const { isUnsent, isTransient } = getFailureInfo(error)
     const sent = isUnsent ? [] : this.#sent
     for (const { waiting, count } of sent) {
       this.#due.delete(waiting)
       for (const { reject } of this.#remove(waiting, count)) reject(error)
     }
     if (isTransient) return
-    const forWaiting = unsent(error)
-    for (const cancelTimer of this.#paused.values()) cancelTimer()
+    const forWaiting = markUnsent(error)
+    for (const cancelTimer of this.#retryTimers.values()) cancelTimer()
     for (const { calls } of this.#byId.values()) for (const { reject } of calls) reject(forWaiting)
-    for (const each of [this.#byId, this.#due, this.#paused]) each.clear()
+    for (const each of [this.#byId, this.#due, this.#retryTimers]) each.clear()
   }
 
   #remove(waiting: IdCalls, count: number): IdCalls['calls'] {
     const removed = waiting.calls.splice(0, count)
-    waiting.pauseMs = 0
+    waiting.retryDelayMs = 0
     if (waiting.calls.length > 0) this.#due.add(waiting)
     else this.#byId.delete(waiting.id)
     return removed
   }
 
-  #pause(waiting: IdCalls): void {
-    waiting.pauseMs = nextPauseMs(waiting.pauseMs, this.#paused.size)
-    const cancelTimer = aliveTimers.after(waiting.pauseMs, () => {
-      this.#paused.delete(waiting)
+  #scheduleRetry(waiting: IdCalls): void {
+    waiting.retryDelayMs = nextLockRetryMs(waiting.retryDelayMs, this.#retryTimers.size)
+    const cancelTimer = refSystemTimers.after(waiting.retryDelayMs, () => {
+      this.#retryTimers.delete(waiting)
       this.#due.add(waiting)
-      this.#steps.request()
+      this.#runner.request()
     })
-    this.#paused.set(waiting, cancelTimer)
+    this.#retryTimers.set(waiting, cancelTimer)
   }
 }
 
 /** Merges the first `count` calls into one job. A job with a blob is never merged, or its blob would be left behind. */
-function merge(calls: IdCalls['calls']): { readonly count: number; readonly job: DedupedJob } {
+function mergeCalls(calls: IdCalls['calls']): { readonly count: number; readonly job: DedupedJob } {
   const blobAt = calls.findIndex(({ item }) => item.blob !== undefined)
   const jobs = calls.slice(0, blobAt < 0 ? undefined : Math.max(blobAt, 1)).map(({ item }) => item)
   return { count: jobs.length, job: jobs.findLast(({ replaces }) => replaces) ?? (jobs[0] as DedupedJob) }

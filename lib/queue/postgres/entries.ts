@@ -1,16 +1,16 @@
 /** Values and records, which share a table. The records are the group without a name. */
 import { type EngineRecords, type EngineValue, type EngineValues, isLeaseGroup, type NewJob } from '../engine.js'
 import { batched } from './calls.js'
-import type { Functions } from './database.js'
-import { literal } from './select.js'
-import { bytesOf, type Hex, type JobArgument, jobArgument, textOf, toHex } from './wire.js'
+import type { SqlClient } from './database.js'
+import { byteaLiteral } from './select.js'
+import { hexToBytes, type Hex, type JobArgument, toJobArgument, hexToString, toHex } from './wire.js'
 
-interface Place {
+interface EntryKey {
   readonly grp: Hex
   readonly key: Hex
 }
 
-interface Replacement extends Place {
+interface Replacement extends EntryKey {
   readonly revision: number
   readonly bytes: Hex | undefined
   readonly jobs: readonly JobArgument[] | undefined
@@ -23,12 +23,14 @@ interface KeyRange {
 }
 
 /** What a key counts towards the size of a statement. */
-const keyBytes = 16
+const estimatedKeyBytes = 16
 
 /** Lists keys. Calls that overlap share a statement, as a host of entities lists a thousand groups when it starts. */
-function keysOf({ select }: Functions): EngineValues['keys'] {
+function createKeyLister({ select }: SqlClient): EngineValues['keys'] {
   const list = batched(async (ranges: KeyRange[]) => {
-    const given = ranges.map(({ group, after, limit }, at) => `(${at}, ${literal(group)}, ${literal(after)}, ${limit})`)
+    const given = ranges.map(
+      ({ group, after, limit }, at) => `(${at}, ${byteaLiteral(group)}, ${byteaLiteral(after)}, ${limit})`,
+    )
     // With misleading statistics the planner would scan or sort the whole group. These settings force the index.
     const rows = await select(
       'keys',
@@ -40,28 +42,28 @@ function keysOf({ select }: Functions): EngineValues['keys'] {
     const lists = new Map(rows.map(([at, keys]) => [Number(at), keys ? keys.split(' ') : []]))
     return ranges.map((_, at) => lists.get(at)?.map((hex) => Buffer.from(hex, 'hex').toString()) ?? [])
   })
-  return (group, after, limit) => list({ group, after, limit }, limit * keyBytes)
+  return (group, after, limit) => list({ group, after, limit }, limit * estimatedKeyBytes)
 }
 
 /**
  * The identity of the database. Empty if this role may not read the server's identifier, because roles with different
  * rights would otherwise disagree about the same database.
  */
-async function placeOf({ call, version }: Functions): Promise<string> {
+async function getDatabaseIdentity({ call, version }: SqlClient): Promise<string> {
   const [place = ''] = version === 1 ? [] : await call<string>('place', {})
   return /^-?\d{15,} /.test(place) ? place : ''
 }
 
 /** Reads and writes single entries. Calls that overlap share a statement. */
-function accessOf({ call }: Functions, staged: () => void) {
-  const read = batched(async (places: Place[]) => {
-    const rows = await call<[revision: number, bytes: Hex] | [null, null]>('read', places)
-    return rows.map(([revision, bytes]) => (revision === null ? undefined : { revision, bytes: bytesOf(bytes) }))
+function createEntryAccess({ call }: SqlClient, onJobsStaged: () => void) {
+  const read = batched(async (entryKeys: EntryKey[]) => {
+    const rows = await call<[revision: number, bytes: Hex] | [null, null]>('read', entryKeys)
+    return rows.map(([revision, bytes]) => (revision === null ? undefined : { revision, bytes: hexToBytes(bytes) }))
   })
   const write = batched(async (replacements: Replacement[]) => {
     const numbered = replacements.map((replacement, at) => ({ at, ...replacement }))
     const revisions = new Map(await call<[at: number, revision: number]>('replace', numbered))
-    if (replacements.some(({ jobs }) => jobs !== undefined)) staged()
+    if (replacements.some(({ jobs }) => jobs !== undefined)) onJobsStaged()
     return replacements.map((_, at) => revisions.get(at))
   })
   return { read, write }
@@ -71,20 +73,20 @@ function accessOf({ call }: Functions, staged: () => void) {
  * @param forLeases the same functions, on the connection that is reserved for leases
  * @param staged called when jobs were added to the inbox
  */
-export function entriesOf(
-  functions: Functions,
-  forLeases: Functions,
-  staged: () => void,
+export function createEntryApis(
+  functions: SqlClient,
+  forLeases: SqlClient,
+  onJobsStaged: () => void,
 ): { readonly values: EngineValues; readonly records: EngineRecords } {
   const { pages } = functions
-  const [plain, urgent] = [accessOf(functions, staged), accessOf(forLeases, staged)]
+  const [plain, urgent] = [createEntryAccess(functions, onJobsStaged), createEntryAccess(forLeases, onJobsStaged)]
   const accessTo = (group: string): typeof plain => (isLeaseGroup(group) ? urgent : plain)
 
   const get = (group: string, key: string): Promise<EngineValue | undefined> =>
     accessTo(group).read({ grp: toHex(group), key: toHex(key) }, group.length + key.length)
   const replace = (group: string, key: string, revision: number, bytes?: Uint8Array, jobs: readonly NewJob[] = []) => {
     const size = jobs.reduce((sum, job) => sum + job.bytes.length, group.length + key.length + (bytes?.length ?? 0))
-    const added = jobs.length === 0 ? undefined : jobs.map((job) => jobArgument(job))
+    const added = jobs.length === 0 ? undefined : jobs.map((job) => toJobArgument(job))
     return accessTo(group).write(
       { grp: toHex(group), key: toHex(key), revision, bytes: bytes && toHex(bytes), jobs: added },
       size,
@@ -92,11 +94,11 @@ export function entriesOf(
   }
   const all = async (group: string): Promise<Map<string, EngineValue>> => {
     const rows = await pages<[Hex, number, Hex]>('read_group', { grp: toHex(group) })
-    return new Map(rows.map(([key, revision, bytes]) => [textOf(key), { revision, bytes: bytesOf(bytes) }]))
+    return new Map(rows.map(([key, revision, bytes]) => [hexToString(key), { revision, bytes: hexToBytes(bytes) }]))
   }
 
   return {
-    values: { get, replace, all, keys: keysOf(functions), place: () => placeOf(functions) },
+    values: { get, replace, all, keys: createKeyLister(functions), place: () => getDatabaseIdentity(functions) },
     records: {
       all: async () => [...(await all(''))].map(([name, value]) => ({ name, ...value })),
       get: (name) => get('', name).then((value) => value && { name, ...value }),
@@ -104,7 +106,7 @@ export function entriesOf(
       changes: async (given) => {
         const rows = await pages<[string, Hex[] | null]>('record_changes', { mark: given })
         const [mark = '', first] = rows[0] ?? []
-        return { mark, names: first ? rows.flatMap(([, names]) => names ?? []).map(textOf) : undefined }
+        return { mark, names: first ? rows.flatMap(([, names]) => names ?? []).map(hexToString) : undefined }
       },
     },
   }

@@ -4,7 +4,7 @@
  * four digits.
  */
 import { randomUUID } from 'node:crypto'
-import type { DeliveryKey, StepArguments } from './wire.js'
+import type { DeliveryKey, BatchArguments } from './wire.js'
 
 export interface Holder {
   /** Undefined for the first holder, which uses the id of the process. */
@@ -24,20 +24,20 @@ export function newProcessId(): string {
  * The holders of one process. An empty holder is kept, because the database may list jobs under it that this process
  * does not know.
  */
-export class Holders {
+export class HolderPool {
   readonly #process: string
-  readonly #jobsMax: number
+  readonly #maxJobs: number
   readonly #all: Holder[] = [{ id: undefined, keys: new Set() }]
-  #nextCompared = 0
+  #nextToReconcile = 0
 
   /** @param jobsMax a holder with so many jobs takes no more */
-  constructor(process: string, jobsMax: number) {
+  constructor(process: string, maxJobs: number) {
     this.#process = process
-    this.#jobsMax = jobsMax
+    this.#maxJobs = maxJobs
   }
 
-  withRoom(): Holder {
-    const found = this.#all.find(({ keys }) => keys.size < this.#jobsMax)
+  getAvailable(): Holder {
+    const found = this.#all.find(({ keys }) => keys.size < this.#maxJobs)
     if (found !== undefined) return found
     const holder: Holder = { id: holderId(this.#process, this.#all.length), keys: new Set() }
     this.#all.push(holder)
@@ -45,16 +45,16 @@ export class Holders {
   }
 
   /** The next holders, as many as one look compares, and the tokens of their jobs. */
-  toCompare(): Pick<Required<StepArguments>, 'compared' | 'held'> {
-    const first = this.#nextCompared
+  nextToReconcile(): Pick<Required<BatchArguments>, 'compared' | 'held'> {
+    const first = this.#nextToReconcile
     const held: string[] = []
     let end = first
     for (const { keys } of this.#all.slice(first)) {
-      if (end > first && held.length + keys.size > this.#jobsMax) break
+      if (end > first && held.length + keys.size > this.#maxJobs) break
       for (const { token } of keys) held.push(token)
       end++
     }
-    this.#nextCompared = end % this.#all.length
+    this.#nextToReconcile = end % this.#all.length
     return { compared: [holderId(this.#process, first), holderId(this.#process, end - 1)], held }
   }
 }

@@ -7,31 +7,31 @@ import { leaseMs } from './sql/define.js'
 
 const log = createDebug('telepathine:queue')
 
-const renewMs = 1_000
+const renewIntervalMs = 1_000
 /** Pause after a failed renewal. */
-const againMs = 250
+const retryDelayMs = 250
 /** This process gives up its locks before its lease ends, so that their functions have some time to end. */
-const holdMs = leaseMs - 2_000
+const safeLeaseMs = leaseMs - 2_000
 
 /** The lease of this process, with the names of its peers. Renewals have a lane that carries no other work. */
-export class Lease {
+export class ProcessLease {
   /** The id of this process in the database. */
   readonly process = newProcessId()
   readonly peers = new Set<string>()
   readonly #database: Database
-  readonly #endangered: () => void
+  readonly #onExpiring: () => void
   #term = 0
   /** Until when this process relies on its lease, on the monotonic clock. */
-  #holdsUntil = -Infinity
+  #validUntil = -Infinity
   #renewing: Promise<unknown> | undefined
   #isClosed = false
   #cancelRenewal: (() => void) | undefined
-  #cancelDanger: (() => void) | undefined
+  #cancelExpiryTimer: (() => void) | undefined
 
   /** @param endangered called when the lease ends soon */
-  constructor(database: Database, endangered: () => void) {
+  constructor(database: Database, onExpiring: () => void) {
     this.#database = database
-    this.#endangered = endangered
+    this.#onExpiring = onExpiring
   }
 
   /**
@@ -39,7 +39,7 @@ export class Lease {
    * Undefined while the lease is in doubt.
    */
   get term(): number | undefined {
-    return systemClock.now() < this.#holdsUntil ? this.#term : undefined
+    return systemClock.now() < this.#validUntil ? this.#term : undefined
   }
 
   /** Resolves when the database has the lease and all peers. Renewals then go on by themselves. */
@@ -53,7 +53,7 @@ export class Lease {
     this.#isClosed = true
     await this.#renewing?.catch(() => undefined)
     this.#cancelRenewal?.()
-    this.#cancelDanger?.()
+    this.#cancelExpiryTimer?.()
   }
 
   /** The database counts the lease from a later moment than `sentAt`, so this process gives up first. */
@@ -62,22 +62,22 @@ export class Lease {
     try {
       await this.#database.call('renew', { process: this.process, peers: [...this.peers] })
     } catch (error) {
-      this.#renewIn(againMs)
+      this.#scheduleRenewal(retryDelayMs)
       throw error
     }
-    this.#cancelDanger?.()
+    this.#cancelExpiryTimer?.()
     // After a stall of this process, the lease may have lapsed before its timer could report that.
     if (this.term === undefined) {
       this.#term++
-      this.#endangered()
+      this.#onExpiring()
     }
     const now = systemClock.now()
-    this.#holdsUntil = sentAt + holdMs
-    this.#cancelDanger = systemClock.after(Math.max(0, this.#holdsUntil - now), this.#endangered)
-    this.#renewIn(Math.max(0, sentAt + renewMs - now))
+    this.#validUntil = sentAt + safeLeaseMs
+    this.#cancelExpiryTimer = systemClock.after(Math.max(0, this.#validUntil - now), this.#onExpiring)
+    this.#scheduleRenewal(Math.max(0, sentAt + renewIntervalMs - now))
   }
 
-  #renewIn(ms: number): void {
+  #scheduleRenewal(ms: number): void {
     this.#cancelRenewal?.()
     this.#cancelRenewal = systemClock.after(ms, () => void this.renew().catch((error: unknown) => log('%O', error)))
   }

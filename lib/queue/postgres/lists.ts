@@ -1,29 +1,34 @@
 /** Reads the jobs of a queue by state. */
 import type { Depth, EngineLists, ListedJob } from '../engine.js'
 import type { Database } from './database.js'
-import type { Lookups } from './lookups.js'
-import { bytesOf, type Hex, textOf, toHex } from './wire.js'
+import type { JobLookups } from './lookups.js'
+import { hexToBytes, type Hex, hexToString, toHex } from './wire.js'
 
 type ListedRow = [token: string, bytes: Hex, position?: string, attempt?: number | null, due?: number | null, Hex?]
 
-export function listsOf(pages: Database['pages'], lookups: Lookups): Omit<EngineLists, 'survey'> {
+export function createLists(pages: Database['pages'], lookups: JobLookups): Omit<EngineLists, 'survey'> {
   return {
-    page: async (service, state, limit, from, manner) => {
-      if (manner?.isNewestFirst === true) return lookups.newestDead(service, limit, from)
+    page: async (service, state, limit, from, options) => {
+      if (options?.isNewestFirst === true) return lookups.newestDead(service, limit, from)
       const args = { service: toHex(service), state, limit: limit + 1, from: from?.split('-').map(Number) }
       const rows = await pages<ListedRow>('list', args)
-      return { jobs: rows.slice(0, limit).map(jobOf), next: rows.length > limit ? rows[limit - 1]?.[2] : undefined }
+      return {
+        jobs: rows.slice(0, limit).map(toListedJob),
+        next: rows.length > limit ? rows[limit - 1]?.[2] : undefined,
+      }
     },
     held: async (service) => {
       const rows = await pages<ListedRow>('list', { service: toHex(service), state: 'held' })
       // Pages are ordered by holder. A job that changes its holder between two pages would be listed twice.
       const byToken = new Map(rows.map((row) => [row[0], row]))
-      return [...byToken.values()].sort(([, , one = 0], [, , other = 0]) => Number(one) - Number(other)).map(jobOf)
+      return [...byToken.values()]
+        .sort(([, , one = 0], [, , other = 0]) => Number(one) - Number(other))
+        .map(toListedJob)
     },
   }
 }
 
-export async function depthsOf(pages: Database['pages']): Promise<Depth[]> {
+export async function readDepths(pages: Database['pages']): Promise<Depth[]> {
   const rows = await pages<[Hex, number, number, number, number]>('depths', {})
   const sums = new Map<Hex, number[]>()
   for (const [name, ...counts] of rows)
@@ -32,7 +37,7 @@ export async function depthsOf(pages: Database['pages']): Promise<Depth[]> {
       counts.map((count, at) => count + (sums.get(name)?.[at] ?? 0)),
     )
   return [...sums].map(([name, [waiting = 0, delayed, running, dead]]) => ({
-    service: textOf(name),
+    service: hexToString(name),
     waiting,
     delayed,
     running,
@@ -40,12 +45,12 @@ export async function depthsOf(pages: Database['pages']): Promise<Depth[]> {
   }))
 }
 
-function jobOf([token, bytes, , attempt, due, outcome]: ListedRow): ListedJob {
+function toListedJob([token, bytes, , attempt, due, outcome]: ListedRow): ListedJob {
   return {
     token,
-    bytes: bytesOf(bytes),
+    bytes: hexToBytes(bytes),
     dueAt: due ?? undefined,
     ...(typeof attempt === 'number' && { attempts: attempt - 1 }),
-    ...(outcome !== undefined && { outcome: bytesOf(outcome) }),
+    ...(outcome !== undefined && { outcome: hexToBytes(outcome) }),
   }
 }

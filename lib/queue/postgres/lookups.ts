@@ -1,9 +1,9 @@
 /** Reads a job by its token, and lists the newest dead letters and outcomes. */
-import { type FoundJob, historyMax, type JobPage } from '../engine.js'
-import type { Functions } from './database.js'
-import { literal, selectJSON } from './select.js'
-import { bytesMax, rowsMax } from './sql/define.js'
-import { bytesOf, type Hex, textOf } from './wire.js'
+import { type FoundJob, maxHistoryScan, type JobPage } from '../engine.js'
+import type { SqlClient } from './database.js'
+import { byteaLiteral, selectJSON } from './select.js'
+import { maxResultBytes, maxRows } from './sql/define.js'
+import { hexToBytes, type Hex, hexToString } from './wire.js'
 
 const states = {
   ready: 'waiting',
@@ -25,12 +25,12 @@ type FoundRow = [
   outcome: Hex | null,
 ]
 
-export class Lookups {
-  readonly #functions: Functions
+export class JobLookups {
+  readonly #sql: SqlClient
   readonly #keepMs: number
 
-  constructor(functions: Functions, keepMs: number) {
-    this.#functions = functions
+  constructor(sql: SqlClient, keepMs: number) {
+    this.#sql = sql
     this.#keepMs = keepMs
   }
 
@@ -43,16 +43,16 @@ export class Lookups {
     const query = `select json_build_array(outcome) from (
         select at, outcome,
           sum(length(outcome)) over (order by at rows unbounded preceding exclude current row) as earlier
-        from ${rowsOf(tokens)} with ordinality given(wanted, at)
+        from ${tokenRowsSql(tokens)} with ordinality given(wanted, at)
           left join lateral (select outcome from @.jobs where token = wanted limit 1) job on true) sized
-      where coalesce(earlier, 0) < ${bytesMax} order by at`
-    const rows = await selectJSON<[Hex | null]>(this.#functions, 'outcomes', query)
-    return rows.map(([outcome]) => (outcome === null ? undefined : bytesOf(outcome)))
+      where coalesce(earlier, 0) < ${maxResultBytes} order by at`
+    const rows = await selectJSON<[Hex | null]>(this.#sql, 'outcomes', query)
+    return rows.map(([outcome]) => (outcome === null ? undefined : hexToBytes(outcome)))
   }
 
   async newestDead(service: string, limit: number, from: string | undefined): Promise<JobPage> {
     const query = `select json_build_array(token, id::text, length(bytes) + length(outcome)) from @.jobs
-      where state = 'dead' and service = ${literal(service)} and id < ${positionOf(from)[0]} order by id desc`
+      where state = 'dead' and service = ${byteaLiteral(service)} and id < ${parseCursor(from)[0]} order by id desc`
     return (await this.#page(query, 'dead', limit)) as JobPage
   }
 
@@ -60,15 +60,15 @@ export class Lookups {
   newestFinished(service: string, limit: number, from: string | undefined): Promise<JobPage<FoundJob>> {
     const query = `select json_build_array(token, due || '-' || id, size) from (
         select token, service, due, id, length(outcome) as size from @.jobs
-        where state in ('done', 'failed') order by due desc limit ${historyMax}) newest
-      where service = ${literal(service)} and (due, id) < (${positionOf(from).join()}) order by due desc, id desc`
+        where state in ('done', 'failed') order by due desc limit ${maxHistoryScan}) newest
+      where service = ${byteaLiteral(service)} and (due, id) < (${parseCursor(from).join()}) order by due desc, id desc`
     return this.#page(query, 'finished', limit)
   }
 
   /** Lists the tokens first, so that large jobs can be spread over several statements. */
   async #page(query: string, state: FoundJob['state'], limit: number): Promise<JobPage<FoundJob>> {
     type Row = [token: string, position: string, size: number]
-    const rows = await selectJSON<Row>(this.#functions, 'list', `${query} limit ${limit + 1}`)
+    const rows = await selectJSON<Row>(this.#sql, 'list', `${query} limit ${limit + 1}`)
     const listed = rows.slice(0, limit)
     const jobs: FoundJob[] = []
     const tokens: string[] = []
@@ -76,7 +76,7 @@ export class Lookups {
     for (const [at, [token, , size]] of listed.entries()) {
       tokens.push(token)
       bytes += size
-      if (bytes < bytesMax && tokens.length < rowsMax && at < listed.length - 1) continue
+      if (bytes < maxResultBytes && tokens.length < maxRows && at < listed.length - 1) continue
       jobs.push(...(await this.#read(tokens.splice(0))).filter((job) => job.state === state))
       bytes = 0
     }
@@ -90,31 +90,31 @@ export class Lookups {
           outcome) from @.jobs where token = wanted),
         (select json_build_array(token, case when due is null and predecessors is null then 'ready' else 'delayed' end,
           service, 0, coalesce(due, 0), bytes, null) from @.inbox where token = wanted limit 1))
-      from ${rowsOf(tokens)} wanted`
-    const rows = await selectJSON<FoundRow | null>(this.#functions, 'find', query)
-    return rows.filter((row) => row !== null).map((row) => this.#jobOf(row))
+      from ${tokenRowsSql(tokens)} wanted`
+    const rows = await selectJSON<FoundRow | null>(this.#sql, 'find', query)
+    return rows.filter((row) => row !== null).map((row) => this.#toFoundJob(row))
   }
 
-  #jobOf([token, stored, service, attempts, due, bytes, outcome]: FoundRow): FoundJob {
+  #toFoundJob([token, stored, service, attempts, due, bytes, outcome]: FoundRow): FoundJob {
     const state = states[stored]
     return {
       token,
       state,
-      service: textOf(service),
+      service: hexToString(service),
       dueAt: stored === 'delayed' && due > 0 ? due : undefined,
-      ...(bytes !== null && { bytes: bytesOf(bytes) }),
-      ...(outcome === null ? { attempts } : { outcome: bytesOf(outcome) }),
+      ...(bytes !== null && { bytes: hexToBytes(bytes) }),
+      ...(outcome === null ? { attempts } : { outcome: hexToBytes(outcome) }),
       ...(state === 'finished' && { finishedAt: due - this.#keepMs }),
     }
   }
 }
 
-function rowsOf(tokens: readonly string[]): string {
-  return `json_array_elements_text(convert_from(${literal(JSON.stringify(tokens))}, 'utf8')::json)`
+function tokenRowsSql(tokens: readonly string[]): string {
+  return `json_array_elements_text(convert_from(${byteaLiteral(JSON.stringify(tokens))}, 'utf8')::json)`
 }
 
 /** The numbers of a page's `next`. The first page begins above all. */
-function positionOf(from: string | undefined): [bigint, bigint] {
+function parseCursor(from: string | undefined): [bigint, bigint] {
   const [first = 2n ** 63n - 1n, second = 0n] = from?.split('-').map(BigInt) ?? []
   return [first, second]
 }

@@ -1,30 +1,30 @@
 import type { OutcomeListener } from '../engine.js'
-import { unsent } from '../failures.js'
-import { batched, type Call, Calls } from './calls.js'
-import { isReadOnlyRefusal, orIfReadOnly } from './connection.js'
-import type { Lookups } from './lookups.js'
-import type { StepPart, Steps } from './steps.js'
-import { bytesOf, type Hex, type StepArguments, type StepEvents } from './wire.js'
+import { markUnsent } from '../failures.js'
+import { batched, type PendingCall, CallQueue } from './calls.js'
+import { isReadOnlyError, withReadOnlyFallback } from './connection.js'
+import type { JobLookups } from './lookups.js'
+import type { BatchParticipant, BatchRunner } from './steps.js'
+import { hexToBytes, type Hex, type BatchArguments, type BatchEvents } from './wire.js'
 
 /** Most watched jobs that one step reads. */
-const readsMax = 5_000
+const maxWatchReadsPerBatch = 5_000
 
 /** Reads outcomes, and watches for them: after a notice from the worker, and once a second besides. */
-export class Outcomes implements StepPart {
-  readonly #steps: Steps
+export class OutcomeReader implements BatchParticipant {
+  readonly #runner: BatchRunner
   readonly #watches = new Map<string, Set<OutcomeListener>>()
   /** Watched jobs that may have an outcome. */
   readonly #unread = new Set<string>()
-  readonly #reads = new Calls<string, Uint8Array | undefined>()
-  #sent: readonly Call<string, Uint8Array | undefined>[] = []
+  readonly #reads = new CallQueue<string, Uint8Array | undefined>()
+  #sent: readonly PendingCall<string, Uint8Array | undefined>[] = []
   /** Reads without a step, as a read-only server refuses each step. */
-  readonly #readAlone: (token: string) => Promise<Uint8Array | undefined>
+  readonly #readDirectly: (token: string) => Promise<Uint8Array | undefined>
   #hasSentWatches = false
-  #isWatchingAlone = false
+  #isPollingDirectly = false
 
-  constructor(steps: Steps, select: Lookups['outcomes']) {
-    this.#steps = steps
-    this.#readAlone = batched(select)
+  constructor(runner: BatchRunner, select: JobLookups['outcomes']) {
+    this.#runner = runner
+    this.#readDirectly = batched(select)
   }
 
   get isDue(): boolean {
@@ -32,8 +32,8 @@ export class Outcomes implements StepPart {
   }
 
   read(token: string): Promise<Uint8Array | undefined> {
-    this.#steps.request()
-    return orIfReadOnly(this.#reads.add(token), () => this.#readAlone(token))
+    this.#runner.request()
+    return withReadOnlyFallback(this.#reads.add(token), () => this.#readDirectly(token))
   }
 
   /** Returns a function that ends the watch. It reads nothing yet. */
@@ -51,19 +51,19 @@ export class Outcomes implements StepPart {
   wake(token: string): void {
     if (!this.#watches.has(token)) return
     this.#unread.add(token)
-    this.#steps.request()
+    this.#runner.request()
   }
 
   wakeAll(): void {
     for (const token of this.#watches.keys()) this.#unread.add(token)
   }
 
-  contribute(args: StepArguments): (events: StepEvents) => void {
+  contribute(args: BatchArguments): (events: BatchEvents) => void {
     const sent = (this.#sent = this.#reads.take())
     const watched = new Set<string>()
     for (const token of this.#unread) {
       this.#unread.delete(token)
-      if (watched.add(token).size === readsMax) break
+      if (watched.add(token).size === maxWatchReadsPerBatch) break
     }
     this.#hasSentWatches = watched.size > 0
     args.reads = [...watched, ...sent.map(({ item }) => item)]
@@ -72,7 +72,7 @@ export class Outcomes implements StepPart {
       this.#reads.putBack(sent.filter(({ item }) => found.get(item) === null))
       for (const { item, resolve } of sent) {
         const hex = found.get(item)
-        if (hex !== null) resolve(hex === undefined ? undefined : bytesOf(hex))
+        if (hex !== null) resolve(hex === undefined ? undefined : hexToBytes(hex))
       }
       for (const token of watched) this.#report(token, found.get(token))
       if (this.#watches.size === 0) return
@@ -82,25 +82,25 @@ export class Outcomes implements StepPart {
     }
   }
 
-  failed(error: unknown): void {
-    this.#reads.fail(this.#sent, unsent(error))
-    if (isReadOnlyRefusal(error) && this.#hasSentWatches && !this.#isWatchingAlone) void this.#watchAlone()
+  onBatchFailed(error: unknown): void {
+    this.#reads.fail(this.#sent, markUnsent(error))
+    if (isReadOnlyError(error) && this.#hasSentWatches && !this.#isPollingDirectly) void this.#pollDirectly()
   }
 
   /** Reads all watched jobs, as a replica still receives outcomes. After a failure, the next look tries again. */
-  async #watchAlone(): Promise<void> {
-    this.#isWatchingAlone = true
+  async #pollDirectly(): Promise<void> {
+    this.#isPollingDirectly = true
     this.#unread.clear()
     const reads = Array.from(this.#watches, async ([token, listeners]) => {
-      const outcome = await this.#readAlone(token)
+      const outcome = await this.#readDirectly(token)
       if (outcome !== undefined) for (const listener of listeners) listener(outcome)
     })
     await Promise.allSettled(reads)
-    this.#isWatchingAlone = false
+    this.#isPollingDirectly = false
   }
 
   #report(token: string, outcome: Hex | null | undefined): void {
     if (outcome === null) this.wake(token)
-    else if (outcome !== undefined) for (const listener of this.#watches.get(token) ?? []) listener(bytesOf(outcome))
+    else if (outcome !== undefined) for (const listener of this.#watches.get(token) ?? []) listener(hexToBytes(outcome))
   }
 }

@@ -14,44 +14,44 @@
  *
  * The catalog shows what is installed. Rows cannot, as a truncation removes them.
  */
-import { addingFunctions } from './sql/adding.js'
+import { enqueueFunctions } from './sql/adding.js'
 import { blobFunctions } from './sql/blobs.js'
-import { blockRefusal, procedures } from './sql/calling.js'
+import { commitErrorFunction, proceduresSql } from './sql/calling.js'
 import { dedupingFunctions } from './sql/deduping.js'
-import { holdingFunctions } from './sql/holding.js'
+import { claimFunctions } from './sql/holding.js'
 import { itemFunctions } from './sql/items.js'
-import { leasingFunctions } from './sql/leasing.js'
-import { firstRows, restoringFunctions } from './sql/restoring.js'
-import { steeringFunctions } from './sql/steering.js'
+import { leaseFunctions } from './sql/leasing.js'
+import { initialRowsSql, repairFunctions } from './sql/restoring.js'
+import { adminFunctions } from './sql/steering.js'
 import { stepFunctions } from './sql/step.js'
 import { storageFunctions } from './sql/storage.js'
 import { tableChanges } from './sql/tables.js'
 import { waitFunctions } from './sql/waits.js'
-import { functionsVersion, schemaOf } from './wire.js'
+import { functionsVersion, quotedSchemaName } from './wire.js'
 
-const logic = [
-  ...restoringFunctions,
+const functionsSql = [
+  ...repairFunctions,
   ...blobFunctions,
   ...waitFunctions,
-  ...addingFunctions,
+  ...enqueueFunctions,
   ...dedupingFunctions,
-  ...holdingFunctions,
-  ...leasingFunctions,
+  ...claimFunctions,
+  ...leaseFunctions,
   ...stepFunctions,
-  ...steeringFunctions,
+  ...adminFunctions,
   ...storageFunctions,
   ...itemFunctions,
 ].join('')
-const entries = [...logic.matchAll(/(\w+)#\(args jsonb, payload bytea\)/g)].map(([, name]) => name as string)
+const entryPoints = [...functionsSql.matchAll(/(\w+)#\(args jsonb, payload bytea\)/g)].map(([, name]) => name as string)
 
 /** The functions that release 1.2.0 calls. Its names have no version. */
-const firstEntries = `step evict peers stage has abort revive rules set_rule refund depths list read read_group replace
+const v1EntryPoints = `step evict peers stage has abort revive rules set_rule refund depths list read read_group replace
   record_changes put_blob blob`.split(/\s+/)
 
 /** The functions of release 1.2.0 that would miss the pieces of a blob, further holders, or a job's losses. */
-const outdatedEntries = ['evict', 'put_blob', 'blob', 'revive']
+const replacedV1EntryPoints = ['evict', 'put_blob', 'blob', 'revive']
 
-const forwarders = (names: readonly string[], suffix = ''): string =>
+const forwardersSql = (names: readonly string[], suffix = ''): string =>
   names
     .map(
       (name) => `
@@ -61,7 +61,9 @@ as $$select * from @.${name}#(args, payload)$$;`,
     .join('')
 
 /** What releases 1.3.0 and 1.4.0 call. Their own functions would never take a quarantined job. */
-const earlierEntries = ['_2', '_3'].map((it) => procedures(entries, it) + forwarders(['place'], it)).join('')
+const legacyEntryPointsSql = ['_2', '_3']
+  .map((it) => proceduresSql(entryPoints, it) + forwardersSql(['place'], it))
+  .join('')
 
 const inSchema = (catalog: 'class' | 'proc', prefix: string): string =>
   `pg_catalog.pg_${catalog} where ${prefix}namespace = schema_id`
@@ -73,7 +75,7 @@ const routines = inSchema('proc', 'pro')
  * upgrade. Only the owner and its members may run this. Procedures only call functions, with the caller's rights. All
  * roles may execute the procedures, as `grant … on all functions` leaves them out.
  */
-const copyRights = `
+const copyPrivilegesSql = `
 select relowner::regrole::text into owner_name from ${relations} and relname = 'jobs';
 for added in
   select case kind when 'S' then 'sequence ' else 'table ' end || id::regclass as name, false as is_procedure,
@@ -102,7 +104,7 @@ end loop;
  * @param name a valid name of a queue; see `settingsOf`
  */
 export function schemaSql(name: string): string {
-  const schema = schemaOf(name)
+  const schema = quotedSchemaName(name)
   const header = `-- Creates or upgrades the queue ${name} of telepathine; functions: ${functionsVersion}.
 -- Run this as the owner. It is one statement, and a second run changes nothing.
 -- Another role that uses the queue needs these rights, which an upgrade extends to what it adds:
@@ -130,10 +132,10 @@ schema_id := (select oid from pg_catalog.pg_namespace where nspname = schema_nam
 if exists(select from ${routines} and proname = 'call#') then return; end if;
 is_new := not exists(select from ${relations} and relname = 'format');
 earlier := array(select oid from ${relations} union all select oid from ${routines});
-${changes.join('')}${logic}${blockRefusal}${procedures(entries)}${earlierEntries}
-${forwarders(outdatedEntries)}
-if is_new then${forwarders(firstEntries.filter((it) => !outdatedEntries.includes(it)))}${firstRows}end if;
-${copyRights}end
+${changes.join('')}${functionsSql}${commitErrorFunction}${proceduresSql(entryPoints)}${legacyEntryPointsSql}
+${forwardersSql(replacedV1EntryPoints)}
+if is_new then${forwardersSql(v1EntryPoints.filter((it) => !replacedV1EntryPoints.includes(it)))}${initialRowsSql}end if;
+${copyPrivilegesSql}end
 $migration$;
 `
   // SQL comments are removed, because tools that split statements misread apostrophes in them.

@@ -1,56 +1,56 @@
 import { createDebug } from '../../common/debug.js'
-import { formatFault } from '../../common/disk/stored.js'
+import { formatErrorMessage } from '../../common/disk/stored.js'
 import { TelepathineError } from '../../common/errors.js'
-import { codeOf, messageOf } from '../../common/thrown.js'
-import { ifAllowed, insufficientPrivilege, type Query } from './connection.js'
+import { errorCodeOf, errorMessage } from '../../common/thrown.js'
+import { ignorePermissionError, insufficientPrivilege, type Query } from './connection.js'
 import { schemaSql } from './schema.js'
-import { firstRows } from './sql/restoring.js'
-import { functionsVersion, type Installed, schemaOf } from './wire.js'
+import { initialRowsSql } from './sql/restoring.js'
+import { functionsVersion, type SchemaInfo, quotedSchemaName } from './wire.js'
 
 const log = createDebug('telepathine:queue')
 
-const serverVersionMin = 13
+const minServerVersion = 13
 /** Release 1.2.0 creates a schema without the migration lock. If it wins the race, a second try upgrades its schema. */
-const triesMax = 2
+const maxMigrationAttempts = 2
 /** An upgrade that only gains speed does not wait for a migration tool's transaction, which may stay open for long. */
-const briefWait = "set local lock_timeout = '1s';\n"
+const shortLockTimeoutSql = "set local lock_timeout = '1s';\n"
 
 /**
  * Creates or upgrades the schema of a queue. If the upgrade fails, the process uses the functions that are there.
  * Also resolves to whether transactions have a stricter isolation than `read committed` by default.
  */
-export async function setUp(query: Query, name: string): Promise<[Installed, isStrict: boolean]> {
-  const schema = schemaOf(name)
+export async function setUpSchema(query: Query, name: string): Promise<[SchemaInfo, hasStricterIsolation: boolean]> {
+  const schema = quotedSchemaName(name)
   const [[server, isolation] = []] = await query(
     `select current_setting('server_version'), current_setting('transaction_isolation')`,
   )
-  if (Number.parseInt(String(server), 10) < serverVersionMin) {
-    throw new TelepathineError('ERR_QUEUE', `PostgreSQL must be version ${serverVersionMin} or later, got ${server}`)
+  if (Number.parseInt(String(server), 10) < minServerVersion) {
+    throw new TelepathineError('ERR_QUEUE', `PostgreSQL must be version ${minServerVersion} or later, got ${server}`)
   }
-  const isStrict = isolation !== 'read committed'
+  const hasStricterIsolation = isolation !== 'read committed'
 
-  let version = await versionOf(query, schema)
+  let version = await getInstalledVersion(query, schema)
   const hasRows = version === 0 || (await checkFormat(query, schema))
   let failure: unknown
-  for (let tries = 0; version < functionsVersion && tries < triesMax; tries++) {
-    failure = await query((version > 1 ? briefWait : '') + schemaSql(name)).then(
+  for (let tries = 0; version < functionsVersion && tries < maxMigrationAttempts; tries++) {
+    failure = await query((version > 1 ? shortLockTimeoutSql : '') + schemaSql(name)).then(
       () => undefined,
       (error: unknown) => error,
     )
-    version = await versionOf(query, schema).catch((error: unknown) => Promise.reject(failure ?? error))
-    if (codeOf(failure) === insufficientPrivilege) break
+    version = await getInstalledVersion(query, schema).catch((error: unknown) => Promise.reject(failure ?? error))
+    if (errorCodeOf(failure) === insufficientPrivilege) break
   }
-  if (version === 0) throw codeOf(failure) === insufficientPrivilege ? notCreated(name, failure) : failure
-  if (!hasRows) await query(`set transaction isolation level read committed; ${firstRows.replaceAll('@', schema)}`)
+  if (version === 0) throw errorCodeOf(failure) === insufficientPrivilege ? schemaCreationError(name, failure) : failure
+  if (!hasRows) await query(`set transaction isolation level read committed; ${initialRowsSql.replaceAll('@', schema)}`)
 
-  if (version === 1) return [{ schema, version, obstacle: messageOf(failure) }, isStrict]
+  if (version === 1) return [{ schema, version, upgradeError: errorMessage(failure) }, hasStricterIsolation]
   if (version < functionsVersion) log('%s keeps the functions of version %d: %O', schema, version, failure)
   const [[place] = []] = await query(`select it #>> '{}' from ${schema}.place_${version}(null, null) it`)
-  return [{ schema, version, place: place ?? undefined }, isStrict]
+  return [{ schema, version, place: place ?? undefined }, hasStricterIsolation]
 }
 
 /** The version of the newest installed functions that this release can call; 0 without a schema. */
-async function versionOf(query: Query, schema: string): Promise<number> {
+async function getInstalledVersion(query: Query, schema: string): Promise<number> {
   const inCatalog = `select proname::text
     from pg_catalog.pg_proc join pg_catalog.pg_namespace it on it.oid = pronamespace
     where nspname = $1 and proname ~ '^(step|call_[0-9]+)$'`
@@ -58,7 +58,7 @@ async function versionOf(query: Query, schema: string): Promise<number> {
     from (select 'step' union select 'call_' || generate_series(2, ${functionsVersion})) it(name)
     where to_regproc($1 || '.' || name) is not null`
   // Prefers the catalog, because `to_regproc` may answer from a cache that lacks the newest functions.
-  const rows = (await ifAllowed(query(inCatalog, [schema.slice(1, -1)]))) ?? (await query(byName, [schema]))
+  const rows = (await ignorePermissionError(query(inCatalog, [schema.slice(1, -1)]))) ?? (await query(byName, [schema]))
   const versions = rows.map(([name]) => (name === 'step' ? 1 : Number(name?.slice('call_'.length))))
   return Math.max(0, ...versions.filter((version) => version <= functionsVersion))
 }
@@ -69,13 +69,13 @@ async function checkFormat(query: Query, schema: string): Promise<boolean> {
     `select format::text, release from ${schema}.format it order by it.format desc`,
   )
   if (format === undefined) return false
-  const fault = formatFault('database', { format: Number(format), release })
-  if (fault !== undefined) throw new TelepathineError('ERR_QUEUE', `the schema ${schema} ${fault}`)
+  const formatError = formatErrorMessage('database', { format: Number(format), release })
+  if (formatError !== undefined) throw new TelepathineError('ERR_QUEUE', `the schema ${schema} ${formatError}`)
   return true
 }
 
-function notCreated(name: string, cause: unknown): TelepathineError {
+function schemaCreationError(name: string, cause: unknown): TelepathineError {
   const remedy = `have the database owner run the SQL that "telepathine sql ${name}" prints`
-  const message = `PostgreSQL: the schema ${schemaOf(name)} cannot be created (${messageOf(cause)}): ${remedy}`
+  const message = `PostgreSQL: the schema ${quotedSchemaName(name)} cannot be created (${errorMessage(cause)}): ${remedy}`
   return new TelepathineError('ERR_QUEUE', message, { cause })
 }

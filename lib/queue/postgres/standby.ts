@@ -5,14 +5,14 @@ interface NoticeSource {
 }
 
 /** Each client gets one lasting listener. A listener for each statement would exceed the emitter's listener limit. */
-const counters = new WeakMap<object, { cancelled: number }>()
+const cancellationCounters = new WeakMap<object, { cancelled: number }>()
 
 /**
  * Returns a function that throws if a wait of this client was cancelled since this call. It sees only the warnings of a
  * client of `pg`.
  */
 export function watchStandby(client: object): () => void {
-  const counter = counters.get(client) ?? listen(client)
+  const counter = cancellationCounters.get(client) ?? listen(client)
   const before = counter.cancelled
   return () => {
     if (counter.cancelled === before) return
@@ -22,7 +22,7 @@ export function watchStandby(client: object): () => void {
 
 function listen(client: NoticeSource): { cancelled: number } {
   const counter = { cancelled: 0 }
-  counters.set(client, counter)
+  cancellationCounters.set(client, counter)
   client.on?.('notice', ({ routine }) => {
     // Matches the routine, because the text of the warning depends on the server's language.
     if (routine === 'SyncRepWaitForLSN') counter.cancelled++

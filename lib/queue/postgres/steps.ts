@@ -1,38 +1,38 @@
 import { createDebug } from '../../common/debug.js'
 import { systemClock } from '../../common/time/clock.js'
-import { factsOf } from '../failures.js'
+import { getFailureInfo } from '../failures.js'
 import type { Database } from './database.js'
-import type { Lease } from './lease.js'
+import type { ProcessLease } from './lease.js'
 import { leaseMs } from './sql/define.js'
-import { eventsOf, type StepArguments, type StepEvents } from './wire.js'
+import { groupEvents, type BatchArguments, type BatchEvents } from './wire.js'
 
 const log = createDebug('telepathine:queue')
 
 /** Interval between looks (reconciliation steps); see {@link Steps}. */
-export const lookMs = 1_000
+export const reconcileIntervalMs = 1_000
 /** Retry delay after a failed step, unless a call triggers a step sooner. */
-const againMs = 250
+const retryDelayMs = 250
 
 /** A component of the engine that does its work in steps. It receives the result of each step. */
-export interface StepPart {
+export interface BatchParticipant {
   /** Adds its work to a step. Returns the function that receives the step's events. */
-  contribute(args: StepArguments, isLook: boolean): (events: StepEvents) => void
+  contribute(args: BatchArguments, isReconciliation: boolean): (events: BatchEvents) => void
   /** The last step has failed, and may have had its effect. After a transient failure, unsent work MUST stay due. */
-  failed(error: unknown): void
+  onBatchFailed(error: unknown): void
   /** Whether this part has work for another step. */
   readonly isDue: boolean
 }
 
-export interface StepsDeps {
+export interface BatchRunnerDeps {
   readonly database: Database
-  readonly lease: Lease
+  readonly lease: ProcessLease
   readonly keepMs: number
   /** Called once a second, before a look. */
-  readonly tick: () => void
+  readonly onTick: () => void
   /** Called after the parts have received the events of a step. */
-  readonly stepped: (events: StepEvents) => void
+  readonly afterBatch: (events: BatchEvents) => void
   /** The lease of another process has ended. */
-  readonly expired: (process: string) => void
+  readonly onLeaseExpired: (process: string) => void
 }
 
 /**
@@ -43,29 +43,29 @@ export interface StepsDeps {
  * second and after each failure, so a lost answer or a lost notice only causes a delay. If the process holds very
  * many jobs or locks, each look compares another part of them.
  */
-export class Steps {
-  readonly parts: StepPart[] = []
-  readonly #deps: StepsDeps
-  #number = 0
+export class BatchRunner {
+  readonly participants: BatchParticipant[] = []
+  readonly #deps: BatchRunnerDeps
+  #batchNumber = 0
   #running: Promise<void> | undefined
   #isDue = false
-  #isLookDue = true
+  #isReconcileDue = true
   #isSweepDue = false
   #isClosed = false
   /** When a step last failed, on the monotonic clock. */
   #failedAt = -Infinity
   #cancelTick: (() => void) | undefined
-  #cancelLook: (() => void) | undefined
+  #cancelReconcile: (() => void) | undefined
 
-  constructor(deps: StepsDeps) {
+  constructor(deps: BatchRunnerDeps) {
     this.#deps = deps
   }
 
   start(): void {
-    this.#cancelTick = systemClock.after(lookMs, () => {
+    this.#cancelTick = systemClock.after(reconcileIntervalMs, () => {
       this.#isSweepDue = true
-      this.#deps.tick()
-      this.look()
+      this.#deps.onTick()
+      this.reconcile()
       this.start()
     })
   }
@@ -76,8 +76,8 @@ export class Steps {
     if (!this.#isClosed) this.#running ??= this.#run()
   }
 
-  look(): void {
-    this.#isLookDue = true
+  reconcile(): void {
+    this.#isReconcileDue = true
     this.request()
   }
 
@@ -86,56 +86,68 @@ export class Steps {
     this.#isClosed = true
     this.#cancelTick?.()
     await this.#running
-    for (const part of this.parts) part.failed(why)
-    this.#cancelLook?.()
+    for (const participant of this.participants) participant.onBatchFailed(why)
+    this.#cancelReconcile?.()
   }
 
   async #run(): Promise<void> {
     do {
       // Waits a turn, so that callers that the last step has answered can add their next work to this step.
       await new Promise((resolve) => setImmediate(resolve))
-    } while ((await this.#step()) && ((this.#isDue && !this.#isClosed) || this.parts.some(({ isDue }) => isDue)))
+    } while (
+      (await this.#runBatch()) &&
+      ((this.#isDue && !this.#isClosed) || this.participants.some(({ isDue }) => isDue))
+    )
     this.#running = undefined
   }
 
   /** Runs one step, and resolves to whether another may follow at once. */
-  async #step(): Promise<boolean> {
+  async #runBatch(): Promise<boolean> {
     const { database, lease, keepMs } = this.#deps
-    const isLook = this.#isLookDue || lease.term === undefined
+    const isReconciliation = this.#isReconcileDue || lease.term === undefined
     const sweeps = this.#isSweepDue || undefined
-    const look = isLook && { peers: [...lease.peers], is_renewed: true }
-    const args = { process: lease.process, number: ++this.#number, keep: keepMs, is_look: isLook, sweeps, ...look }
-    this.#isDue = this.#isLookDue = this.#isSweepDue = false
-    const receivers = this.parts.map((part) => part.contribute(args as StepArguments, isLook))
-    let events: StepEvents
+    const reconcileArgs = isReconciliation && { peers: [...lease.peers], is_renewed: true }
+    const args = {
+      process: lease.process,
+      number: ++this.#batchNumber,
+      keep: keepMs,
+      is_look: isReconciliation,
+      sweeps,
+      ...reconcileArgs,
+    }
+    this.#isDue = this.#isReconcileDue = this.#isSweepDue = false
+    const receivers = this.participants.map((participant) =>
+      participant.contribute(args as BatchArguments, isReconciliation),
+    )
+    let events: BatchEvents
     try {
-      events = eventsOf(await database.call('step', args))
+      events = groupEvents(await database.call('step', args))
     } catch (error) {
       log('%O', error)
       this.#failedAt = systemClock.now()
-      this.#isLookDue = true
-      this.#lookIn(againMs)
-      for (const part of this.parts) part.failed(error)
-      return factsOf(error).isTransient
+      this.#isReconcileDue = true
+      this.#scheduleReconcile(retryDelayMs)
+      for (const participant of this.participants) participant.onBatchFailed(error)
+      return getFailureInfo(error).isTransient
     }
-    if (isLook) this.#heedLeases(events)
+    if (isReconciliation) this.#checkLeaseExpiry(events)
     this.#isSweepDue ||= events.unswept !== undefined
     this.#isDue ||= this.#isSweepDue
     for (const receive of receivers) receive(events)
-    this.#deps.stepped(events)
+    this.#deps.afterBatch(events)
     return true
   }
 
-  #heedLeases({ lease = [] }: StepEvents): void {
+  #checkLeaseExpiry({ lease = [] }: BatchEvents): void {
     // An outage lets all leases expire. Other processes get one lease period to renew before they are evicted.
     const isSteady = systemClock.now() - this.#failedAt > leaseMs
-    for (const [process, leftMs] of lease) if (leftMs <= 0 && isSteady) this.#deps.expired(process)
+    for (const [process, leftMs] of lease) if (leftMs <= 0 && isSteady) this.#deps.onLeaseExpired(process)
     const nextEndMs = Math.min(...lease.map(([, leftMs]) => (leftMs > 0 ? leftMs : Infinity)))
-    if (nextEndMs < lookMs) this.#lookIn(nextEndMs + 1)
+    if (nextEndMs < reconcileIntervalMs) this.#scheduleReconcile(nextEndMs + 1)
   }
 
-  #lookIn(ms: number): void {
-    this.#cancelLook?.()
-    this.#cancelLook = systemClock.after(ms, () => this.look())
+  #scheduleReconcile(ms: number): void {
+    this.#cancelReconcile?.()
+    this.#cancelReconcile = systemClock.after(ms, () => this.reconcile())
   }
 }

@@ -1,14 +1,14 @@
 /** Counts jobs for the dashboard. The rows that it reads grow with the number of services, but not of jobs. */
-import type { CountedState, Survey } from '../engine.js'
-import type { Functions } from './database.js'
-import { literal, selectJSON } from './select.js'
-import { rowsMax } from './sql/define.js'
-import { type Hex, priorityMax, textOf } from './wire.js'
+import type { CountedState, JobCounts } from '../engine.js'
+import type { SqlClient } from './database.js'
+import { byteaLiteral, selectJSON } from './select.js'
+import { maxRows } from './sql/define.js'
+import { type Hex, maxPriority, hexToString } from './wire.js'
 
 /** Each count stops at this number first, and at this multiple in each further round. */
-const factor = 10
+const limitGrowthFactor = 10
 /** Most jobs that a further round counts, over all services. */
-const roundMax = 100_000
+const maxJobsPerRound = 100_000
 
 /** The condition and the order of each index that begins with the service. */
 const indexes = {
@@ -21,60 +21,60 @@ const states = Object.keys(indexes) as IndexedState[]
 
 type Tally = Record<CountedState, number> & { service: string; atLeast: CountedState[]; heads: number[] }
 
-export async function surveyOf(functions: Functions): Promise<Survey[]> {
-  const tallies = await firstRound(functions)
-  let full = [...tallies.values()].flatMap((tally) => states.map((state) => ({ tally, state })))
-  for (let most = factor; ; most *= factor) {
-    full = full.filter(({ tally, state }) => tally[state] === most)
-    if (full.length === 0 || full.length * most * factor > roundMax) break
-    const given = full.map(({ tally, state }, at) => `(${at}, ${literal(tally.service)}, '${state}')`)
-    const cases = states.map((state) => `when '${state}' then ${countOf(state, most * factor)}`)
+export async function countJobs(sql: SqlClient): Promise<JobCounts[]> {
+  const tallies = await countFirstRound(sql)
+  let atLimit = [...tallies.values()].flatMap((tally) => states.map((state) => ({ tally, state })))
+  for (let limit = limitGrowthFactor; ; limit *= limitGrowthFactor) {
+    atLimit = atLimit.filter(({ tally, state }) => tally[state] === limit)
+    if (atLimit.length === 0 || atLimit.length * limit * limitGrowthFactor > maxJobsPerRound) break
+    const given = atLimit.map(({ tally, state }, at) => `(${at}, ${byteaLiteral(tally.service)}, '${state}')`)
+    const cases = states.map((state) => `when '${state}' then ${countJobsSql(state, limit * limitGrowthFactor)}`)
     const query = `select json_build_array(at, case kind ${cases.join(' ')} end)
       from (values ${given.join()}) given(at, name, kind)`
-    const counts = new Map(await selectJSON<[number, number]>(functions, 'survey', query))
-    for (const [at, { tally, state }] of full.entries()) tally[state] = counts.get(at) ?? 0
+    const counts = new Map(await selectJSON<[number, number]>(sql, 'survey', query))
+    for (const [at, { tally, state }] of atLimit.entries()) tally[state] = counts.get(at) ?? 0
   }
-  for (const { tally, state } of full) tally.atLeast.push(state)
-  await countHeld(functions, tallies)
+  for (const { tally, state } of atLimit) tally.atLeast.push(state)
+  await countHeld(sql, tallies)
   return [...tallies.values()]
 }
 
 /** Finds the services by jumping through the indexes. */
-async function firstRound(functions: Functions): Promise<Map<Hex, Tally>> {
+async function countFirstRound(sql: SqlClient): Promise<Map<Hex, Tally>> {
   const tallies = new Map<Hex, Tally>()
   for (let after = ''; ;) {
-    const query = `with recursive names(name) as (select ${serviceAfter(literal(after))}
-        union all select ${serviceAfter('name')} from names where name is not null)
-      select json_build_array(name, ${states.map((state) => countOf(state, factor)).join()},
-        array(select due from generate_series(0, ${priorityMax}) place, lateral (
+    const query = `with recursive names(name) as (select ${nextJobNameSql(byteaLiteral(after))}
+        union all select ${nextJobNameSql('name')} from names where name is not null)
+      select json_build_array(name, ${states.map((state) => countJobsSql(state, limitGrowthFactor)).join()},
+        array(select due from generate_series(0, ${maxPriority}) place, lateral (
           select due from @.jobs where state = 'ready' and service = name and rank = place order by id limit 1) head
-          union all (select due from @.jobs where state = 'ready' and service = name and rank > ${priorityMax}
+          union all (select due from @.jobs where state = 'ready' and service = name and rank > ${maxPriority}
             order by rank, id limit 1)))
-      from names where name is not null limit ${rowsMax}`
-    const rows = await selectJSON<[Hex, number, number, number, number[]]>(functions, 'survey', query)
+      from names where name is not null limit ${maxRows}`
+    const rows = await selectJSON<[Hex, number, number, number, number[]]>(sql, 'survey', query)
     for (const [name, waiting, delayed, dead, heads] of rows) {
-      after = textOf(name)
+      after = hexToString(name)
       tallies.set(name, { ...emptyTally(name), waiting, delayed, dead, heads })
     }
-    if (rows.length < rowsMax) return tallies
+    if (rows.length < maxRows) return tallies
   }
 }
 
 /** Held jobs have no index by service. */
-async function countHeld(functions: Functions, tallies: Map<Hex, Tally>): Promise<void> {
+async function countHeld(sql: SqlClient, tallies: Map<Hex, Tally>): Promise<void> {
   const query = `select json_build_array(service, count(*))
-    from (select service from @.jobs where state = 'held' order by holder limit ${roundMax}) held group by service`
-  const rows = await selectJSON<[Hex, number]>(functions, 'survey', query)
+    from (select service from @.jobs where state = 'held' order by holder limit ${maxJobsPerRound}) held group by service`
+  const rows = await selectJSON<[Hex, number]>(sql, 'survey', query)
   for (const [name, running] of rows) tallies.set(name, { ...(tallies.get(name) ?? emptyTally(name)), running })
-  if (rows.reduce((sum, [, running]) => sum + running, 0) < roundMax) return
+  if (rows.reduce((sum, [, running]) => sum + running, 0) < maxJobsPerRound) return
   for (const { atLeast } of tallies.values()) atLeast.push('running')
 }
 
 function emptyTally(name: Hex): Tally {
-  return { service: textOf(name), waiting: 0, delayed: 0, running: 0, dead: 0, atLeast: [], heads: [] }
+  return { service: hexToString(name), waiting: 0, delayed: 0, running: 0, dead: 0, atLeast: [], heads: [] }
 }
 
-function serviceAfter(name: string): string {
+function nextJobNameSql(name: string): string {
   const firsts = Object.values(indexes).map(([condition, order]) => {
     return `(select service from @.jobs where ${condition} and service > ${name} order by ${order} limit 1)`
   })
@@ -82,8 +82,8 @@ function serviceAfter(name: string): string {
 }
 
 /** Counts the jobs of the service in the column `name`. */
-function countOf(state: IndexedState, most: number): string {
+function countJobsSql(state: IndexedState, limit: number): string {
   const [condition, order] = indexes[state]
   return `(select count(*) from (
-    select from @.jobs where ${condition} and service = name order by ${order} limit ${most}) counted)`
+    select from @.jobs where ${condition} and service = name order by ${order} limit ${limit}) counted)`
 }

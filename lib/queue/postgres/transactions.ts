@@ -1,19 +1,19 @@
 import { randomUUID } from 'node:crypto'
-import { refuse } from '../../common/arguments.js'
+import { invalidArgument } from '../../common/arguments.js'
 import { systemClock } from '../../common/time/clock.js'
 import { warnOnce } from '../../common/warnings.js'
 import type { Engine, EngineNotices, EngineTransactions } from '../engine.js'
 import { failAfterWrite } from '../failures.js'
 import { isPool } from './address.js'
-import { piecesOf } from './blobs.js'
-import { queueError } from './connection.js'
-import { checkDeduping } from './deduping.js'
+import { splitBlob } from './blobs.js'
+import { toQueueError } from './connection.js'
+import { assertDedupeSupported } from './deduping.js'
 import { watchStandby } from './standby.js'
-import { dedupedArgument, type Installed, jobArgument, type Staged } from './wire.js'
+import { toDedupedArgument, type SchemaInfo, toJobArgument, type StagedJobResult } from './wire.js'
 
 /** The engine cannot see the user's commit. So it polls for the job at doubling intervals, up to the next look. */
-const firstStepMs = 10
-const lastStepMs = 640
+const firstPollMs = 10
+const lastPollMs = 640
 
 /**
  * Adds jobs in the user's transactions. It runs in the user's thread, because the user's client cannot be passed to
@@ -22,51 +22,55 @@ const lastStepMs = 640
  * The statement suits any driver. `$1` and `$2` appear once and in order, so an adapter can put its own placeholders
  * there. The JSON travels as text, as some drivers would encode it a second time.
  */
-export function transactionsOf(engine: Engine, installed: Installed, notices: EngineNotices): EngineTransactions {
+export function createTransactions(engine: Engine, installed: SchemaInfo, notices: EngineNotices): EngineTransactions {
   const { schema, version, place, isBorrowed } = installed
   const statement =
     version === 1
       ? `select json_build_object('isInTransaction', true, 'unknown',
           array(select * from ${schema}.stage($1::text::jsonb, $2::bytea)))::text as it`
       : `call ${schema}.enqueue_${version}($1::text, $2::bytea, null)`
-  let pauseMs = Infinity
+  let pollDelayMs = Infinity
   let cancelTimer: (() => void) | undefined
-  const stepIn = (ms: number): void => {
+  const schedulePoll = (ms: number): void => {
     cancelTimer?.()
-    pauseMs = ms
-    if (ms > lastStepMs) return
+    pollDelayMs = ms
+    if (ms > lastPollMs) return
     cancelTimer = systemClock.after(ms, () => {
       notices.receive({ services: [], tokens: [], locks: [], hasCancelled: false, hasStaged: true })
-      stepIn(2 * ms)
+      schedulePoll(2 * ms)
     })
   }
   return {
     async add(client, job, blob) {
       if (isPool(client) || typeof client?.query !== 'function') {
-        throw refuse(
+        throw invalidArgument(
           'client',
           client,
           'the client running the transaction, with query(text, values), as from pool.connect()',
         )
       }
-      if ('id' in job) checkDeduping(installed)
+      if ('id' in job) assertDedupeSupported(installed)
       const args = {
         process: notices.process,
         place,
-        jobs: ['id' in job ? dedupedArgument(job) : jobArgument(job, blob?.id)],
+        jobs: ['id' in job ? toDedupedArgument(job) : toJobArgument(job, blob?.id)],
       }
       try {
         const checkStandby = isBorrowed ? watchStandby(client) : undefined
         let result: unknown
-        for (const [piece, bytes] of blob === undefined ? [[]] : piecesOf(installed, blob.bytes)) {
+        for (const [piece, bytes] of blob === undefined ? [[]] : splitBlob(installed, blob.bytes)) {
           const payload = bytes === undefined ? null : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
           result = await client.query(statement, [JSON.stringify({ ...args, ...piece }), payload])
         }
-        if ('id' in job && stagedIn(result) === undefined) {
-          throw refuse('client', client, 'an object whose query() resolves to the rows, because they contain the token')
+        if ('id' in job && parseStagedResult(result) === undefined) {
+          throw invalidArgument(
+            'client',
+            client,
+            'an object whose query() resolves to the rows, because they contain the token',
+          )
         }
-        if (pauseMs > firstStepMs) stepIn(firstStepMs)
-        const staged = stagedIn(result) ?? { isInTransaction: true, unknown: [...(job.after?.tokens ?? [])] }
+        if (pollDelayMs > firstPollMs) schedulePoll(firstPollMs)
+        const staged = parseStagedResult(result) ?? { isInTransaction: true, unknown: [...(job.after?.tokens ?? [])] }
         if (staged.isInTransaction) return staged
         // A client may hide that its wait for a standby was cancelled. So the queue makes a commit of its own: a
         // standby that confirms that later commit has the job too. A borrowed pool is only checked for warnings,
@@ -79,17 +83,17 @@ export function transactionsOf(engine: Engine, installed: Installed, notices: En
         }
         return staged
       } catch (error) {
-        throw queueError(error)
+        throw toQueueError(error)
       }
     },
   }
 }
 
 /** Drivers return `{ rows }`, the rows, or a list that begins with them. A row is an object or a list. */
-function stagedIn(result: unknown): Staged | undefined {
+function parseStagedResult(result: unknown): StagedJobResult | undefined {
   if (typeof result === 'string')
-    return result.startsWith('{"isInTransaction"') ? (JSON.parse(result) as Staged) : undefined
+    return result.startsWith('{"isInTransaction"') ? (JSON.parse(result) as StagedJobResult) : undefined
   if (typeof result !== 'object' || result === null) return undefined
   const { rows, it, 0: first } = result as { readonly rows?: unknown; readonly it?: unknown; readonly 0?: unknown }
-  return stagedIn(rows ?? it ?? first)
+  return parseStagedResult(rows ?? it ?? first)
 }

@@ -1,30 +1,30 @@
-import { keepingAlive } from '../../common/async/timers.js'
+import { refTimers } from '../../common/async/timers.js'
 import { settledWithin } from '../../common/async/wait.js'
 import type { Clock } from '../../common/time/clock.js'
-import { need } from '../capabilities.js'
+import { requireCapability } from '../capabilities.js'
 import type { Capabilities } from '../engine.js'
-import { KeyLine, type Operation, type StoreDeps } from './key-line.js'
+import { KeyQueue, type Operation, type StoreDeps } from './key-line.js'
 import { Semaphore } from '../../common/async/semaphore.js'
 
 /**
  * Limits the number and total size of each store's in-flight rounds. Otherwise a burst would become one long commit, or
  * one large message to the engine's thread, and delay jobs, locks and other stores.
  */
-const roundLimits = { holdersMax: 1_000, weightMax: 4 << 20 }
+const roundLimits = { maxHolders: 1_000, maxWeight: 4 << 20 }
 
 /** How long to wait for pending operations when the queue is closed. */
-const endMs = 5_000
+const shutdownTimeoutMs = 5_000
 
-interface BusyStore extends StoreDeps {
-  readonly lines: Map<string, KeyLine>
+interface ActiveStore extends StoreDeps {
+  readonly queues: Map<string, KeyQueue>
 }
 
 /** Tracks this process's in-flight operations on a queue's stores. */
-export class KeyLines {
+export class KeyQueues {
   readonly engine: Capabilities
   readonly clock: Clock
   /** The stores with running operations. Bounded by what the callers request at a time. */
-  readonly #stores = new Map<string, BusyStore>()
+  readonly #stores = new Map<string, ActiveStore>()
   readonly #tracked = new Set<Promise<void>>()
 
   constructor(engine: Capabilities, clock: Clock) {
@@ -38,17 +38,17 @@ export class KeyLines {
 
   /** Runs an operation after the earlier ones of its key. */
   add(store: string, key: string, operation: Operation): Promise<unknown> {
-    const busy = this.#stores.get(store) ?? this.#begin(store)
-    const { lines } = busy
-    let line = lines.get(key)
-    if (line === undefined) {
-      line = new KeyLine(busy, key, () => {
-        lines.delete(key)
-        if (lines.size === 0) this.#stores.delete(store)
+    const active = this.#stores.get(store) ?? this.#activateStore(store)
+    const { queues } = active
+    let queue = queues.get(key)
+    if (queue === undefined) {
+      queue = new KeyQueue(active, key, () => {
+        queues.delete(key)
+        if (queues.size === 0) this.#stores.delete(store)
       })
-      lines.set(key, line)
+      queues.set(key, queue)
     }
-    return line.add(operation)
+    return queue.add(operation)
   }
 
   /** Runs an operation on many keys, for which {@link KeyLines.end} waits. */
@@ -60,20 +60,22 @@ export class KeyLines {
 
   /** Resolves when the present operations on the keys of a store have ended. */
   async settled(store: string): Promise<void> {
-    await Promise.allSettled(Array.from(this.#stores.get(store)?.lines.values() ?? [], ({ last }) => last))
+    await Promise.allSettled(
+      Array.from(this.#stores.get(store)?.queues.values() ?? [], ({ lastOperation }) => lastOperation),
+    )
   }
 
   /** Resolves when the currently pending operations have finished, or after five seconds. */
-  async end(): Promise<void> {
+  async drain(): Promise<void> {
     const ends = [...this.#tracked, ...Array.from(this.#stores.keys(), (store) => this.settled(store))]
-    await settledWithin(keepingAlive(this.clock), endMs, ends)
+    await settledWithin(refTimers(this.clock), shutdownTimeoutMs, ends)
   }
 
-  #begin(store: string): BusyStore {
-    const engine = need(this.engine, 'stores', 'queue.store()')
+  #activateStore(store: string): ActiveStore {
+    const engine = requireCapability(this.engine, 'stores', 'queue.store()')
     const limit = new Semaphore(roundLimits)
-    const busy = { engine, store, clock: this.clock, limit, lines: new Map<string, KeyLine>() }
-    this.#stores.set(store, busy)
-    return busy
+    const active = { engine, store, clock: this.clock, limit, queues: new Map<string, KeyQueue>() }
+    this.#stores.set(store, active)
+    return active
   }
 }

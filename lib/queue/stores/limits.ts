@@ -1,20 +1,20 @@
-import { refuse } from '../../common/arguments.js'
+import { invalidArgument } from '../../common/arguments.js'
 
-export const nameBytesMax = 200
-export const keyBytesMax = 512
-export const valueBytesMax = 1 << 20
+export const maxNameBytes = 200
+export const maxKeyBytes = 512
+export const maxValueBytes = 1 << 20
 
 export function isKey(key: unknown): boolean {
-  return isText(key, 1, keyBytesMax)
+  return isValidString(key, 1, maxKeyBytes)
 }
 
-export function checkText(name: string, text: unknown, bytesMin: number, bytesMax: number): void {
-  if (isText(text, bytesMin, bytesMax)) return
-  throw refuse(name, text, `a well-formed string of ${bytesMin} to ${bytesMax} bytes`, 'ERR_KEY')
+export function checkString(name: string, text: unknown, minBytes: number, maxBytes: number): void {
+  if (isValidString(text, minBytes, maxBytes)) return
+  throw invalidArgument(name, text, `a well-formed string of ${minBytes} to ${maxBytes} bytes`, 'ERR_KEY')
 }
 
 /** Refuses lone surrogates: UTF-8 cannot encode them, so two different keys would be stored as the same bytes. */
-function isText(text: unknown, bytesMin: number, bytesMax: number): boolean {
+function isValidString(text: unknown, minBytes: number, maxBytes: number): boolean {
   const bytes = typeof text === 'string' && text.isWellFormed() ? Buffer.byteLength(text) : -1
-  return bytes >= bytesMin && bytes <= bytesMax
+  return bytes >= minBytes && bytes <= maxBytes
 }

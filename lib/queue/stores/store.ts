@@ -1,13 +1,13 @@
 import { AsyncResource } from 'node:async_hooks'
-import { isThenable, refuse } from '../../common/arguments.js'
-import { decodeValue, encodeValue, ownBytes } from '../../common/codec/values.js'
+import { isThenable, invalidArgument } from '../../common/arguments.js'
+import { decodeValue, encodeValue, toOwnedBytes } from '../../common/codec/values.js'
 import { TelepathineError } from '../../common/errors.js'
-import { checkMoment } from '../../common/time/times.js'
-import { need } from '../capabilities.js'
+import { checkTimestamp } from '../../common/time/times.js'
+import { requireCapability } from '../capabilities.js'
 import type { EngineStores, Item, ItemValue } from '../engine.js'
 import { failAfterWrite } from '../failures.js'
-import type { KeyLines } from './key-lines.js'
-import { checkText, keyBytesMax, nameBytesMax, valueBytesMax } from './limits.js'
+import type { KeyQueues } from './key-lines.js'
+import { checkString, maxKeyBytes, maxNameBytes, maxValueBytes } from './limits.js'
 
 /**
  * The function of an update may carry the item that `getWithItem` has returned for its key. The update then saves its
@@ -30,15 +30,15 @@ export const seenItem = Symbol('seen item')
 export class Store<V = unknown> {
   /** The name that the store was opened with. */
   readonly name: string
-  readonly #lines: KeyLines
+  readonly #keyQueues: KeyQueues
   readonly #engine: EngineStores
 
   /** @internal */
-  constructor(name: string, lines: KeyLines) {
-    checkText('store name', name, 1, nameBytesMax)
+  constructor(name: string, keyQueues: KeyQueues) {
+    checkString('store name', name, 1, maxNameBytes)
     this.name = name
-    this.#lines = lines
-    this.#engine = need(lines.engine, 'stores', 'queue.store()')
+    this.#keyQueues = keyQueues
+    this.#engine = requireCapability(keyQueues.engine, 'stores', 'queue.store()')
   }
 
   /** Resolves to a copy of the key's value, or `undefined` if the key is missing or has expired. */
@@ -60,15 +60,15 @@ export class Store<V = unknown> {
    * @throws Rejects with a `TelepathineError`: `ERR_VALUE` if `value` or `expiresAt` is invalid, or `ERR_TOO_LARGE`.
    */
   async set(key: string, value: V, expiresAt?: number): Promise<void> {
-    checkText('key', key, 1, keyBytesMax)
+    checkString('key', key, 1, maxKeyBytes)
     const stored = this.#encode(value, this.#checkExpiry(expiresAt) ?? Infinity)
-    await this.#lines.add(this.name, key, { kind: 'set', value: stored })
+    await this.#keyQueues.add(this.name, key, { kind: 'set', value: stored })
   }
 
   /** Deletes a key, and resolves to `true` if it had a value. If several callers race, only one receives `true`. */
   async delete(key: string): Promise<boolean> {
-    checkText('key', key, 1, keyBytesMax)
-    return (await this.#lines.add(this.name, key, { kind: 'delete' })) as boolean
+    checkString('key', key, 1, maxKeyBytes)
+    return (await this.#keyQueues.add(this.name, key, { kind: 'delete' })) as boolean
   }
 
   /**
@@ -104,18 +104,18 @@ export class Store<V = unknown> {
     change: (old: V | undefined) => Next,
     expiresAt?: number | ((present: number | undefined) => number | undefined),
   ): Promise<Next> {
-    checkText('key', key, 1, keyBytesMax)
-    if (typeof change !== 'function') throw refuse('update function', change, 'a function')
+    checkString('key', key, 1, maxKeyBytes)
+    if (typeof change !== 'function') throw invalidArgument('update function', change, 'a function')
     const fixed = typeof expiresAt === 'function' ? undefined : this.#checkExpiry(expiresAt)
     // Without its own context, `change` would see the AsyncLocalStorage of another caller that shares the commit.
     const context = new AsyncResource('telepathine')
     const apply = (old: ItemValue | undefined): [ItemValue | undefined, Next] => {
       const next = context.runInAsyncScope(change, undefined, this.#decode(old))
-      refusePromise(next, 'update function must return the value')
+      assertNotPromise(next, 'update function must return the value')
       let expiry = fixed
       if (typeof expiresAt === 'function' && next !== undefined) {
         const computed = context.runInAsyncScope(expiresAt, undefined, old?.expiresAt)
-        refusePromise(computed, 'expiresAt function must return the time')
+        assertNotPromise(computed, 'expiresAt function must return the time')
         expiry = this.#checkExpiry(computed)
       }
       return [this.#encode(next, expiry ?? old?.expiresAt ?? Infinity), next]
@@ -123,7 +123,7 @@ export class Store<V = unknown> {
     const item = (change as { [seenItem]?: Item | ItemValue })[seenItem]
     // A value that a read has taken from a write of the same round has no revision.
     const seen = item !== undefined && 'revision' in item ? item : undefined
-    return (await this.#lines.add(this.name, key, { kind: 'update', apply, seen })) as Next
+    return (await this.#keyQueues.add(this.name, key, { kind: 'update', apply, seen })) as Next
   }
 
   /**
@@ -131,8 +131,8 @@ export class Store<V = unknown> {
    * added or deleted during iteration may or may not appear. All other keys appear exactly once.
    */
   async *keys(prefix = ''): AsyncGenerator<string, void, undefined> {
-    checkText('prefix', prefix, 0, keyBytesMax)
-    await this.#lines.settled(this.name)
+    checkString('prefix', prefix, 0, maxKeyBytes)
+    await this.#keyQueues.settled(this.name)
     for (let from: string | undefined = prefix; from !== undefined;) {
       const page: Awaited<ReturnType<EngineStores['keys']>> = await this.#engine.keys({
         store: this.name,
@@ -149,30 +149,30 @@ export class Store<V = unknown> {
    * you use those keys again.
    */
   async clear(prefix = ''): Promise<void> {
-    checkText('prefix', prefix, 0, keyBytesMax)
-    await this.#lines.track(async () => {
-      await this.#lines.settled(this.name)
+    checkString('prefix', prefix, 0, maxKeyBytes)
+    await this.#keyQueues.track(async () => {
+      await this.#keyQueues.settled(this.name)
       const clearPage = (from: string) => this.#engine.clear({ store: this.name, prefix, from })
       for (let from = await clearPage(prefix); from !== undefined;) from = await clearPage(from).catch(failAfterWrite)
     })
   }
 
   #read(key: string): Promise<ItemValue | undefined> {
-    checkText('key', key, 1, keyBytesMax)
-    return this.#lines.add(this.name, key, { kind: 'get' }) as Promise<ItemValue | undefined>
+    checkString('key', key, 1, maxKeyBytes)
+    return this.#keyQueues.add(this.name, key, { kind: 'get' }) as Promise<ItemValue | undefined>
   }
 
   #checkExpiry(expiresAt: unknown): number | undefined {
     if (expiresAt === undefined) return undefined
-    const moment = Math.floor(checkMoment('expiresAt', expiresAt, this.#lines.clock.wall(), 'ERR_VALUE'))
+    const moment = Math.floor(checkTimestamp('expiresAt', expiresAt, this.#keyQueues.clock.wall(), 'ERR_VALUE'))
     return moment < Number.MAX_SAFE_INTEGER ? moment : Infinity
   }
 
   /** Returns undefined for a deletion. A value that has already expired counts as a deletion. */
   #encode(value: unknown, expiresAt: number): ItemValue | undefined {
     if (value === undefined) return undefined
-    const bytes = ownBytes(encodeValue(value, valueBytesMax))
-    return expiresAt > this.#lines.clock.wall() ? { bytes, expiresAt } : undefined
+    const bytes = toOwnedBytes(encodeValue(value, maxValueBytes))
+    return expiresAt > this.#keyQueues.clock.wall() ? { bytes, expiresAt } : undefined
   }
 
   #decode(value: ItemValue | undefined): V | undefined {
@@ -180,7 +180,7 @@ export class Store<V = unknown> {
   }
 }
 
-function refusePromise(result: unknown, rule: string): void {
+function assertNotPromise(result: unknown, rule: string): void {
   if (!isThenable(result)) return
   result.then(undefined, () => undefined)
   throw new TelepathineError('ERR_VALUE', `${rule}, got a promise: remove async`)

@@ -1,19 +1,19 @@
 /** The program of an engine's thread; see `client.ts`. */
 import { parentPort, workerData } from 'node:worker_threads'
 import { TelepathineError } from '../../common/errors.js'
-import { codeOf, messageOf } from '../../common/thrown.js'
+import { errorCodeOf, errorMessage } from '../../common/thrown.js'
 import type { Delivery, Engine, EngineConsumer, EngineLock } from '../engine.js'
-import { factsOf } from '../failures.js'
+import { getFailureInfo } from '../failures.js'
 import {
   type CallbackMethods,
-  Mailbox,
+  MessageBatcher,
   type ThreadData,
   type ThreadError,
   type ThreadReport,
   type ThreadRequest,
 } from './messages.js'
-import { type AnyMethod, type DeliveryRule, deliveryRules, methodsOf } from './methods.js'
-import { adoptNetworkDefaults } from './network-defaults.js'
+import { type AnyMethod, type DeliveryRule, deliveryRules, collectMethods } from './methods.js'
+import { applyNetworkDefaults } from './network-defaults.js'
 
 const port = parentPort
 if (port === null) throw new Error('must run in a worker thread')
@@ -26,21 +26,21 @@ const held = new Map<number, Delivery>()
 const locks = new Map<number, EngineLock>()
 const lockWaits = new Map<number, AbortController>()
 
-const mailbox = new Mailbox<ThreadReport>(port)
+const mailbox = new MessageBatcher<ThreadReport>(port)
 const report = (what: ThreadReport): void => mailbox.send(what)
 
 /** Ends the thread by an uncaught error, so that the peer replaces it. */
-function fail(why: Error): void {
+function crashThread(why: Error): void {
   setImmediate(() => {
     throw why
   })
 }
 
 async function openEngine(data: ThreadData): Promise<Engine> {
-  adoptNetworkDefaults(data.network)
+  applyNetworkDefaults(data.network)
   if (data.kind === 'postgres') return (await import('../postgres/own-pools.js')).open(data.config, data.settings)
   const { kind, url, settings } = data
-  if (kind === 'jetstream') return (await import('../jetstream/engine.js')).open(url, settings, fail)
+  if (kind === 'jetstream') return (await import('../jetstream/engine.js')).open(url, settings, crashThread)
   return (await import('../amqp/engine.js')).open(url, settings)
 }
 
@@ -50,9 +50,9 @@ async function callWithDelivery(
   [id, ...args]: readonly unknown[],
 ): Promise<unknown> {
   const delivery = held.get(id as number)
-  if (delivery === undefined) return rule.ifEnded
+  if (delivery === undefined) return rule.resultIfEnded
   const result = await method(delivery, ...args)
-  if (rule.ends(result)) held.delete(delivery.id)
+  if (rule.endsDelivery(result)) held.delete(delivery.id)
   return result
 }
 
@@ -70,24 +70,24 @@ async function lock(engine: Engine, serial: number, name: string): Promise<numbe
   }
 }
 
-type Answer<Args = readonly unknown[], Result = unknown> = (args: Args, serial: number) => Result
-type CallbackAnswers = {
-  readonly [Name in keyof CallbackMethods]: Answer<
+type RequestHandler<Args = readonly unknown[], Result = unknown> = (args: Args, serial: number) => Result
+type CallbackHandlers = {
+  readonly [Name in keyof CallbackMethods]: RequestHandler<
     Parameters<CallbackMethods[Name]>,
     Promise<ReturnType<CallbackMethods[Name]>>
   >
 }
 
-function answersOf(engine: Engine, methods: ReadonlyMap<string, AnyMethod>): Record<string, Answer> {
-  const answers: Record<string, Answer> = {}
+function createHandlers(engine: Engine, methods: ReadonlyMap<string, AnyMethod>): Record<string, RequestHandler> {
+  const handlers: Record<string, RequestHandler> = {}
   for (const [path, method] of methods) {
     const rule = deliveryRules[path]
-    answers[path] = (args) => (rule === undefined ? method(...args) : callWithDelivery(method, rule, args))
+    handlers[path] = (args) => (rule === undefined ? method(...args) : callWithDelivery(method, rule, args))
   }
-  return Object.assign(answers, callbackAnswersOf(engine))
+  return Object.assign(handlers, createCallbackHandlers(engine))
 }
 
-function callbackAnswersOf(engine: Engine): CallbackAnswers {
+function createCallbackHandlers(engine: Engine): CallbackHandlers {
   return {
     consume: async ([service, concurrency], serial) => {
       const consumer = await engine.consume(service, concurrency, (delivery) => {
@@ -120,31 +120,34 @@ function callbackAnswersOf(engine: Engine): CallbackAnswers {
 }
 
 /** Answers a request. Never rejects. */
-async function answer(answers: Record<string, Answer>, { serial, method, args }: ThreadRequest): Promise<void> {
+async function handleRequest(
+  handlers: Record<string, RequestHandler>,
+  { serial, method, args }: ThreadRequest,
+): Promise<void> {
   try {
-    report({ kind: 'done', serial, result: await (answers[method] as Answer)(args, serial) })
+    report({ kind: 'done', serial, result: await (handlers[method] as RequestHandler)(args, serial) })
   } catch (error) {
     report({ kind: 'failed', serial, error: encodeError(error) })
   }
 }
 
 function encodeError(error: unknown): ThreadError {
-  const code = codeOf(error)
+  const code = errorCodeOf(error)
   const isKnown = error instanceof TelepathineError || code === 'ERR_MODULE_NOT_FOUND'
-  return { code: isKnown ? String(code) : 'ERR_QUEUE', message: messageOf(error), ...factsOf(error) }
+  return { code: isKnown ? String(code) : 'ERR_QUEUE', message: errorMessage(error), ...getFailureInfo(error) }
 }
 
 try {
   const engine = await openEngine(workerData as ThreadData)
   engine.control?.onCancel((delivery) => report({ kind: 'cancelled', delivery }))
   engine.notices?.listen((notice) => report({ kind: 'notice', notice }))
-  const methods = methodsOf(engine)
-  const answers = answersOf(engine, methods)
+  const methods = collectMethods(engine)
+  const handlers = createHandlers(engine, methods)
   port.on('message', (requests: readonly ThreadRequest[]) => {
-    for (const request of requests) void answer(answers, request)
+    for (const request of requests) void handleRequest(handlers, request)
   })
-  const { priorityMax, notices, setup } = engine
-  report({ kind: 'open', priorityMax, methods: [...methods.keys()], process: notices?.process, setup })
+  const { maxPriority, notices, setup } = engine
+  report({ kind: 'open', maxPriority, methods: [...methods.keys()], process: notices?.process, setup })
 } catch (error) {
   report({ kind: 'failed', serial: 0, error: encodeError(error) })
 }

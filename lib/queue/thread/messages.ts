@@ -1,14 +1,14 @@
 /** Messages between a peer and the thread of its queue engine. */
 import type { MessagePort, Worker } from 'node:worker_threads'
 import type { Delivery, EngineSettings, QueueNotice } from '../engine.js'
-import type { FailureFacts } from '../failures.js'
+import type { FailureInfo } from '../failures.js'
 import type { NetworkDefaults } from './network-defaults.js'
 
 /** The `workerData` of the thread. */
-export type ThreadData = ThreadEngine & { readonly network: NetworkDefaults }
+export type ThreadData = ThreadEngineConfig & { readonly network: NetworkDefaults }
 
 /** The engine that the thread opens. */
-export type ThreadEngine =
+export type ThreadEngineConfig =
   | { readonly kind: 'jetstream' | 'amqp'; readonly url: string; readonly settings: EngineSettings }
   | { readonly kind: 'postgres'; readonly config: object; readonly settings: EngineSettings }
 
@@ -35,7 +35,7 @@ export interface ThreadRequest {
 export type ThreadReport =
   | {
       readonly kind: 'open'
-      readonly priorityMax: number
+      readonly maxPriority: number
       readonly methods: readonly string[]
       readonly process?: string | undefined
       readonly setup?: unknown
@@ -48,7 +48,7 @@ export type ThreadReport =
   | { readonly kind: 'notice'; readonly notice: QueueNotice }
   | { readonly kind: 'lost'; readonly lock: number; readonly why: string }
 
-export interface ThreadError extends Partial<FailureFacts> {
+export interface ThreadError extends Partial<FailureInfo> {
   /** An error code of the package, or `ERR_MODULE_NOT_FOUND`. */
   readonly code: string
   readonly message: string
@@ -58,7 +58,7 @@ export interface ThreadError extends Partial<FailureFacts> {
  * Sends items to another thread. Items of one turn of the event loop travel in one message, as each message costs
  * time, regardless of its size.
  */
-export class Mailbox<T> {
+export class MessageBatcher<T> {
   readonly #port: MessagePort | Worker
   #items: T[] = []
 
@@ -67,7 +67,7 @@ export class Mailbox<T> {
   }
 
   send(item: T): void {
-    this.#items.push(detached(item))
+    this.#items.push(copyBufferViews(item))
     if (this.#items.length > 1) return
     const port = this.#port
     setImmediate(() => {
@@ -82,16 +82,16 @@ export class Mailbox<T> {
  * Copies bytes that are part of a large buffer, as all of that buffer would be sent. Small ones share Node.js's pool,
  * because each buffer of a message costs time. Looks into arrays and objects, and leaves the original unchanged.
  */
-export function detached<T>(value: T): T {
+export function copyBufferViews<T>(value: T): T {
   if (typeof value !== 'object' || value === null) return value
   if (ArrayBuffer.isView(value)) {
     const isPart = value.buffer.byteLength > Math.max(value.byteLength, Buffer.poolSize)
     return isPart ? (Buffer.from(value as T & Uint8Array) as T) : value
   }
-  if (Array.isArray(value)) return value.map(detached) as T
+  if (Array.isArray(value)) return value.map(copyBufferViews) as T
   let result = value
   for (const key in value) {
-    const field = detached(value[key])
+    const field = copyBufferViews(value[key])
     if (field !== value[key]) result = { ...result, [key]: field }
   }
   return result

@@ -31,27 +31,27 @@ export type SpecialPath =
 
 export interface DeliveryRule {
   /** The result for a delivery that has ended. */
-  readonly ifEnded?: unknown
+  readonly resultIfEnded?: unknown
   /** Whether the result ends the delivery, so that the thread can forget it. */
-  readonly ends: (result: unknown) => boolean
+  readonly endsDelivery: (result: unknown) => boolean
   /** Such a method rejects after its thread has failed. Otherwise the caller would take the outcome for stored. */
   readonly storesOutcome?: true
 }
 
 /** The methods whose first argument is a delivery. Only its id is sent. */
 export const deliveryRules: Readonly<Record<string, DeliveryRule>> = {
-  isCurrent: { ifEnded: false, ends: (result) => result === false },
-  finish: { ends: () => true, storesOutcome: true },
-  bury: { ends: () => true, storesOutcome: true },
-  requeue: { ends: () => true },
-  'control.park': { ends: () => false },
-  'control.refund': { ends: () => false },
-  'control.begin': { ifEnded: false, ends: (result) => result === false },
-  'control.readiness': { ifEnded: 'waits', ends: (result) => result === 'waits' },
+  isCurrent: { resultIfEnded: false, endsDelivery: (result) => result === false },
+  finish: { endsDelivery: () => true, storesOutcome: true },
+  bury: { endsDelivery: () => true, storesOutcome: true },
+  requeue: { endsDelivery: () => true },
+  'control.park': { endsDelivery: () => false },
+  'control.refund': { endsDelivery: () => false },
+  'control.begin': { resultIfEnded: false, endsDelivery: (result) => result === false },
+  'control.readiness': { resultIfEnded: 'waits', endsDelivery: (result) => result === 'waits' },
 } satisfies Record<PathsTaking<Delivery>, DeliveryRule>
 
 /** The bound methods of an engine and of its capabilities, by path. */
-export function methodsOf(engine: Engine): Map<string, AnyMethod> {
+export function collectMethods(engine: Engine): Map<string, AnyMethod> {
   const methods = new Map<string, AnyMethod>()
   const collect = (owner: object, prefix: string): void => {
     for (let level = owner; level !== Object.prototype; level = Object.getPrototypeOf(level) as object) {

@@ -1,33 +1,40 @@
 /** Node.js keeps these settings for each thread, and gives a new thread those of the command line. */
 import * as dns from 'node:dns'
 import * as net from 'node:net'
-import { authorityStore } from '../authorities.js'
+import { caStore } from '../authorities.js'
 
 export interface NetworkDefaults {
-  readonly authorities: readonly string[] | undefined
+  readonly caCertificates: readonly string[] | undefined
   readonly dnsOrder: ReturnType<typeof dns.getDefaultResultOrder> | undefined
   /** Whether a connection tries the addresses of both families, and how long it tries each. */
-  readonly triesFamilies: boolean | undefined
-  readonly familyMs: number | undefined
+  readonly autoSelectFamily: boolean | undefined
+  readonly familyAttemptTimeoutMs: number | undefined
 }
 
 /** The settings of this thread. A setting is undefined if the runtime lacks it. */
-export function networkDefaults(): NetworkDefaults {
+export function getNetworkDefaults(): NetworkDefaults {
   return {
-    authorities: authorityStore.setDefaultCACertificates && authorityStore.getCACertificates?.(),
+    caCertificates: caStore.setDefaultCACertificates && caStore.getCACertificates?.(),
     dnsOrder: dns.getDefaultResultOrder?.(),
-    triesFamilies: net.getDefaultAutoSelectFamily?.(),
-    familyMs: net.getDefaultAutoSelectFamilyAttemptTimeout?.(),
+    autoSelectFamily: net.getDefaultAutoSelectFamily?.(),
+    familyAttemptTimeoutMs: net.getDefaultAutoSelectFamilyAttemptTimeout?.(),
   }
 }
 
 /** Sets only those that differ: with `--use-openssl-ca`, the list of authorities lacks those that OpenSSL trusts. */
-export function adoptNetworkDefaults({ authorities, dnsOrder, triesFamilies, familyMs }: NetworkDefaults): void {
-  const own = networkDefaults()
-  if (authorities !== undefined && authorities.join() !== own.authorities?.join()) {
-    authorityStore.setDefaultCACertificates?.(authorities)
+export function applyNetworkDefaults({
+  caCertificates,
+  dnsOrder,
+  autoSelectFamily,
+  familyAttemptTimeoutMs,
+}: NetworkDefaults): void {
+  const own = getNetworkDefaults()
+  if (caCertificates !== undefined && caCertificates.join() !== own.caCertificates?.join()) {
+    caStore.setDefaultCACertificates?.(caCertificates)
   }
   if (dnsOrder !== undefined && dnsOrder !== own.dnsOrder) dns.setDefaultResultOrder(dnsOrder)
-  if (triesFamilies !== undefined && triesFamilies !== own.triesFamilies) net.setDefaultAutoSelectFamily(triesFamilies)
-  if (familyMs !== undefined && familyMs !== own.familyMs) net.setDefaultAutoSelectFamilyAttemptTimeout(familyMs)
+  if (autoSelectFamily !== undefined && autoSelectFamily !== own.autoSelectFamily)
+    net.setDefaultAutoSelectFamily(autoSelectFamily)
+  if (familyAttemptTimeoutMs !== undefined && familyAttemptTimeoutMs !== own.familyAttemptTimeoutMs)
+    net.setDefaultAutoSelectFamilyAttemptTimeout(familyAttemptTimeoutMs)
 }

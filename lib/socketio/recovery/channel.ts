@@ -1,18 +1,18 @@
 import type { AdapterHub, LocalServer } from '../hub.js'
-import type { Importance } from '../remote-peer.js'
-import type { Position, Positions } from './positions.js'
+import type { MessageImportance } from '../remote-peer.js'
+import type { Position, SequenceTracker } from './positions.js'
 
 /** Instead of the type of a response: a message of this file. Servers of 1.1.0 ignore it. */
-export const recoveryType = 'recovery'
+export const recoveryMessageType = 'recovery'
 
 /** How long a server waits for the answer of another. */
-export const answerMs = 5_000
+export const recoveryTimeoutMs = 5_000
 
 /** A server has met the others this long after it has opened and its peer has started. */
-const joinMs = 2_000
+const joinWindowMs = 2_000
 
 /** Each message carries it, behind all packets that its sender has sent so far. */
-interface Status {
+interface ServerStatus {
   readonly own: Position
   /** The live servers that answer. */
   readonly servers: readonly string[]
@@ -20,17 +20,17 @@ interface Status {
   readonly silent: readonly Position[]
 }
 
-interface Message {
+interface RecoveryMessage {
   readonly id: number
   /** Missing in an answer. */
   readonly method?: string
   readonly body: unknown
-  readonly status: Status
+  readonly status: ServerStatus
 }
 
-export interface Answer<Body> {
+export interface RecoveryResponse<Body> {
   readonly body: Body | undefined
-  readonly status: Status
+  readonly status: ServerStatus
 }
 
 /**
@@ -44,16 +44,16 @@ export class RecoveryChannel {
   windowMs = 0
   readonly #hub: AdapterHub
   readonly #server: LocalServer
-  readonly #positions: Positions
+  readonly #positions: SequenceTracker
   readonly #openedAt: number
   /** Servers that have sent a status. A failed one stays, since it may return. */
-  readonly #answering = new Set<string>()
-  readonly #pending = new Map<number, { readonly to: string; end(answer?: Answer<unknown>): void }>()
+  readonly #respondingServers = new Set<string>()
+  readonly #pending = new Map<number, { readonly to: string; end(response?: RecoveryResponse<unknown>): void }>()
   /** The highest numbers that other servers have reported lately, by sender. */
   readonly #expected = new Map<string, number>()
-  #id = 0
+  #lastRequestId = 0
 
-  constructor(hub: AdapterHub, server: LocalServer, positions: Positions) {
+  constructor(hub: AdapterHub, server: LocalServer, positions: SequenceTracker) {
     this.#hub = hub
     this.#server = server
     this.#positions = positions
@@ -63,17 +63,17 @@ export class RecoveryChannel {
   /** The live servers that answer, in the order in which they were met. */
   get servers(): string[] {
     const live = new Set(this.#hub.others(this.#server))
-    return [...this.#answering].filter((uid) => live.has(uid))
+    return [...this.#respondingServers].filter((uid) => live.has(uid))
   }
 
   /** Whether no other server answers, and no new peer may be about to bring one. */
-  get staysAlone(): boolean {
-    return this.servers.length === 0 && !this.#hub.hasNewcomer
+  get isAlone(): boolean {
+    return this.servers.length === 0 && !this.#hub.hasRecentJoiner
   }
 
   /** Whether this server may not have met the others yet. */
   get isJoining(): boolean {
-    return this.#hub.clock.now() - Math.max(this.#openedAt, this.#hub.startedAt) < joinMs
+    return this.#hub.clock.now() - Math.max(this.#openedAt, this.#hub.startedAt) < joinWindowMs
   }
 
   /** Whether the peer has stopped while other servers run on. Their packets no longer arrive. */
@@ -88,72 +88,73 @@ export class RecoveryChannel {
   }
 
   /** Exchanges the status with a server. */
-  greet(uid: string): void {
+  exchangeStatus(uid: string): void {
     this.#send(uid, { id: 0, method: 'greet', body: undefined })
   }
 
   /** Resolves with undefined if the server is lost or takes too long. */
-  request<Body>(to: string, method: string, body: unknown): Promise<Answer<Body> | undefined> {
-    const id = ++this.#id
+  request<Body>(to: string, method: string, body: unknown): Promise<RecoveryResponse<Body> | undefined> {
+    const id = ++this.#lastRequestId
     return new Promise((resolve) => {
-      const end = (answer?: Answer<unknown>): void => {
+      const end = (response?: RecoveryResponse<unknown>): void => {
         cancel()
         this.#pending.delete(id)
-        resolve(answer as Answer<Body> | undefined)
+        resolve(response as RecoveryResponse<Body> | undefined)
       }
-      const cancel = this.#hub.clock.after(answerMs, end)
+      const cancel = this.#hub.clock.after(recoveryTimeoutMs, end)
       this.#pending.set(id, { to, end })
       this.#send(to, { id, method, body })
     })
   }
 
   async receive(from: string, message: unknown): Promise<void> {
-    const { id, method, body, status } = message as Message
-    this.#learn(from, status)
+    const { id, method, body, status } = message as RecoveryMessage
+    this.#applyStatus(from, status)
     if (method === undefined) return this.#pending.get(id)?.end({ body, status })
     // Only the response to a claim carries packets.
     const importance = method === 'claim' ? 'packet' : 'optional'
     this.#send(from, { id, body: await this.handlers.get(method)?.(body as never, from) }, importance)
   }
 
-  lost(uid: string): void {
+  handleServerLost(uid: string): void {
     for (const { to, end } of this.#pending.values()) if (to === uid) end()
-    if (this.windowMs === 0 || this.#positions.numberOf(uid) === 0) return
+    if (this.windowMs === 0 || this.#positions.lastSequence(uid) === 0) return
     // Its last packets may have reached only some servers. The hub lists it again at once if it only began anew.
     queueMicrotask(() => {
       const { servers } = this
-      if (!servers.includes(uid)) for (const other of servers) this.greet(other)
+      if (!servers.includes(uid)) for (const other of servers) this.exchangeStatus(other)
     })
   }
 
-  #learn(from: string, { own, silent }: Status): void {
-    if (!this.#answering.has(from)) {
-      const listed = new Set(this.#hub.listed(this.#server))
-      for (const uid of this.#answering) if (!listed.has(uid)) this.#answering.delete(uid)
-      this.#answering.add(from)
+  #applyStatus(from: string, { own, silent }: ServerStatus): void {
+    if (!this.#respondingServers.has(from)) {
+      const listed = new Set(this.#hub.knownServers(this.#server))
+      for (const uid of this.#respondingServers) if (!listed.has(uid)) this.#respondingServers.delete(uid)
+      this.#respondingServers.add(from)
     }
     // without recovery, the numbers of packets are not followed
     if (this.windowMs === 0) return
-    this.#positions.settle(own)
-    for (const position of silent) if (position[1] > this.#positions.numberOf(position[0])) this.#expect(position)
+    this.#positions.advanceTo(own)
+    for (const position of silent)
+      if (position[1] > this.#positions.lastSequence(position[0])) this.#expectPackets(position)
   }
 
   /** Another server has packets that this one lacks. They may be under way, even from a sender that is unknown here. */
-  #expect([uid, number, ageMs]: Position): void {
+  #expectPackets([uid, number, ageMs]: Position): void {
     if (number <= (this.#expected.get(uid) ?? 0)) return
     const { clock } = this.#hub
     const sentAt = clock.now() - ageMs
     this.#expected.set(uid, number)
-    clock.after(answerMs, () => {
+    clock.after(recoveryTimeoutMs, () => {
       if (this.#expected.get(uid) === number) this.#expected.delete(uid)
-      if (!this.#hub.others(this.#server).includes(uid)) this.#positions.settle([uid, number, clock.now() - sentAt])
+      if (!this.#hub.others(this.#server).includes(uid)) this.#positions.advanceTo([uid, number, clock.now() - sentAt])
     })
   }
 
-  #send(to: string, message: Omit<Message, 'status'>, importance: Importance = 'optional'): void {
+  #send(to: string, message: Omit<RecoveryMessage, 'status'>, importance: MessageImportance = 'optional'): void {
     const { servers } = this
     const silent = this.#positions.others(([uid, , ageMs]) => ageMs < this.windowMs && !servers.includes(uid))
-    const status: Status = { own: this.#positions.own, servers, silent }
-    this.#hub.respond(this.#server, to, [recoveryType, { ...message, status }], importance)
+    const status: ServerStatus = { own: this.#positions.own, servers, silent }
+    this.#hub.respond(this.#server, to, [recoveryMessageType, { ...message, status }], importance)
   }
 }

@@ -1,10 +1,10 @@
 import { warnOnce } from '../../common/warnings.js'
-import { partHeadBytes } from '../frame.js'
-import { decodeMessage, encodeMessage, messageBytesMax } from '../message.js'
+import { partHeaderBytes } from '../frame.js'
+import { decodeMessage, encodeMessage, maxMessageBytes } from '../message.js'
 import { ClientSession, type StoredPacket } from './session.js'
 
 /** Sessions on the way to another server. A packet is in it once, however many sessions have it. */
-export interface Parcel {
+export interface SessionBatch {
   readonly packets: [offset: string, bytes: Uint8Array][]
   readonly sessions: PackedSession[]
 }
@@ -22,44 +22,45 @@ type PackedSession = [
 ]
 
 /** A parcel takes no further session beyond this size. */
-const fullBytes = 4 << 20
+const fullBatchBytes = 4 << 20
 /** Largest session. It fits into a message behind a full parcel. */
-const sessionBytesMax = messageBytesMax - 4 * fullBytes
+const maxSessionBytes = maxMessageBytes - 4 * fullBatchBytes
 /** Upper bound for the offset and the index of a packet, or for the number of a sender. */
 const entryBytes = 32
 
 /** Fills a parcel. */
-export class Packer {
-  readonly parcel: Parcel = { packets: [], sessions: [] }
+export class SessionPacker {
+  readonly batch: SessionBatch = { packets: [], sessions: [] }
   readonly #indexes = new Map<StoredPacket, number>()
   #bytes = 0
 
   get isFull(): boolean {
-    return this.#bytes > fullBytes
+    return this.#bytes > fullBatchBytes
   }
 
   /** Leaves out a session that cannot be sent, with a warning. */
   add(session: ClientSession, handled: [string, number][], now: number): void {
-    const { sid, pid, since, until, base, packets } = session
+    const { sid, pid, since, until, baseOffset, packets } = session
     const rooms = [...session.rooms]
     let data: Uint8Array
     try {
-      data = encodeMessage([session.data]).subarray(partHeadBytes)
+      data = encodeMessage([session.data]).subarray(partHeaderBytes)
     } catch (error) {
-      return leftOut(`its socket.data cannot be encoded (${String(error)})`, 'ERR_VALUE')
+      return warnSessionSkipped(`its socket.data cannot be encoded (${String(error)})`, 'ERR_VALUE')
     }
     let bytes = data.length + Buffer.byteLength(rooms.join()) + entryBytes * (2 + handled.length) + 5 * packets.length
     for (const packet of packets) if (!this.#indexes.has(packet)) bytes += entryBytes + packet.bytes.length
-    if (bytes > sessionBytesMax) return leftOut(`its packets exceed ${sessionBytesMax >> 20} MiB`, 'ERR_TOO_LARGE')
+    if (bytes > maxSessionBytes)
+      return warnSessionSkipped(`its packets exceed ${maxSessionBytes >> 20} MiB`, 'ERR_TOO_LARGE')
     this.#bytes += bytes
     const indexes = packets.map((packet) => this.#indexOf(packet))
-    this.parcel.sessions.push([sid, pid, now - since, until - now, rooms, data, base, indexes, handled])
+    this.batch.sessions.push([sid, pid, now - since, until - now, rooms, data, baseOffset, indexes, handled])
   }
 
   #indexOf(packet: StoredPacket): number {
     let index = this.#indexes.get(packet)
     if (index === undefined) {
-      index = this.parcel.packets.push([packet.offset, packet.bytes]) - 1
+      index = this.batch.packets.push([packet.offset, packet.bytes]) - 1
       this.#indexes.set(packet, index)
     }
     return index
@@ -67,22 +68,22 @@ export class Packer {
 }
 
 /** @param packedAt the earliest time at which the parcel can have been filled */
-export function unpack(parcel: Parcel, packedAt: number): ClientSession[] {
+export function unpackSessions(batch: SessionBatch, packedAt: number): ClientSession[] {
   // a copy, so that a packet does not keep the whole message in memory
-  const packets = parcel.packets.map(([offset, bytes]) => ({ offset, bytes: Buffer.from(bytes), at: packedAt }))
-  return parcel.sessions.map(([sid, pid, ageMs, leftMs, rooms, data, base, indexes, handled]) => {
+  const packets = batch.packets.map(([offset, bytes]) => ({ offset, bytes: Buffer.from(bytes), at: packedAt }))
+  return batch.sessions.map(([sid, pid, ageMs, leftMs, rooms, data, base, indexes, handled]) => {
     const session = new ClientSession(sid, pid, packedAt - ageMs)
     session.state = 'away'
     session.until = packedAt + leftMs
     session.rooms = new Set(rooms)
     session.data = decodeMessage(data)?.[0]
-    session.base = base
+    session.baseOffset = base
     session.packets = indexes.map((index) => packets[index]!)
-    session.handled = new Map(handled)
+    session.handledSequences = new Map(handled)
     return session
   })
 }
 
-function leftOut(reason: string, code: 'ERR_VALUE' | 'ERR_TOO_LARGE'): void {
+function warnSessionSkipped(reason: string, code: 'ERR_VALUE' | 'ERR_TOO_LARGE'): void {
   warnOnce(`recovery ${code}`, `A Socket.IO client cannot recover on another server: ${reason}`, code)
 }

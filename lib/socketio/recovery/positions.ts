@@ -4,7 +4,7 @@ import type { Clock } from '../../common/time/clock.js'
 export type Position = readonly [uid: string, number: number, ageMs: number]
 
 /** Packets of one sender that will not arrive. */
-export interface Gap {
+export interface PacketGap {
   readonly uid: string
   /** Number of the last of them, and the latest time at which it can have been sent. */
   readonly number: number
@@ -18,19 +18,19 @@ export interface Gap {
  * get it only because any socket may join the room of another. Release 1.2.0 delivers a packet whose number lies
  * between 0 and 1.
  */
-export const uncounted = 0.5
+export const untrackedSequence = 0.5
 
 /** Beyond this number of senders, the one that has been silent longest is forgotten. */
-const sendersMax = 4_096
+const maxSenders = 4_096
 
 /** Each server numbers its packets without gaps. This table has the latest number of each, and finds the gaps. */
-export class Positions {
+export class SequenceTracker {
   /** Called before the packet behind a gap is delivered. */
-  onGap: (gap: Gap) => void = () => undefined
+  onGap: (gap: PacketGap) => void = () => undefined
   readonly #uid: string
   readonly #clock: Clock
   readonly #senders = new Map<string, { number: number; at: number }>()
-  #number = 0
+  #sequence = 0
   /** When the latest own packet for clients of other servers was sent; undefined if the time is not taken. */
   #sentAt: number | undefined
 
@@ -43,40 +43,40 @@ export class Positions {
 
   /** Number of the next own packet. It is used up by {@link Positions.sent}, so a packet that throws leaves no gap. */
   get next(): number {
-    return this.#number + 1
+    return this.#sequence + 1
   }
 
-  sent(): void {
-    this.#number++
+  markSent(): void {
+    this.#sequence++
   }
 
   /** Notes the time of an own packet that clients of other servers may get. */
-  stamp(): void {
+  recordSendTime(): void {
     this.#sentAt = this.#clock.now()
   }
 
   get own(): Position {
-    return [this.#uid, this.#number, this.#sentAt === undefined ? 0 : this.#clock.now() - this.#sentAt]
+    return [this.#uid, this.#sequence, this.#sentAt === undefined ? 0 : this.#clock.now() - this.#sentAt]
   }
 
   /** The positions of other servers, as far as `isWanted` chooses them. */
-  others(isWanted: (position: Position) => boolean): Position[] {
+  others(predicate: (position: Position) => boolean): Position[] {
     const now = this.#clock.now()
-    return [...this.#senders].map(([uid, { number, at }]): Position => [uid, number, now - at]).filter(isWanted)
+    return [...this.#senders].map(([uid, { number, at }]): Position => [uid, number, now - at]).filter(predicate)
   }
 
-  numberOf(uid: string): number {
-    return uid === this.#uid ? this.#number : (this.#senders.get(uid)?.number ?? 0)
+  lastSequence(uid: string): number {
+    return uid === this.#uid ? this.#sequence : (this.#senders.get(uid)?.number ?? 0)
   }
 
-  arrived(uid: string, number: number): void {
+  recordArrival(uid: string, number: number): void {
     const now = this.#clock.now()
     this.#skipTo(uid, number - 1, now)
-    if (number > this.numberOf(uid)) this.#set(uid, number, now)
+    if (number > this.lastSequence(uid)) this.#set(uid, number, now)
   }
 
   /** Takes a position up to which no more packets will arrive. */
-  settle([uid, number, ageMs]: Position): void {
+  advanceTo([uid, number, ageMs]: Position): void {
     if (uid !== this.#uid) this.#skipTo(uid, number, this.#clock.now() - ageMs)
   }
 
@@ -89,8 +89,8 @@ export class Positions {
 
   #set(uid: string, number: number, at: number): void {
     this.#senders.set(uid, { number, at })
-    if (this.#senders.size <= sendersMax) return
-    const [silent] = [...this.#senders].reduce((a, b) => (b[1].at < a[1].at && b[0] !== uid ? b : a))
-    this.#senders.delete(silent)
+    if (this.#senders.size <= maxSenders) return
+    const [oldestSender] = [...this.#senders].reduce((a, b) => (b[1].at < a[1].at && b[0] !== uid ? b : a))
+    this.#senders.delete(oldestSender)
   }
 }

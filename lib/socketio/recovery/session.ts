@@ -14,7 +14,7 @@ export interface Audience {
 }
 
 /** Whether a broadcast is for a client with these rooms. */
-export function isFor({ rooms, except }: Audience, joined: Iterable<string>): boolean {
+export function matchesAudience({ rooms, except }: Audience, joined: Iterable<string>): boolean {
   let isIncluded = rooms.size === 0
   for (const room of joined) {
     if (except?.has(room)) return false
@@ -40,13 +40,13 @@ export class ClientSession {
   /** In the order in which the client gets them. */
   packets: StoredPacket[] = []
   /** Offset of the packet before the first of `packets`; empty if a client cannot continue from there. */
-  base = ''
+  baseOffset = ''
   /** Whether packets may be missing, so that the session ends with its connection. */
-  isInDoubt = false
+  mayHaveGaps = false
   /** How many of the packets were replayed before the socket was connected. */
-  replayed = 0
+  replayedCount = 0
   /** By sender: the packets up to this number were handled by earlier holders. */
-  handled: ReadonlyMap<string, number> | undefined
+  handledSequences: ReadonlyMap<string, number> | undefined
 
   constructor(sid: string, pid: string, since: number) {
     this.sid = sid
@@ -54,22 +54,22 @@ export class ClientSession {
     this.since = since
   }
 
-  isIn(audience: Audience): boolean {
-    return isFor(audience, this.rooms)
+  isInAudience(audience: Audience): boolean {
+    return matchesAudience(audience, this.rooms)
   }
 
   hasHandled(uid: string, number: number | undefined): boolean {
-    return number !== undefined && number <= (this.handled?.get(uid) ?? 0)
+    return number !== undefined && number <= (this.handledSequences?.get(uid) ?? 0)
   }
 
   /** Whether the client may miss something if the packets of a sender up to this one do not arrive. */
-  needs(uid: string, number: number, sentAt: number): boolean {
+  mayNeedPackets(uid: string, number: number, sentAt: number): boolean {
     return this.since <= sentAt && !this.hasHandled(uid, number)
   }
 
   /** Drops the packets that the client has received. Returns false if that leaves it unknown which are missing. */
-  confirm(offset: string): boolean {
-    if (offset === this.base) return true
+  acknowledge(offset: string): boolean {
+    if (offset === this.baseOffset) return true
     const count = this.packets.findIndex((packet) => packet.offset === offset) + 1
     this.#drop(count)
     return count > 0
@@ -82,7 +82,7 @@ export class ClientSession {
 
   #drop(count: number): void {
     if (count === 0) return
-    this.base = this.packets[count - 1]!.offset
+    this.baseOffset = this.packets[count - 1]!.offset
     this.packets = this.packets.slice(count)
   }
 }

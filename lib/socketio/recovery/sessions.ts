@@ -2,7 +2,7 @@ import type { Clock } from '../../common/time/clock.js'
 import type { Audience, ClientSession } from './session.js'
 
 /** Interval between removals of old packets and sessions. */
-const sweepMs = 5_000
+const sweepIntervalMs = 5_000
 
 /** The sessions that one server holds. No other server has them. */
 export class SessionTable {
@@ -11,8 +11,8 @@ export class SessionTable {
   readonly #byPid = new Map<string, ClientSession>()
   readonly #bySid = new Map<string, ClientSession>()
   /** The sessions without a connected socket, which Socket.IO's own rooms do not list. */
-  readonly #absent = new Set<ClientSession>()
-  readonly #absentByRoom = new Map<string, Set<ClientSession>>()
+  readonly #disconnected = new Set<ClientSession>()
+  readonly #disconnectedByRoom = new Map<string, Set<ClientSession>>()
   #cancelSweep: (() => void) | undefined
 
   /** @param heartbeatMs after this time, a client that is still connected has received a packet */
@@ -35,27 +35,29 @@ export class SessionTable {
   }
 
   /** The sessions of an audience that have no connected socket. */
-  absent(audience: Audience): ClientSession[] {
-    if (this.#absent.size === 0) return []
+  findDisconnected(audience: Audience): ClientSession[] {
+    if (this.#disconnected.size === 0) return []
     const { rooms } = audience
-    const listed = [...rooms].flatMap((room) => [...(this.#absentByRoom.get(room) ?? [])])
-    return [...(rooms.size === 0 ? this.#absent : new Set(listed))].filter((session) => session.isIn(audience))
+    const listed = [...rooms].flatMap((room) => [...(this.#disconnectedByRoom.get(room) ?? [])])
+    return [...(rooms.size === 0 ? this.#disconnected : new Set(listed))].filter((session) =>
+      session.isInAudience(audience),
+    )
   }
 
   add(session: ClientSession): void {
     this.#byPid.set(session.pid, session)
     this.#bySid.set(session.sid, session)
-    this.#cancelSweep ??= this.#clock.after(sweepMs, () => this.#sweep())
+    this.#cancelSweep ??= this.#clock.after(sweepIntervalMs, () => this.#sweep())
     if (session.state === 'connected') return
-    this.#absent.add(session)
+    this.#disconnected.add(session)
     for (const room of session.rooms) {
-      this.#absentByRoom.set(room, (this.#absentByRoom.get(room) ?? new Set()).add(session))
+      this.#disconnectedByRoom.set(room, (this.#disconnectedByRoom.get(room) ?? new Set()).add(session))
     }
   }
 
   /** Changes the state or the rooms of a session. */
-  change(session: ClientSession, fields: Partial<Pick<ClientSession, 'state' | 'until' | 'rooms' | 'data'>>): void {
-    this.#unlist(session)
+  update(session: ClientSession, fields: Partial<Pick<ClientSession, 'state' | 'until' | 'rooms' | 'data'>>): void {
+    this.#removeFromIndex(session)
     this.add(Object.assign(session, fields))
   }
 
@@ -63,7 +65,7 @@ export class SessionTable {
     if (this.#byPid.get(session.pid) !== session) return
     this.#byPid.delete(session.pid)
     this.#bySid.delete(session.sid)
-    this.#unlist(session)
+    this.#removeFromIndex(session)
   }
 
   clear(): void {
@@ -72,12 +74,12 @@ export class SessionTable {
     this.#cancelSweep = undefined
   }
 
-  #unlist(session: ClientSession): void {
-    if (!this.#absent.delete(session)) return
+  #removeFromIndex(session: ClientSession): void {
+    if (!this.#disconnected.delete(session)) return
     for (const room of session.rooms) {
-      const members = this.#absentByRoom.get(room)
+      const members = this.#disconnectedByRoom.get(room)
       members?.delete(session)
-      if (members?.size === 0) this.#absentByRoom.delete(room)
+      if (members?.size === 0) this.#disconnectedByRoom.delete(room)
     }
   }
 
@@ -91,6 +93,6 @@ export class SessionTable {
       if (this.#isExpired(session, now)) this.delete(session)
       else if (session.until < now) session.dropBefore(now - this.#heartbeatMs)
     }
-    this.#cancelSweep = this.#byPid.size === 0 ? undefined : this.#clock.after(sweepMs, () => this.#sweep())
+    this.#cancelSweep = this.#byPid.size === 0 ? undefined : this.#clock.after(sweepIntervalMs, () => this.#sweep())
   }
 }

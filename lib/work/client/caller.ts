@@ -1,27 +1,27 @@
 import { AsyncResource } from 'node:async_hooks'
 import { TelepathineError } from '../../common/errors.js'
-import { ownBytes } from '../../common/codec/values.js'
+import { toOwnedBytes } from '../../common/codec/values.js'
 import { PendingLimit } from './pending-limit.js'
 import { CallFlag, callFormShift } from '../wire/call-message.js'
 import { type Routing, workerInfo } from '../routing/chooser.js'
-import { CallError, noWorker } from '../errors.js'
+import { CallError, noWorkerError } from '../errors.js'
 import { currentHandler, type HandlerContext } from '../server/handler.js'
 import {
   type CallSettings,
   callSettings,
   type DispatcherSettings,
   gatherSettings,
-  nameBytes,
-  timeoutMsDefault,
+  encodeName,
+  defaultCallTimeoutMs,
 } from '../options.js'
 import type { CallSpec, OutgoingCall, ResultSink } from './outgoing.js'
-import { encodePayload, type Form, formOf } from '../wire/payload.js'
+import { encodePayload, type PayloadForm, getPayloadForm } from '../wire/payload.js'
 import type { MessageRouter } from '../wire/message-router.js'
 import { callKind, CallTrace, type RequestTrace } from '../tracing.js'
 import type { CallOptions, Gathered, GatherOptions, Selector, ValueStream, WorkerInfo } from '../types.js'
 import { ChunkStream } from './chunks.js'
-import { Gathering } from './gather.js'
-import { codeOf } from '../../common/thrown.js'
+import { GatherCollector } from './gather.js'
+import { errorCodeOf } from '../../common/thrown.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
 /** Makes the calls of one dispatcher: checks them, applies its limits and encodes their inputs. */
@@ -31,10 +31,10 @@ export class Caller {
   /** While the dispatcher is `stopping`, only running handlers may make calls. */
   state: 'open' | 'stopping' | 'stopped' = 'open'
   /** Whether the stop of the peer waits for these calls, and refuses new calls that would delay the stop. */
-  isAwaited = false
+  isAwaitedOnShutdown = false
   readonly #router: MessageRouter
   readonly #maxPayloadBytes: number
-  readonly #names = new Map<string, Uint8Array>()
+  readonly #encodedNames = new Map<string, Uint8Array>()
 
   constructor(router: MessageRouter, { maxPending, maxPayloadBytes }: DispatcherSettings) {
     this.#router = router
@@ -43,8 +43,8 @@ export class Caller {
   }
 
   /** Whether only handlers may make calls. */
-  get refusesStrayCalls(): boolean {
-    return this.state === 'stopping' || (this.isAwaited && this.#router.port.stops.refusesStrayCalls)
+  get allowsOnlyHandlerCalls(): boolean {
+    return this.state === 'stopping' || (this.isAwaitedOnShutdown && this.#router.port.shutdown.rejectsUntrackedCalls)
   }
 
   request<T>(name: string, input: unknown, options: CallOptions | undefined, trace?: RequestTrace): Promise<T> {
@@ -64,8 +64,8 @@ export class Caller {
         this.#callOne(name, oneInput, CallFlag.push, oneSettings, { done: () => resolve(), failed: reject })
       })
     if (settings.select !== 'all') return pushOne(settings, input)
-    const peers = this.#targets(name, settings)
-    if (peers.length === 0) throw noWorker(name, settings)
+    const peers = this.#selectTargets(name, settings)
+    if (peers.length === 0) throw noWorkerError(name, settings)
     const encoded = this.#encode(input)
     await Promise.all(peers.map((target) => pushOne({ ...settings, select: undefined, target }, encoded)))
   }
@@ -78,10 +78,10 @@ export class Caller {
     }
     if (settings.wait) throw new TelepathineError('ERR_OPTION', 'wait must be false for a stream, got true')
     const chunks = new ChunkStream<T>()
-    chunks.endsWithSilence = endedBy === 'silence'
-    const call = this.#call(name, input, CallFlag.stream, settings, Infinity, chunks)
+    chunks.endsWhenDeclaredDead = endedBy === 'silence'
+    const call = this.#tryStartCall(name, input, CallFlag.stream, settings, Infinity, chunks)
     const { client } = this.#router
-    chunks.begin({
+    chunks.attach({
       consumed: (cost) => call !== undefined && client.consumed(call, cost),
       cancel: () => call !== undefined && client.abandon(call, "the stream's reader was closed"),
     })
@@ -90,14 +90,14 @@ export class Caller {
 
   gather<T>(name: string, input: unknown, options: GatherOptions): Gathered<T> {
     const settings = gatherSettings(options)
-    const gathering = new Gathering<T>(settings.need)
+    const gathering = new GatherCollector<T>(settings.need)
     try {
-      const peers = this.#targets(name, settings)
-      if (peers.length === 0 && !settings.allowEmpty) throw noWorker(name, settings)
+      const peers = this.#selectTargets(name, settings)
+      if (peers.length === 0 && !settings.allowEmpty) throw noWorkerError(name, settings)
       const each = { ...settings, select: undefined, tags: undefined }
       const encoded = this.#encode(input)
       gathering.start(peers, (target, sink) => {
-        const call = this.#call(name, encoded, 0, { ...each, target }, timeoutMsDefault, sink)
+        const call = this.#tryStartCall(name, encoded, 0, { ...each, target }, defaultCallTimeoutMs, sink)
         return { cancel: (why) => call !== undefined && this.#router.client.abandon(call, why) }
       })
     } catch (error) {
@@ -108,18 +108,18 @@ export class Caller {
 
   /** Calls one worker, now or, with the `wait` option, once there is room. */
   #callOne(name: string, input: unknown, flags: number, settings: CallSettings, sink: ResultSink): void {
-    if (!settings.wait) return void this.#call(name, input, flags, settings, timeoutMsDefault, sink)
-    const { timeoutMs = timeoutMsDefault, signal } = settings
-    const start = (leftMs: number): void =>
-      void this.#call(
+    if (!settings.wait) return void this.#tryStartCall(name, input, flags, settings, defaultCallTimeoutMs, sink)
+    const { timeoutMs = defaultCallTimeoutMs, signal } = settings
+    const start = (remainingMs: number): void =>
+      void this.#tryStartCall(
         name,
         input,
         flags,
-        settings.timeoutMs === undefined ? settings : { ...settings, timeoutMs: leftMs },
-        leftMs,
+        settings.timeoutMs === undefined ? settings : { ...settings, timeoutMs: remainingMs },
+        remainingMs,
         sink,
       )
-    this.limit.wait(timeoutMs, signal, start, sink.failed, parentOf(currentHandler(), flags, settings))
+    this.limit.wait(timeoutMs, signal, start, sink.failed, getParentHandler(currentHandler(), flags, settings))
   }
 
   /**
@@ -127,26 +127,26 @@ export class Caller {
    *
    * @param defaultMs the timeout when the settings have none
    */
-  #call(
+  #tryStartCall(
     name: string,
     input: unknown,
     flags: number,
     settings: CallSettings,
-    defaultMs: number,
+    fallbackTimeoutMs: number,
     sink: ResultSink,
   ): OutgoingCall | undefined {
     try {
-      return this.#begin(name, input, flags, settings, defaultMs, sink)
+      return this.#startCall(name, input, flags, settings, fallbackTimeoutMs, sink)
     } catch (error) {
-      if (codeOf(error) === 'ERR_OVERLOAD') this.#router.client.outcomes?.add(name, 'ERR_OVERLOAD')
+      if (errorCodeOf(error) === 'ERR_OVERLOAD') this.#router.client.outcomes?.add(name, 'ERR_OVERLOAD')
       sink.failed(error as TelepathineError)
       return undefined
     }
   }
 
   /** The peers that a call to several goes to. */
-  #targets(name: string, { select, target, tags }: CallSettings): string[] {
-    nameBytes('name', name, 'ERR_KEY')
+  #selectTargets(name: string, { select, target, tags }: CallSettings): string[] {
+    encodeName('name', name, 'ERR_KEY')
     this.#checkRunning()
     const workers = this.#router.client.chooser.candidates(name, { ...defaultRouting, target, tags }).map(workerInfo)
     if (typeof select !== 'function') return workers.map(({ peer }) => peer)
@@ -157,30 +157,30 @@ export class Caller {
 
   /** Encodes an input once for calls to several peers. */
   #encode(input: unknown): EncodedInput {
-    const form = formOf(input)
-    return new EncodedInput(form, ownBytes(encodePayload(input, form, this.#maxPayloadBytes)))
+    const form = getPayloadForm(input)
+    return new EncodedInput(form, toOwnedBytes(encodePayload(input, form, this.#maxPayloadBytes)))
   }
 
-  #begin(
+  #startCall(
     name: string,
     input: unknown,
     flags: number,
     settings: CallSettings,
-    defaultMs: number,
+    fallbackTimeoutMs: number,
     sink: ResultSink,
   ): OutgoingCall {
     const { port } = this.#router
-    const serviceBytes = this.#nameBytes(name)
+    const serviceBytes = this.#encodeName(name)
     this.#checkRunning()
     const handler = currentHandler()
-    if (handler === undefined && this.refusesStrayCalls) throw stoppedError()
+    if (handler === undefined && this.allowsOnlyHandlerCalls) throw stoppedError()
     this.limit.check()
-    const { signal, timeoutMs = defaultMs, key } = settings
+    const { signal, timeoutMs = fallbackTimeoutMs, key } = settings
     if (signal?.aborted === true) throw new CallError('ERR_ABORTED', 'the call was aborted', { cause: signal.reason })
-    const beganAt = port.clock.now()
-    const dueAt = beganAt + timeoutMs
-    const parent = parentOf(handler, flags, settings)
-    const form = input instanceof EncodedInput ? input.form : formOf(input)
+    const startedAt = port.clock.now()
+    const dueAt = startedAt + timeoutMs
+    const parent = getParentHandler(handler, flags, settings)
+    const form = input instanceof EncodedInput ? input.form : getPayloadForm(input)
     const trace = sink.trace ?? CallTrace.of(port.name, name, callKind(flags))
     const spec: CallSpec = {
       owner: this.limit,
@@ -188,11 +188,11 @@ export class Caller {
       serviceBytes,
       keyBytes: key,
       flags: (key === undefined ? flags : flags | CallFlag.keyed) | (form << callFormShift),
-      beganAt,
+      startedAt,
       dueAt: parent === undefined ? dueAt : Math.min(dueAt, parent.dueAt),
-      limitsOnlyAdmission: (flags & CallFlag.push) !== 0 && settings.timeoutMs === undefined,
+      isDeadlineForAdmissionOnly: (flags & CallFlag.push) !== 0 && settings.timeoutMs === undefined,
       idempotent: settings.idempotent,
-      routing: routingOf(settings),
+      routing: getRouting(settings),
       sink,
       signal,
       parent,
@@ -201,23 +201,23 @@ export class Caller {
     return trace === undefined ? this.#send(spec, input, form) : trace.run(() => this.#send(spec, input, form))
   }
 
-  #send(spec: CallSpec, input: unknown, form: Form): OutgoingCall {
+  #send(spec: CallSpec, input: unknown, form: PayloadForm): OutgoingCall {
     // encode last: the bytes lie in scratch memory, which the next encoding overwrites
     const bytes = input instanceof EncodedInput ? input.bytes : encodePayload(input, form, this.#maxPayloadBytes)
     return this.#router.client.call(spec, bytes)
   }
 
   /** The encoded name of a service. @throws TelepathineError `ERR_KEY` */
-  #nameBytes(name: string): Uint8Array {
-    let bytes = this.#names.get(name)
+  #encodeName(name: string): Uint8Array {
+    let bytes = this.#encodedNames.get(name)
     if (bytes === undefined) {
       // a copy, because a small Buffer keeps 8 KiB of the pool of Node.js alive
-      bytes = new Uint8Array(nameBytes('name', name, 'ERR_KEY'))
-      if (this.#names.size >= thresholds.serviceNamesMax) {
-        crossings.serviceNamesMax++
-        this.#names.clear()
+      bytes = new Uint8Array(encodeName('name', name, 'ERR_KEY'))
+      if (this.#encodedNames.size >= thresholds.maxServiceNames) {
+        crossings.maxServiceNames++
+        this.#encodedNames.clear()
       }
-      this.#names.set(name, bytes)
+      this.#encodedNames.set(name, bytes)
     }
     return bytes
   }
@@ -237,10 +237,10 @@ export function stoppedError(): TelepathineError {
 }
 
 class EncodedInput {
-  readonly form: Form
+  readonly form: PayloadForm
   readonly bytes: Uint8Array
 
-  constructor(form: Form, bytes: Uint8Array) {
+  constructor(form: PayloadForm, bytes: Uint8Array) {
     this.form = form
     this.bytes = bytes
   }
@@ -248,22 +248,23 @@ class EncodedInput {
 
 const defaultRouting: Routing = { policy: 'p2c', target: undefined, tags: undefined, probe: 0 }
 
-function routingOf({ select, target, tags, keyText, probe }: CallSettings): Routing {
-  if (select === undefined && target === undefined && tags === undefined && keyText === undefined && probe === 0) {
+function getRouting({ select, target, tags, keyString, probe }: CallSettings): Routing {
+  if (select === undefined && target === undefined && tags === undefined && keyString === undefined && probe === 0) {
     return defaultRouting
   }
-  const policy = select === undefined || select === 'all' ? (keyText === undefined ? 'p2c' : { key: keyText }) : select
-  return { policy: typeof policy === 'function' ? inOwnContext(policy) : policy, target, tags, probe }
+  const policy =
+    select === undefined || select === 'all' ? (keyString === undefined ? 'p2c' : { key: keyString }) : select
+  return { policy: typeof policy === 'function' ? bindToAsyncContext(policy) : policy, target, tags, probe }
 }
 
 /** Binds a selector to its caller's async context. A retry would otherwise run it in another request's context. */
-function inOwnContext(selector: Selector): Selector {
+function bindToAsyncContext(selector: Selector): Selector {
   const context = new AsyncResource('telepathine:select')
   return (workers) => context.runInAsyncScope(selector, undefined, workers)
 }
 
 /** The handler that a call ends with. A push outlives the handler that makes it. */
-function parentOf(
+function getParentHandler(
   handler: HandlerContext | undefined,
   flags: number,
   { detached }: CallSettings,

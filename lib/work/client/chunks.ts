@@ -12,14 +12,14 @@ export interface ChunkSource {
 
 /** The values of a streamed call as an async iterator. The credit of the call bounds the unread chunks. */
 export class ChunkStream<T> implements ValueStream<T>, ResultSink {
-  endsWithSilence = false
+  endsWhenDeclaredDead = false
   readonly #queue = new IteratorQueue<T>()
   /** The credit that each unread chunk holds. */
   readonly #costs: number[] = []
   #source: ChunkSource | undefined
 
   /** Connects the stream to its call, which may have ended already. */
-  begin(source: ChunkSource): void {
+  attach(source: ChunkSource): void {
     this.#source = source
   }
 

@@ -9,7 +9,7 @@ interface CancellableCall {
 }
 
 /** The answers of many peers to one call, one by one and as a whole. Bounded by the number of peers. */
-export class Gathering<T = unknown> implements Gathered<T> {
+export class GatherCollector<T = unknown> implements Gathered<T> {
   readonly #results = new Map<string, T>()
   readonly #errors = new Map<string, Error>()
   readonly #missing: Missing[] = []
@@ -53,18 +53,18 @@ export class Gathering<T = unknown> implements Gathered<T> {
 
   /** Calls each peer; `call` makes one call. */
   start(peers: readonly string[], call: (peer: string, sink: ResultSink) => CancellableCall): void {
-    const unanswered = new Set(peers)
-    const answered = (peer: string): void => {
-      unanswered.delete(peer)
+    const remaining = new Set(peers)
+    const markDone = (peer: string): void => {
+      remaining.delete(peer)
       this.#calls.delete(peer)
-      if (this.#haveAllStarted && unanswered.size === 0) this.#end()
+      if (this.#haveAllStarted && remaining.size === 0) this.#end()
     }
     for (const peer of peers) {
       const started = call(peer, {
         done: (value) => {
           this.#results.set(peer, value as T)
           this.#queue.push({ peer, value: value as T })
-          answered(peer)
+          markDone(peer)
           if (this.#results.size >= this.#need) this.#cancel(`${this.#need} results are enough`)
         },
         failed: (error) => {
@@ -75,14 +75,14 @@ export class Gathering<T = unknown> implements Gathered<T> {
           } else {
             this.#missing.push({ peer, reason: error.code })
           }
-          answered(peer)
+          markDone(peer)
         },
       })
       // a call may fail at once
-      if (unanswered.has(peer)) this.#calls.set(peer, started)
+      if (remaining.has(peer)) this.#calls.set(peer, started)
     }
     this.#haveAllStarted = true
-    if (unanswered.size === 0) this.#end()
+    if (remaining.size === 0) this.#end()
   }
 
   /** Fails the whole gathering before it has started. */

@@ -1,17 +1,17 @@
 import type { Clock } from '../../common/time/clock.js'
 import type { Random } from '../../common/pure/random.js'
 import type { EndpointChooser } from '../routing/chooser.js'
-import { frameBytesMax, frameHeadBytes } from '../wire/frame.js'
-import type { Lane, OutgoingCall } from './outgoing.js'
+import { maxFrameBytes, frameHeadBytes } from '../wire/frame.js'
+import type { OrderedCallQueue, OutgoingCall } from './outgoing.js'
 import { type AttemptFailure, backoffMs, isUnavailable } from './retry.js'
 import type { Endpoint } from '../routing/service-registry.js'
 import type { PeerSessions } from '../wire/session.js'
 
 /** Longest pause before a call is sent again, and longest wait for the answer to a probe. */
-const pauseMsMax = 1_000
+const maxDelayMs = 1_000
 
 /** What the lanes need of the client. */
-export interface LaneDeps {
+export interface StickyQueueDeps {
   readonly clock: Clock
   readonly random: Random
   readonly chooser: EndpointChooser
@@ -22,11 +22,11 @@ export interface LaneDeps {
 }
 
 /** The lanes of the keys that have unsettled calls. Bounded by those calls. */
-export class KeyLanes {
-  readonly #deps: LaneDeps
-  readonly #lanes = new Map<string, KeyLane>()
+export class StickyQueues {
+  readonly #deps: StickyQueueDeps
+  readonly #queues = new Map<string, StickyQueue>()
 
-  constructor(deps: LaneDeps) {
+  constructor(deps: StickyQueueDeps) {
     this.#deps = deps
   }
 
@@ -37,17 +37,17 @@ export class KeyLanes {
       routing: { target = '' },
     } = call.spec
     const id = `${service}\0${target}\0${key}`
-    let lane = this.#lanes.get(id)
-    if (lane === undefined) {
-      lane = new KeyLane(this.#deps, () => this.#lanes.delete(id))
-      this.#lanes.set(id, lane)
+    let queue = this.#queues.get(id)
+    if (queue === undefined) {
+      queue = new StickyQueue(this.#deps, () => this.#queues.delete(id))
+      this.#queues.set(id, queue)
     }
-    lane.add(call)
+    queue.add(call)
   }
 
   /** The calls that wait to be sent. */
-  held(): OutgoingCall[] {
-    return [...this.#lanes.values()].flatMap((lane) => lane.held())
+  heldCalls(): OutgoingCall[] {
+    return [...this.#queues.values()].flatMap((queue) => queue.heldCalls())
   }
 }
 
@@ -60,14 +60,14 @@ export class KeyLanes {
  *
  * The order does not depend on the probe: a refused call is never sent again if a later one may have been admitted.
  */
-export class KeyLane implements Lane {
-  readonly #deps: LaneDeps
+export class StickyQueue implements OrderedCallQueue {
+  readonly #deps: StickyQueueDeps
   readonly #onEmpty: () => void
   /** Unsettled calls, ordered by `place`. */
   readonly #calls = new Set<OutgoingCall>()
-  #lastPlace = 0
+  #lastSequence = 0
   /** The highest `place` of any call whose attempt has finished and may have been executed. */
-  #executedPlace = 0
+  #executedSequence = 0
   #lastSent: OutgoingCall | undefined
   /** A call whose input is still on its way in pieces. The worker would admit a later, small one first. */
   #uploading: OutgoingCall | undefined
@@ -75,54 +75,54 @@ export class KeyLane implements Lane {
   #cancelWait: (() => void) | undefined
   /** Calls sent since the last round started, and how many of them were requeued. */
   #sent = 0
-  #returned = 0
+  #requeued = 0
   /** Maximum number of calls per round. */
   #window = Infinity
   /** Consecutive rounds in which every call was requeued. */
   #failedRounds = 0
-  #pauseMs = 0
+  #delayMs = 0
 
-  constructor(deps: LaneDeps, onEmpty: () => void) {
+  constructor(deps: StickyQueueDeps, onEmpty: () => void) {
     this.#deps = deps
     this.#onEmpty = onEmpty
   }
 
   add(call: OutgoingCall): void {
     const { chooser } = this.#deps
-    call.lane = this
-    call.place = ++this.#lastPlace
+    call.stickyQueue = this
+    call.sequence = ++this.#lastSequence
     call.isHeld = true
     this.#calls.add(call)
     if (this.#isHolding) return
     const endpoint = chooser.choose(call)
     if (endpoint === undefined) return this.#deps.giveUp(call)
     const mayOvertake = this.#lastSent?.session !== undefined && endpoint.pressure >= 1 && chooser.hasChoice(call)
-    if (mayOvertake) this.#awaitRefusals()
+    if (mayOvertake) this.#awaitRejections()
     else this.#send(call, endpoint)
   }
 
-  held(): OutgoingCall[] {
+  heldCalls(): OutgoingCall[] {
     return [...this.#calls].filter(({ isHeld }) => isHeld)
   }
 
-  putBack(call: OutgoingCall, failure: AttemptFailure): void {
+  requeue(call: OutgoingCall, failure: AttemptFailure): void {
     call.isHeld = true
-    this.#returned++
-    if (failure.kind === 'lost') this.#executedPlace = Math.max(this.#executedPlace, call.place)
-    this.#pauseMs = Math.max(this.#pauseMs, this.#pauseAfter(call, failure))
+    this.#requeued++
+    if (failure.kind === 'lost') this.#executedSequence = Math.max(this.#executedSequence, call.sequence)
+    this.#delayMs = Math.max(this.#delayMs, this.#getRetryDelay(call, failure))
     if (call === this.#uploading) this.#uploading = undefined
-    this.#continueSoon()
+    this.#scheduleNextRound()
   }
 
   uploaded(call: OutgoingCall): void {
     if (call !== this.#uploading) return
     this.#uploading = undefined
-    this.#continueSoon()
+    this.#scheduleNextRound()
   }
 
   remove(call: OutgoingCall): void {
     this.#calls.delete(call)
-    if (!call.isHeld) this.#executedPlace = Math.max(this.#executedPlace, call.place)
+    if (!call.isHeld) this.#executedSequence = Math.max(this.#executedSequence, call.sequence)
     if (this.#calls.size > 0) return this.uploaded(call)
     this.#cancelWait?.()
     this.#onEmpty()
@@ -140,22 +140,22 @@ export class KeyLane implements Lane {
     this.#deps.send(call, endpoint)
   }
 
-  #pauseAfter(call: OutgoingCall, failure: AttemptFailure): number {
+  #getRetryDelay(call: OutgoingCall, failure: AttemptFailure): number {
     const { random } = this.#deps
-    if (failure.kind === 'lost') return backoffMs(call.losses, random)
+    if (failure.kind === 'lost') return backoffMs(call.lostAttempts, random)
     if (!isUnavailable(failure)) return 0
     const ms = Math.max(failure.kind === 'refused' ? failure.retryAfterMs : 0, 2 ** this.#failedRounds)
-    return Math.min(ms, pauseMsMax) * (0.5 + random.unit() / 2)
+    return Math.min(ms, maxDelayMs) * (0.5 + random.unit() / 2)
   }
 
   /** Waits for the end of the turn, as further refusals of the same frame may make a probe needless. */
-  #continueSoon(): void {
-    if (!this.#isHolding) this.#cancelWait = this.#deps.clock.soon(() => this.#awaitRefusals())
+  #scheduleNextRound(): void {
+    if (!this.#isHolding) this.#cancelWait = this.#deps.clock.soon(() => this.#awaitRejections())
   }
 
-  #awaitRefusals(): void {
+  #awaitRejections(): void {
     const session = this.#lastSent?.session
-    if (session === undefined) return this.#pause()
+    if (session === undefined) return this.#delayRound()
     let isWaiting = true
     const cancel = (): void => {
       isWaiting = false
@@ -164,22 +164,22 @@ export class KeyLane implements Lane {
     const end = (): void => {
       if (!isWaiting) return
       cancel()
-      this.#pause()
+      this.#delayRound()
     }
-    const cancelTimer = this.#deps.clock.after(pauseMsMax, end)
+    const cancelTimer = this.#deps.clock.after(maxDelayMs, end)
     this.#cancelWait = cancel
     session.probe(end)
   }
 
-  #pause(): void {
-    if (this.#pauseMs === 0) this.#round()
-    else this.#cancelWait = this.#deps.clock.after(this.#pauseMs, () => this.#round())
+  #delayRound(): void {
+    if (this.#delayMs === 0) this.#sendRound()
+    else this.#cancelWait = this.#deps.clock.after(this.#delayMs, () => this.#sendRound())
   }
 
-  #round(): void {
+  #sendRound(): void {
     this.#adaptWindow()
-    let admittedPlace = this.#executedPlace
-    for (const { isHeld, place } of this.#calls) if (!isHeld) admittedPlace = Math.max(admittedPlace, place)
+    let admittedSequence = this.#executedSequence
+    for (const { isHeld, sequence } of this.#calls) if (!isHeld) admittedSequence = Math.max(admittedSequence, sequence)
     let frameBytes = frameHeadBytes
     // `cancelWait` is still set, so calls that are made meanwhile join the end of this loop
     for (const call of this.#calls) {
@@ -187,27 +187,28 @@ export class KeyLane implements Lane {
       if (this.#sent >= this.#window || this.#uploading !== undefined) break
       const endpoint = this.#deps.chooser.choose(call)
       // By marking a call idempotent, the caller has allowed a retry after a lost attempt.
-      const isOvertaken = call.place < admittedPlace && call.losses === 0 && endpoint?.peer === call.endpoint?.peer
+      const isOvertaken =
+        call.sequence < admittedSequence && call.lostAttempts === 0 && endpoint?.peer === call.endpoint?.peer
       if (endpoint === undefined || isOvertaken) {
         this.#deps.giveUp(call)
         continue
       }
       if (this.#sent === 0 && this.#calls.size > 1) this.#deps.sessions.find(endpoint.peer)?.flush()
       frameBytes += call.message.length
-      if (frameBytes > frameBytesMax && endpoint.pressure >= 1) break
+      if (frameBytes > maxFrameBytes && endpoint.pressure >= 1) break
       this.#send(call, endpoint)
     }
     this.#cancelWait = undefined
-    if (this.#sent > 0 && this.#calls.size > 0) this.#continueSoon()
+    if (this.#sent > 0 && this.#calls.size > 0) this.#scheduleNextRound()
   }
 
   /** Sets the window to the number of calls admitted in the last round, or doubles it if all were admitted. */
   #adaptWindow(): void {
-    const admitted = this.#sent - this.#returned
-    this.#window = this.#returned > 0 ? Math.max(1, admitted) : this.#window * 2
-    this.#failedRounds = this.#returned > 0 && admitted <= 0 ? this.#failedRounds + 1 : 0
+    const admitted = this.#sent - this.#requeued
+    this.#window = this.#requeued > 0 ? Math.max(1, admitted) : this.#window * 2
+    this.#failedRounds = this.#requeued > 0 && admitted <= 0 ? this.#failedRounds + 1 : 0
     this.#sent = 0
-    this.#returned = 0
-    this.#pauseMs = 0
+    this.#requeued = 0
+    this.#delayMs = 0
   }
 }

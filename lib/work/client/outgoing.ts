@@ -3,7 +3,7 @@ import type { RoutedCall, Routing } from '../routing/chooser.js'
 import type { Timed } from '../../common/time/deadlines.js'
 import { MessageKind } from '../wire/frame.js'
 import type { HandlerContext } from '../server/handler.js'
-import type { PieceReceiver } from '../wire/pieces.js'
+import type { FragmentReceiver } from '../wire/pieces.js'
 import type { AttemptFailure, AttemptHistory } from './retry.js'
 import type { Endpoint } from '../routing/service-registry.js'
 import type { PeerSession } from '../wire/session.js'
@@ -12,7 +12,7 @@ import type { RequestTrace } from '../tracing.js'
 /** Receives the outcome of a call: either `done` or `failed`, once and last. */
 export interface ResultSink {
   /** Whether the call is lost as soon as its worker is declared dead, instead of waiting for the worker. */
-  readonly endsWithSilence?: boolean
+  readonly endsWhenDeclaredDead?: boolean
   /** The trace of a layer's call that this request is a part of. */
   readonly trace?: RequestTrace | undefined
   done(value: unknown): void
@@ -25,16 +25,16 @@ export interface ResultSink {
 export interface CallOwner {
   pending: number
   /** A call of the owner has ended. */
-  freed(): void
+  callEnded(): void
 }
 
 /** A session as the caller sees it. */
 export type WorkerSession = PeerSession<OutgoingCall>
 
 /** Keeps the calls of one key in order; see `key-lanes.ts`. */
-export interface Lane {
+export interface OrderedCallQueue {
   /** An attempt has failed. Holds the call, and all later ones, until the next round. */
-  putBack(call: OutgoingCall, failure: AttemptFailure): void
+  requeue(call: OutgoingCall, failure: AttemptFailure): void
   /** The input of a call is no longer on its way. */
   uploaded(call: OutgoingCall): void
   /** A call is settled. */
@@ -49,10 +49,10 @@ export interface CallSpec {
   readonly keyBytes: Uint8Array | undefined
   readonly flags: number
   /** These times are on the peer's clock. */
-  readonly beganAt: number
+  readonly startedAt: number
   readonly dueAt: number
   /** For a push without a timeout: the worker sets a new deadline when the handler begins. */
-  readonly limitsOnlyAdmission: boolean
+  readonly isDeadlineForAdmissionOnly: boolean
   readonly idempotent: boolean
   readonly routing: Routing
   readonly sink: ResultSink
@@ -74,9 +74,9 @@ export class OutgoingCall implements Timed, AttemptHistory, RoutedCall {
   chunks = 0
   /** How the next output fits: it follows a gap, or repeats a chunk. `behind` lasts until the gap is filled. */
   order: 'next' | 'repeated' | 'behind' = 'next'
-  bounces = 0
-  moves = 0
-  losses = 0
+  busyRetries = 0
+  reroutes = 0
+  lostAttempts = 0
   /** Number of the latest attempt; 0 before the first. */
   attempt = 0
   /** The session of the current attempt; undefined between attempts. */
@@ -84,31 +84,31 @@ export class OutgoingCall implements Timed, AttemptHistory, RoutedCall {
   endpoint: Endpoint | undefined
   serial = 0
   /** Whether the current attempt may have reached the network. */
-  mayHaveLeft = false
+  mayHaveBeenSent = false
   message: Buffer
   /** An input that is sent in pieces; undefined when the message contains it. */
   readonly input: Uint8Array | undefined
   tried: Set<string> | undefined
   /** Collects a large output. `outputKind` is undefined for a repeated output, which is discarded. */
-  output: PieceReceiver | undefined
+  output: FragmentReceiver | undefined
   outputKind: number | undefined = MessageKind.result
   outputForm = 0
   selectorError: TelepathineError | undefined
   /** For a call with a key: its lane, its place there, and whether the lane holds it back. */
-  lane: Lane | undefined
-  place = 0
+  stickyQueue: OrderedCallQueue | undefined
+  sequence = 0
   isHeld = false
   /** Creates the error of the last attempt of a held call. */
   lastError: (() => TelepathineError) | undefined
   /** Called when the signal aborts or the handler that made the call ends. */
   abort: (reason?: unknown) => void = ignore
   /** Cancels the pause before the next attempt, or the probes. */
-  cancelPause: (() => void) | undefined
+  cancelDelay: (() => void) | undefined
   /**
    * Earlier attempts at silent workers, whose answers still count. Each **standby** takes the call's place in that
    * worker's session, and has the call as its `original`.
    */
-  standbys: Set<OutgoingCall> | undefined
+  earlierAttempts: Set<OutgoingCall> | undefined
   original: OutgoingCall | undefined
 
   constructor(spec: CallSpec, message: Buffer, input: Uint8Array | undefined) {
@@ -124,11 +124,11 @@ export class OutgoingCall implements Timed, AttemptHistory, RoutedCall {
   }
 
   /** Takes over the current attempt of `from`. This call must have no attempt of its own. */
-  takeAttempt(from: OutgoingCall): void {
+  takeOverAttempt(from: OutgoingCall): void {
     this.session = from.session
     this.endpoint = from.endpoint
     this.serial = from.serial
-    this.mayHaveLeft = from.mayHaveLeft
+    this.mayHaveBeenSent = from.mayHaveBeenSent
     this.order = from.order
     this.output = from.output
     this.outputKind = from.outputKind

@@ -1,7 +1,7 @@
 import { AsyncResource } from 'node:async_hooks'
 import { offAbort, onAbort } from '../../common/async/abort.js'
 import { TelepathineError } from '../../common/errors.js'
-import { afterLong, type Clock } from '../../common/time/clock.js'
+import { setLongTimeout, type Clock } from '../../common/time/clock.js'
 import type { Problems } from '../../peer/health/problems.js'
 import type { HandlerContext } from '../server/handler.js'
 
@@ -22,15 +22,15 @@ export class PendingLimit {
   /** Calls under way. The client counts them up and down. */
   pending = 0
   readonly #clock: Clock
-  readonly #pendingMax: number
+  readonly #maxPending: number
   readonly #problems: Problems | undefined
   readonly #queue = new Set<QueuedCall>()
   #cancelStart: (() => void) | undefined
 
-  constructor(clock: Clock, pendingMax: number, problems?: Problems) {
+  constructor(clock: Clock, maxPending: number, problems?: Problems) {
     this.#problems = problems
     this.#clock = clock
-    this.#pendingMax = pendingMax
+    this.#maxPending = maxPending
   }
 
   get waiting(): number {
@@ -39,7 +39,7 @@ export class PendingLimit {
 
   /** @throws TelepathineError `ERR_OVERLOAD` when there is no room for another call */
   check(): void {
-    if (this.pending >= this.#pendingMax) throw this.#full(`${this.pending} calls in flight`)
+    if (this.pending >= this.#maxPending) throw this.#reportOverload(`${this.pending} calls in flight`)
   }
 
   /**
@@ -49,12 +49,12 @@ export class PendingLimit {
   wait(
     timeoutMs: number,
     signal: AbortSignal | undefined,
-    start: (leftMs: number) => void,
+    start: (remainingMs: number) => void,
     fail: (error: TelepathineError) => void,
     parent?: HandlerContext,
   ): void {
-    if (this.pending < this.#pendingMax && this.#queue.size === 0) return start(timeoutMs)
-    if (this.#queue.size >= this.#pendingMax) return fail(this.#full(`${this.#queue.size} calls waiting`))
+    if (this.pending < this.#maxPending && this.#queue.size === 0) return start(timeoutMs)
+    if (this.#queue.size >= this.#maxPending) return fail(this.#reportOverload(`${this.#queue.size} calls waiting`))
     const dueAt = this.#clock.now() + timeoutMs
     // Binds the current async context, or the call would be nested in the handler whose call makes room.
     const startHere = AsyncResource.bind(start)
@@ -79,7 +79,7 @@ export class PendingLimit {
     const onTimeout = (): void => {
       call.fail(new TelepathineError('ERR_TIMEOUT', `the call waited ${timeoutMs} ms for capacity`))
     }
-    const cancelTimer = afterLong(this.#clock, timeoutMs, onTimeout)
+    const cancelTimer = setLongTimeout(this.#clock, timeoutMs, onTimeout)
     if (signal?.aborted === true) return aborted()
     onAbort(signal, aborted)
     if (parent !== undefined) (parent.nestedCalls ??= new Set()).add(call)
@@ -89,12 +89,12 @@ export class PendingLimit {
   /**
    * Called when a call has ended. Queued calls start in a later turn, because calls that fail at once would recurse.
    */
-  freed(): void {
+  callEnded(): void {
     if (this.#queue.size === 0) return
     this.#cancelStart ??= this.#clock.soon(() => {
       this.#cancelStart = undefined
       for (const call of this.#queue) {
-        if (this.pending >= this.#pendingMax) break
+        if (this.pending >= this.#maxPending) break
         call.start()
       }
     })
@@ -107,13 +107,13 @@ export class PendingLimit {
     for (const call of this.#queue) call.fail(new TelepathineError('ERR_STOPPED', why))
   }
 
-  #full(what: string): TelepathineError {
+  #reportOverload(what: string): TelepathineError {
     this.#problems?.report({
       kind: 'limit',
       subject: 'maxPending',
       cause: `the maxPending limit is reached, so calls fail with ERR_OVERLOAD: ${what}`,
       remedy: 'call with wait: true, add workers, or raise maxPending',
     })
-    return new TelepathineError('ERR_OVERLOAD', `maxPending is ${this.#pendingMax}, got ${what}`)
+    return new TelepathineError('ERR_OVERLOAD', `maxPending is ${this.#maxPending}, got ${what}`)
   }
 }

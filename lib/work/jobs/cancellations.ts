@@ -1,61 +1,62 @@
 import type { PeerPort } from '../../peer/port.js'
 import { isSuccess } from '../../queue/predecessors.js'
 import type { JobClaims } from './claims.js'
-import type { Consumers } from './consumers.js'
+import type { JobConsumers } from './consumers.js'
 import { decodeJob, decodeOutcome, encodeOutcome } from './job.js'
 import { cancelledMessage } from './job-call.js'
-import type { JobStore } from './job-store.js'
-import type { Settlement } from './settlement.js'
-import type { Holders } from './holders.js'
+import type { JobStorage } from './job-store.js'
+import type { JobSettlement } from './settlement.js'
+import type { RunningJobLookup } from './holders.js'
 
 /** Initial and maximum backoff for polling the peers about whether a cancelled job's handler is still running. */
-const askAgainMs = 10
-const askAgainMsMax = 1_000
+const initialPollMs = 10
+const maxPollMs = 1_000
 const discardedMessage = 'the job was discarded'
 
 export interface CancellationsDeps {
   readonly port: PeerPort
-  readonly store: JobStore
-  readonly consumers: Consumers
+  readonly store: JobStorage
+  readonly consumers: JobConsumers
   readonly claims: JobClaims
-  readonly settlement: Settlement
+  readonly settlement: JobSettlement
 }
 
 /** Cancels and discards jobs. A cancellation is reported only when its outcome is stored, so no crash can undo it. */
 export class Cancellations {
   /** Unsubscribes from the engine's cancellation notifications. */
-  readonly end: () => void
+  readonly unsubscribe: () => void
   readonly #deps: CancellationsDeps
 
   constructor(deps: CancellationsDeps) {
     this.#deps = deps
-    this.end = deps.store.engine.control?.onCancel((delivery) => deps.consumers.cancel(delivery)) ?? (() => undefined)
+    this.unsubscribe =
+      deps.store.engine.control?.onCancel((delivery) => deps.consumers.cancel(delivery)) ?? (() => undefined)
   }
 
   /** Cancels a job that waits, runs, or is a dead letter. Resolves to false if it is finished or unknown. */
-  async cancel(token: string, holders: Holders): Promise<boolean> {
+  async cancel(token: string, lookup: RunningJobLookup): Promise<boolean> {
     const { store } = this.#deps
     const { control } = store.engine
     // only its worker can find the job
     if (control === undefined) {
-      return (await holders.ask({ token, want: 'cancel', isStored: false })) !== undefined || this.discard(token)
+      return (await lookup.queryHolder({ token, want: 'cancel', isStored: false })) !== undefined || this.discard(token)
     }
-    const bytes = await control.cancel(token, this.#aborted(cancelledMessage))
+    const bytes = await control.cancel(token, this.#encodeAbortedOutcome(cancelledMessage))
     if (bytes === undefined) return this.discard(token)
     this.#dropInput(bytes)
     // a worker of 1.1.0 gets no report from its engine
-    await holders.ask({ token, want: 'cancel', isStored: true }).catch(() => undefined)
+    await lookup.queryHolder({ token, want: 'cancel', isStored: true }).catch(() => undefined)
     return true
   }
 
   /** Ends a job if this peer holds it, and stores its outcome unless the caller has. Resolves to whether it did. */
-  async cancelHere(token: string, isStored: boolean): Promise<boolean> {
+  async cancelLocal(token: string, isStored: boolean): Promise<boolean> {
     const {
       consumers,
       settlement,
       store: { engine },
     } = this.#deps
-    const delivery = consumers.held(token)
+    const delivery = consumers.findDelivery(token)
     if (delivery === undefined) return false
     if (engine.control === undefined) {
       // first, so that the handler's own outcome is not stored meanwhile
@@ -64,21 +65,23 @@ export class Cancellations {
       return true
     }
     // the caller may use another queue, in which the same key has the same token
-    const stored = isStored ? engine.outcome(token) : engine.control.cancel(token, this.#aborted(cancelledMessage))
+    const stored = isStored
+      ? engine.outcome(token)
+      : engine.control.cancel(token, this.#encodeAbortedOutcome(cancelledMessage))
     if ((await stored) === undefined) return false
     consumers.cancel(delivery)
     return true
   }
 
   /** For the outcome of a cancelled job, resolves when no live peer runs its handler. Undefined for other outcomes. */
-  handlerEnded(token: string, stored: Uint8Array, isOver: () => boolean): Promise<void> | undefined {
+  waitForHandlerExit(token: string, stored: Uint8Array, isOver: () => boolean): Promise<void> | undefined {
     const outcome = isSuccess(stored) ? undefined : decodeOutcome(stored)
     const isCancelled = outcome?.isDone === false && outcome.code === 'ERR_ABORTED'
-    return isCancelled && outcome.message === cancelledMessage ? this.#untilFree(token, isOver) : undefined
+    return isCancelled && outcome.message === cancelledMessage ? this.#waitUntilReleased(token, isOver) : undefined
   }
 
   async discard(token: string): Promise<boolean> {
-    const discarded = await this.#deps.store.engine.discard(token, this.#aborted(discardedMessage))
+    const discarded = await this.#deps.store.engine.discard(token, this.#encodeAbortedOutcome(discardedMessage))
     if (discarded.kind === 'missing') return false
     if (discarded.bytes !== undefined) this.#dropInput(discarded.bytes)
     return true
@@ -87,18 +90,19 @@ export class Cancellations {
   /** Resolves to the number of dead letters discarded. */
   async discardMany(tokens: readonly string[]): Promise<number> {
     const { engine } = this.#deps.store
-    if (tokens.length > 0 && engine.discardMany) return engine.discardMany(tokens, this.#aborted(discardedMessage))
+    if (tokens.length > 0 && engine.discardMany)
+      return engine.discardMany(tokens, this.#encodeAbortedOutcome(discardedMessage))
     return (await Promise.all(tokens.map((token) => this.discard(token)))).filter(Boolean).length
   }
 
-  async #untilFree(token: string, isOver: () => boolean): Promise<void> {
+  async #waitUntilReleased(token: string, isOver: () => boolean): Promise<void> {
     const { claims, store } = this.#deps
-    for (let ms = askAgainMs; !isOver() && (await claims.isHeldAnywhere(token)); ms = Math.min(2 * ms, askAgainMsMax)) {
-      await store.pause(ms)
+    for (let ms = initialPollMs; !isOver() && (await claims.isHeldAnywhere(token)); ms = Math.min(2 * ms, maxPollMs)) {
+      await store.delay(ms)
     }
   }
 
-  #aborted(message: string): Uint8Array {
+  #encodeAbortedOutcome(message: string): Uint8Array {
     const peer = this.#deps.port.name
     return encodeOutcome({ isDone: false, peer, attempt: 0, code: 'ERR_ABORTED', message, record: undefined })
   }

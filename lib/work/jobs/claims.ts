@@ -1,14 +1,14 @@
 import type { PeerPort } from '../../peer/port.js'
 import type { Delivery } from '../../queue/engine.js'
-import type { JobStore } from './job-store.js'
-import type { Holders } from './holders.js'
+import type { JobStorage } from './job-store.js'
+import type { RunningJobLookup } from './holders.js'
 
 /** Time that peers have to answer, and longest pause before they are asked again. */
-const answerMs = 2_000
+const queryTimeoutMs = 2_000
 /** Pause before this peer checks again whether it still holds the job, or knows other peers by now. */
 const recheckMs = 50
 /** A peer with seeds that still knows no other peer after this time counts as alone. */
-const aloneMs = 5_000
+const discoveryTimeoutMs = 5_000
 
 /**
  * The jobs that this peer holds, and its claims to doubtful deliveries.
@@ -19,20 +19,20 @@ const aloneMs = 5_000
  */
 export class JobClaims {
   readonly #port: PeerPort
-  readonly #store: JobStore
-  readonly #askers: ReadonlySet<Holders>
+  readonly #store: JobStorage
+  readonly #lookups: ReadonlySet<RunningJobLookup>
   /** Tokens of jobs that run here or wait for a slot. Bounded by the concurrency of the services. */
   readonly #held = new Set<string>()
   /** Doubtful deliveries by token. Bounded likewise. */
   readonly #claimed = new Map<string, Delivery>()
-  readonly #beganAt: number
+  readonly #startedAt: number
 
   /** @param askers one for each dispatcher that was given the queue and has not stopped */
-  constructor(port: PeerPort, store: JobStore, askers: ReadonlySet<Holders>) {
+  constructor(port: PeerPort, store: JobStorage, lookups: ReadonlySet<RunningJobLookup>) {
     this.#port = port
     this.#store = store
-    this.#askers = askers
-    this.#beganAt = port.clock.now()
+    this.#lookups = lookups
+    this.#startedAt = port.clock.now()
   }
 
   has(token: string): boolean {
@@ -70,26 +70,26 @@ export class JobClaims {
         const isHeld = await this.#isHeldElsewhere(token)
         if (isHeld === false) {
           // look for the outcome after the answers: a peer stores it before it gives up the job
-          const outcome = await this.#store.persist(() => engine.outcome(token))
+          const outcome = await this.#store.withRetry(() => engine.outcome(token))
           if (outcome === undefined) {
-            return (await this.#store.persist(() => engine.isCurrent(delivery))) ? 'free' : 'over'
+            return (await this.#store.withRetry(() => engine.isCurrent(delivery))) ? 'free' : 'over'
           }
-          await this.#store.persist(() => engine.finish(delivery, outcome))
+          await this.#store.withRetry(() => engine.finish(delivery, outcome))
           return 'over'
         }
         this.unclaim(delivery)
         // a random pause, or two peers would keep claiming at the same time
-        if (isHeld === true) waitMs = answerMs * this.#port.random.unit()
+        if (isHeld === true) waitMs = queryTimeoutMs * this.#port.random.unit()
       }
       if (isClosed()) return 'closed'
-      await this.#store.pause(waitMs)
+      await this.#store.delay(waitMs)
     }
   }
 
   /** Whether this or another live peer holds a job, or may hold it. */
   async isHeldAnywhere(token: string): Promise<boolean> {
-    const [holders] = this.#askers
-    return this.has(token) || (await holders?.isHeldElsewhere(token, answerMs)) === true
+    const [lookup] = this.#lookups
+    return this.has(token) || (await lookup?.isHeldElsewhere(token, queryTimeoutMs)) === true
   }
 
   unclaim(delivery: Delivery): void {
@@ -98,10 +98,10 @@ export class JobClaims {
 
   /** Undefined while this peer has just started and knows no other, as every job would seem free. */
   async #isHeldElsewhere(token: string): Promise<boolean | undefined> {
-    const [holders] = this.#askers
-    if (holders === undefined) return true
-    const isHeld = await holders.isHeldElsewhere(token, answerMs)
-    const isNew = this.#port.hasSeeds && this.#port.clock.now() - this.#beganAt < aloneMs
+    const [lookup] = this.#lookups
+    if (lookup === undefined) return true
+    const isHeld = await lookup.isHeldElsewhere(token, queryTimeoutMs)
+    const isNew = this.#port.hasSeeds && this.#port.clock.now() - this.#startedAt < discoveryTimeoutMs
     return isNew ? isHeld : (isHeld ?? false)
   }
 }

@@ -1,22 +1,22 @@
 /** Discards the dead letters of a name. */
 import type { DeadLetter, Engine, EngineLists } from '../../queue/engine.js'
 import { failAfterWrite } from '../../queue/failures.js'
-import { discardSettings, nameBytes } from '../options.js'
+import { discardSettings, encodeName } from '../options.js'
 import type { Discarded, DiscardOptions } from '../types.js'
 import type { Cancellations } from './cancellations.js'
 import { decodeJob } from './job.js'
 import type { Clock } from '../../common/time/clock.js'
 import { sleep } from '../../common/async/wait.js'
-import { keepingAlive } from '../../common/async/timers.js'
+import { refTimers } from '../../common/async/timers.js'
 
 /** Dead letters that are read and discarded together. */
 const batchSize = 500
 /** Most dead letters that a dry run reads. */
-const countedMax = 10_000
+const maxDryRunCount = 10_000
 
-type StoredLetter = Pick<DeadLetter, 'token' | 'bytes'>
+type StoredDeadLetter = Pick<DeadLetter, 'token' | 'bytes'>
 
-export class Cleanup {
+export class DeadLetterCleanup {
   readonly #engine: Engine
   readonly #cancellations: Cancellations
   readonly #clock: Clock
@@ -28,20 +28,20 @@ export class Cleanup {
   }
 
   async discardAll(name: string, options: DiscardOptions): Promise<Discarded> {
-    nameBytes('name', name, 'ERR_KEY')
+    encodeName('name', name, 'ERR_KEY')
     const { before, isDryRun } = discardSettings(options, this.#clock.wall())
     // A job of a later release has no readable time, so no time includes it.
-    const isMeant = ({ bytes }: StoredLetter): boolean =>
+    const isMatch = ({ bytes }: StoredDeadLetter): boolean =>
       before === undefined || (decodeJob(bytes)?.enqueuedAt ?? Infinity) < before
     let [count, read] = [0, 0]
     const { lists } = this.#engine
     // Discarding begins with the newest, so that jobs which keep failing cannot prolong it.
-    const batches = lists === undefined ? this.#batchesOfBroker(name) : this.#pages(lists, name, !isDryRun)
+    const batches = lists === undefined ? this.#readBrokerBatches(name) : this.#readPages(lists, name, !isDryRun)
     try {
       for await (const letters of batches) {
-        if (isDryRun && read >= countedMax) return { count, isCut: true }
+        if (isDryRun && read >= maxDryRunCount) return { count, isCut: true }
         read += letters.length
-        const tokens = letters.filter(isMeant).map(({ token }) => token)
+        const tokens = letters.filter(isMatch).map(({ token }) => token)
         count += isDryRun ? tokens.length : await this.#cancellations.discardMany(tokens)
       }
     } catch (error) {
@@ -51,21 +51,25 @@ export class Cleanup {
     return { count, isCut: false }
   }
 
-  async *#pages(lists: EngineLists, name: string, isNewestFirst: boolean): AsyncGenerator<readonly StoredLetter[]> {
+  async *#readPages(
+    lists: EngineLists,
+    name: string,
+    isNewestFirst: boolean,
+  ): AsyncGenerator<readonly StoredDeadLetter[]> {
     for (let from: string | undefined; ;) {
       const { jobs, next } = await lists.page(name, 'dead', batchSize, from, { isNewestFirst })
       yield jobs
       if (next === undefined) return
       from = next
       // A folder answers at once, so a long run of pages would block the event loop.
-      if (this.#clock.simulated === undefined) await sleep(keepingAlive(this.#clock), 0)
+      if (this.#clock.simulated === undefined) await sleep(refTimers(this.#clock), 0)
     }
   }
 
   /** A broker cannot continue a list. Each round reads from the beginning, and goes beyond the letters that stay. */
-  async *#batchesOfBroker(name: string): AsyncGenerator<readonly StoredLetter[]> {
+  async *#readBrokerBatches(name: string): AsyncGenerator<readonly StoredDeadLetter[]> {
     const seen = new Set<string>()
-    for (let limit = countedMax; ;) {
+    for (let limit = maxDryRunCount; ;) {
       const letters = await this.#engine.dead(name, limit)
       const fresh = letters.filter(({ token }) => !seen.has(token))
       for (const { token } of fresh) seen.add(token)

@@ -1,10 +1,10 @@
-import { describe } from '../../common/arguments.js'
-import { afterLong } from '../../common/time/clock.js'
+import { describeValue } from '../../common/arguments.js'
+import { setLongTimeout } from '../../common/time/clock.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { Engine, FoundJob } from '../../queue/engine.js'
 import { isSuccess } from '../../queue/predecessors.js'
 import type { ServiceRegistry } from '../routing/service-registry.js'
-import { confirmMs } from './unseen-jobs.js'
+import { confirmDelayMs } from './unseen-jobs.js'
 
 /** What the queue reveals about the jobs of a name. */
 type Verdict = 'consumed' | 'waiting' | 'unknown'
@@ -13,7 +13,7 @@ type Verdict = 'consumed' | 'waiting' | 'unknown'
  * Warns once per name if this peer enqueues a job that it serves without `durable: true`, and nothing consumes the job.
  * The check is delayed, because a worker may be about to join, or may share only the queue with this peer.
  */
-export class DurableCheck {
+export class MissingConsumerCheck {
   readonly #port: PeerPort
   readonly #registry: ServiceRegistry
   readonly #engine: Engine
@@ -29,13 +29,13 @@ export class DurableCheck {
   }
 
   enqueued(name: string, token: string, delayMs = 0): void {
-    if (this.#decided.has(name) || !this.#isSuspect(name)) return
+    if (this.#decided.has(name) || !this.#isServedOnlyForCalls(name)) return
     const { clock } = this.#port
     const dueAt = clock.now() + delayMs
     const earlier = this.#pending.get(name)
     if (earlier !== undefined && earlier.dueAt <= dueAt) return
     earlier?.cancel()
-    const cancel = afterLong(clock, delayMs + confirmMs, () => {
+    const cancel = setLongTimeout(clock, delayMs + confirmDelayMs, () => {
       this.#pending.delete(name)
       if (this.#port.hasJoined) this.#confirm(name, token)
       else this.enqueued(name, token)
@@ -49,7 +49,7 @@ export class DurableCheck {
     this.#pending.clear()
   }
 
-  #isSuspect(name: string): boolean {
+  #isServedOnlyForCalls(name: string): boolean {
     return this.#registry.knows(name, this.#port.name) && !this.#registry.isDurable(name)
   }
 
@@ -61,12 +61,12 @@ export class DurableCheck {
       if (verdict === 'waiting') this.#warn(name)
     }
     // The queue reports its own failures.
-    this.#askQueue(name, token)
+    this.#checkQueue(name, token)
       .then(decide)
       .catch(() => undefined)
   }
 
-  async #askQueue(name: string, token: string): Promise<Verdict> {
+  async #checkQueue(name: string, token: string): Promise<Verdict> {
     const [job, hasWorker, rules] = await Promise.all([
       this.#find(token),
       this.#hasWorker(name),
@@ -98,7 +98,7 @@ export class DurableCheck {
       code: 'ERR_NO_WORKER',
       subject: `durable ${name}`,
       cause:
-        `no live peer in this cluster consumes the jobs of ${describe(name)}, ` +
+        `no live peer in this cluster consumes the jobs of ${describeValue(name)}, ` +
         'and this process serves that name only for calls',
       remedy: 'pass { durable: true } to serve(), or start a worker that does',
     })

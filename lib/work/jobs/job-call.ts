@@ -49,12 +49,12 @@ export class JobCall implements Call, HandlerContext {
     return this.phase === 'succeeded' || this.phase === 'ended'
   }
 
-  get isGivenBack(): boolean {
+  get isRequeued(): boolean {
     return this.interruption === 'given back'
   }
 
   emit(chunk: unknown): Promise<void> {
-    if (!this.isGivenBack) {
+    if (!this.isRequeued) {
       this.lastChunk = chunk
       return Promise.resolve()
     }
@@ -65,8 +65,8 @@ export class JobCall implements Call, HandlerContext {
   }
 
   /** Gives the job back: aborts the handler and the calls that it made. */
-  giveBack(why: string): void {
-    if (this.isGivenBack) return
+  abortForRequeue(why: string): void {
+    if (this.isRequeued) return
     this.interruption = 'given back'
     this.end(new TelepathineError('ERR_STOPPED', why))
   }

@@ -1,29 +1,29 @@
-import { CallError, refusalCode } from '../errors.js'
-import { afterLong, type Clock } from '../../common/time/clock.js'
+import { CallError, rejectionCode } from '../errors.js'
+import { setLongTimeout, type Clock } from '../../common/time/clock.js'
 import type { ErrorCode } from '../../common/errors.js'
 import type { HandlerRunner } from '../server/runner.js'
 import type { JobCall } from './job-call.js'
 import { decodeStoredValue, type JobRecord, type StoredValue } from './job.js'
-import type { JobStore } from './job-store.js'
-import { type LocalService, unreadMax } from '../server/incoming.js'
+import type { JobStorage } from './job-store.js'
+import { type LocalService, maxUnreadValues } from '../server/incoming.js'
 import type { PeerPort } from '../../peer/port.js'
 import { logStack } from '../stack-log.js'
 import { ServeTrace } from '../tracing.js'
-import type { Settlement } from './settlement.js'
-import { refusalOf, runHandler } from '../server/handler.js'
-import { emitSource, type Source, sourceOf } from '../server/sources.js'
+import type { JobSettlement } from './settlement.js'
+import { toRejection, runHandler } from '../server/handler.js'
+import { emitSource, type Source, toSource } from '../server/sources.js'
 import { sleep } from '../../common/async/wait.js'
 import { isInvalidInput } from '../server/validation.js'
 import { isThenable } from '../../common/arguments.js'
-import { QuarantineLine } from './quarantine-line.js'
-import { need } from '../../queue/capabilities.js'
+import { QuarantineQueue } from './quarantine-line.js'
+import { requireCapability } from '../../queue/capabilities.js'
 import type { Delivery } from '../../queue/engine.js'
 
 export interface JobRunnerDeps {
   readonly port: PeerPort
   readonly runner: HandlerRunner
-  readonly store: JobStore
-  readonly settlement: Settlement
+  readonly store: JobStorage
+  readonly settlement: JobSettlement
 }
 
 /** Runs one attempt of a job that has a slot. `lib/queue/attempts.ts` has the rule by which attempts are counted. */
@@ -46,21 +46,21 @@ export class JobRunner {
     if ((isQuarantined || parking !== undefined) && !(await this.#unpark(call, parking))) return async () => undefined
     // The job may have expired while it waited for a slot.
     if (isExpired(job, this.#deps.port.clock)) return () => settlement.expired(delivery, job)
-    if (isQuarantined) this.#beginTurn(delivery)
+    if (isQuarantined) this.#startQuarantined(delivery)
     let value: unknown
     try {
-      const blob = job.input.blob === undefined ? undefined : await store.persist(() => store.blob(job.input))
+      const blob = job.input.blob === undefined ? undefined : await store.withRetry(() => store.blob(job.input))
       if (call.interruption !== undefined) return () => settlement.cancelled(delivery, job)
       const input = readInput(job.input, blob)
       if (input === undefined) return () => settlement.unreadable(delivery)
       value = await (job.settings.timeoutMs === undefined
         ? this.#handle(service, input.value, call)
-        : this.#handleWithin(job.settings.timeoutMs, service, input.value, call))
+        : this.#handleWithTimeout(job.settings.timeoutMs, service, input.value, call))
       if (call.interruption !== undefined) return () => settlement.cancelled(delivery, job)
     } catch (thrown) {
       call.finish()
       if (call.interruption !== undefined) return () => settlement.cancelled(delivery, job)
-      return () => settlement.threw(service.name, delivery, job, thrown)
+      return () => settlement.handleError(service.name, delivery, job, thrown)
     }
     call.phase = 'succeeded'
     const stored = store.put(value === undefined ? call.lastChunk : value, 'result')
@@ -68,10 +68,10 @@ export class JobRunner {
     return () => settlement.succeeded(delivery, job, result)
   }
 
-  #beginTurn(delivery: Delivery): void {
+  #startQuarantined(delivery: Delivery): void {
     const example = `${delivery.token} of ${JSON.stringify(delivery.service)}`
     const { clock, reporter } = this.#deps.port
-    QuarantineLine.of(clock).begun(delivery)
+    QuarantineQueue.of(clock).started(delivery)
     reporter.report({
       code: 'ERR_PEER_LOST',
       subject: 'quarantined jobs',
@@ -85,12 +85,12 @@ export class JobRunner {
   }
 
   /** Runs the handler, and ends the attempt if it takes too long. */
-  #handleWithin(timeoutMs: number, service: LocalService, input: unknown, call: JobCall): Promise<unknown> {
+  #handleWithTimeout(timeoutMs: number, service: LocalService, input: unknown, call: JobCall): Promise<unknown> {
     const { clock } = this.#deps.port
     call.dueAt = clock.now() + timeoutMs
     call.deadline = clock.wall() + timeoutMs
     return new Promise((resolve, reject) => {
-      const cancelTimer = afterLong(clock, timeoutMs, () => {
+      const cancelTimer = setLongTimeout(clock, timeoutMs, () => {
         const why = new CallError('ERR_TIMEOUT', `the attempt took longer than ${timeoutMs} ms`)
         call.end(why)
         reject(why)
@@ -105,9 +105,9 @@ export class JobRunner {
     const trace = ServeTrace.of(port.name, name, call.from, 'enqueue', call.attempt, call.job.trace)
     trace?.identified(call.delivery.token)
     const handle = (): unknown => runHandler(call, () => handler(input as never, call))
-    const beganAt = port.clock.now()
+    const startedAt = port.clock.now()
     const ended = (code: ErrorCode | undefined, thrown: unknown): void => {
-      const tookMs = port.clock.now() - beganAt
+      const tookMs = port.clock.now() - startedAt
       stats.finished(tookMs, code !== undefined)
       runner.outcomes?.add(name, code, tookMs)
       trace?.ended(thrown)
@@ -115,7 +115,7 @@ export class JobRunner {
     try {
       let value = trace === undefined ? handle() : trace.run(handle)
       if (isThenable(value)) value = await value
-      const source = sourceOf(value)
+      const source = toSource(value)
       if (source !== undefined) {
         const emit = (): Promise<unknown> => runHandler(call, () => this.#emitAll(call, source))
         value = await (trace === undefined ? emit() : trace.resume(emit))
@@ -123,10 +123,10 @@ export class JobRunner {
       ended(undefined, undefined)
       return value
     } catch (thrown) {
-      const refusal = refusalOf(thrown)
+      const rejection = toRejection(thrown)
       const code = isInvalidInput(thrown) ? 'ERR_VALUE' : 'ERR_HANDLER'
-      ended(refusal === undefined ? code : refusalCode(refusal), thrown ?? 'nothing')
-      if (refusal === undefined && code === 'ERR_HANDLER' && !call.signal.aborted) logStack(port, 'job', name, thrown)
+      ended(rejection === undefined ? code : rejectionCode(rejection), thrown ?? 'nothing')
+      if (rejection === undefined && code === 'ERR_HANDLER' && !call.signal.aborted) logStack(port, 'job', name, thrown)
       throw thrown
     }
   }
@@ -139,7 +139,7 @@ export class JobRunner {
     let values = 0
     const emit = async (value: unknown): Promise<void> => {
       await call.emit(value)
-      await (++values % unreadMax === 0 ? sleep(port.clock, 1) : runner.pause())
+      await (++values % maxUnreadValues === 0 ? sleep(port.clock, 1) : runner.yieldIfBlocked())
     }
     return emitSource({ signal: call.signal, emit }, source, port.clock)
   }
@@ -149,9 +149,11 @@ export class JobRunner {
     const { store } = this.#deps
     call.phase = 'unparking'
     await parked
-    const mayBegin = await store.persist(() => need(store.engine, 'control', 'parking').begin(call.delivery))
+    const mayStart = await store.withRetry(() =>
+      requireCapability(store.engine, 'control', 'parking').begin(call.delivery),
+    )
     if (!call.isFinished) call.phase = 'running'
-    return mayBegin
+    return mayStart
   }
 }
 

@@ -3,11 +3,11 @@ import { TelepathineError } from '../../common/errors.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { Engine } from '../../queue/engine.js'
 import { isEngineFailure } from '../../queue/failures.js'
-import { ownBytes } from '../../common/codec/values.js'
+import { toOwnedBytes } from '../../common/codec/values.js'
 import { CallError } from '../errors.js'
-import { decodeOutcome, decodeStoredValue, inlineBytesMax, jobError, type StoredValue } from './job.js'
+import { decodeOutcome, decodeStoredValue, maxInlineBytes, jobError, type StoredValue } from './job.js'
 import { newToken } from './token.js'
-import { encodePayload, type Form, formOf } from '../wire/payload.js'
+import { encodePayload, type PayloadForm, getPayloadForm } from '../wire/payload.js'
 import { retry, type RetryPolicy } from '../../common/async/retry.js'
 import type { Timers } from '../../common/async/timers.js'
 import { sleep } from '../../common/async/wait.js'
@@ -15,25 +15,25 @@ import { sleep } from '../../common/async/wait.js'
 const log = createDebug('telepathine:work')
 
 /** Pause before a failed step is retried, doubled each time from the first to the second. */
-const retryMs = 50
-const retryMsMax = 5_000
+const initialRetryDelayMs = 50
+const maxRetryDelayMs = 5_000
 
 /** Stores values in a queue engine, large ones as blobs, and retries steps that must succeed. */
-export class JobStore {
+export class JobStorage {
   readonly engine: Engine
   readonly #port: PeerPort
   readonly #maxPayloadBytes: number
   readonly #retryPolicy: RetryPolicy
   /** Functions that end a pause early. */
-  readonly #pauses = new Set<() => void>()
+  readonly #wakeCallbacks = new Set<() => void>()
   /** Timers that {@link endPauses} ends early. */
   readonly #timers: Timers = {
     after: (ms, run) => {
       const cancelTimer = this.#port.clock.after(ms, run)
-      this.#pauses.add(run)
+      this.#wakeCallbacks.add(run)
       return () => {
         cancelTimer()
-        this.#pauses.delete(run)
+        this.#wakeCallbacks.delete(run)
       }
     },
   }
@@ -46,9 +46,9 @@ export class JobStore {
     this.#maxPayloadBytes = maxPayloadBytes
     this.#retryPolicy = {
       timers: this.#timers,
-      pauseMs: retryMs,
-      pauseMsMax: retryMsMax,
-      failed: (error) => {
+      delayMs: initialRetryDelayMs,
+      maxDelayMs: maxRetryDelayMs,
+      onError: (error) => {
         if (this.#isEnded || !isEngineFailure(error)) throw error
         log('queue: %s', error.message)
         failed?.(error)
@@ -63,21 +63,21 @@ export class JobStore {
   /** Stops all retries; steps under way fail. */
   end(): void {
     this.#isEnded = true
-    this.endPauses()
+    this.interruptDelays()
   }
 
   /** Repeats a step until the engine does not fail. */
-  persist<T>(step: () => Promise<T>): Promise<T> {
-    return retry(step, this.#retryPolicy)
+  withRetry<T>(operation: () => Promise<T>): Promise<T> {
+    return retry(operation, this.#retryPolicy)
   }
 
-  pause(ms: number): Promise<void> {
+  delay(ms: number): Promise<void> {
     return sleep(this.#timers, ms)
   }
 
   /** Ends all pauses, as the conditions have changed. */
-  endPauses(): void {
-    for (const end of this.#pauses) end()
+  interruptDelays(): void {
+    for (const end of this.#wakeCallbacks) end()
   }
 
   /**
@@ -88,25 +88,25 @@ export class JobStore {
    * @throws TelepathineError `ERR_VALUE`, `ERR_TOO_LARGE`
    */
   put(value: unknown, role: 'input' | 'result'): StoredValue | Promise<StoredValue> {
-    const form = formOf(value)
-    const bytes = ownBytes(encodePayload(value, form, this.#maxPayloadBytes))
-    return bytes.length > inlineBytesMax
+    const form = getPayloadForm(value)
+    const bytes = toOwnedBytes(encodePayload(value, form, this.#maxPayloadBytes))
+    return bytes.length > maxInlineBytes
       ? this.#putBlob(form, bytes, role === 'result')
       : { form, bytes, blob: undefined }
   }
 
-  async #putBlob(form: Form, bytes: Uint8Array, isResult: boolean): Promise<StoredValue> {
+  async #putBlob(form: PayloadForm, bytes: Uint8Array, isResult: boolean): Promise<StoredValue> {
     const blob = newToken(this.#port.clock.wall(), this.engine.random)
     const put = (): Promise<void> => this.engine.putBlob(blob, bytes, isResult)
-    await (isResult ? this.persist(put) : put())
+    await (isResult ? this.withRetry(put) : put())
     return { form, bytes: new Uint8Array(0), blob }
   }
 
   /** Prepares an input like {@link JobStore.put}, but leaves it to the caller to store the blob. */
   prepare(value: unknown): { readonly input: StoredValue; readonly blob?: { id: string; bytes: Uint8Array } } {
-    const form = formOf(value)
-    const bytes = ownBytes(encodePayload(value, form, this.#maxPayloadBytes))
-    if (bytes.length <= inlineBytesMax) return { input: { form, bytes, blob: undefined } }
+    const form = getPayloadForm(value)
+    const bytes = toOwnedBytes(encodePayload(value, form, this.#maxPayloadBytes))
+    if (bytes.length <= maxInlineBytes) return { input: { form, bytes, blob: undefined } }
     const id = newToken(this.#port.clock.wall(), this.engine.random)
     return { input: { form, bytes: new Uint8Array(0), blob: id }, blob: { id, bytes } }
   }
@@ -114,7 +114,7 @@ export class JobStore {
   /** Deletes the blob of a value whose record is gone. */
   dropBlob({ blob }: StoredValue): void {
     if (blob === undefined) return
-    this.persist(() => this.engine.dropBlob(blob)).catch((error: unknown) => log('%O', error))
+    this.withRetry(() => this.engine.dropBlob(blob)).catch((error: unknown) => log('%O', error))
   }
 
   /** Reads the blob of a value; undefined when it has none. @throws TelepathineError `ERR_VALUE` when it is gone */

@@ -5,26 +5,26 @@
  * The record has the most attempts. The engine counts them, by the rule in `lib/queue/attempts.ts`.
  */
 import { type ErrorCode, errorCodes, TelepathineError } from '../../common/errors.js'
-import { decodeViews, encodeFields, encodeValue, ownBytes } from '../../common/codec/values.js'
+import { decodeViews, encodeFields, encodeValue, toOwnedBytes } from '../../common/codec/values.js'
 import { CallError, RemoteError } from '../errors.js'
-import { decodePayload, Form } from '../wire/payload.js'
-import { encodeRecord, type ErrorRecord, readRecord } from '../wire/error-record.js'
+import { decodePayload, PayloadForm } from '../wire/payload.js'
+import { encodeErrorRecord, type ErrorRecord, readErrorRecord } from '../wire/error-record.js'
 
 const version = 1
 /** The version of jobs that a worker of release 1.0.0 must leave to others, as it would begin them too early. */
-const laterVersion = 2
+const versionWithPredecessors = 2
 /** Position of a job's first predecessor among its fields. */
-const afterAt = 12
+const firstPredecessorIndex = 12
 /** Largest record of a job. */
-const recordBytesMax = 1 << 20
+const maxRecordBytes = 1 << 20
 /** Largest input or result within its record. A larger one is stored as a blob. */
-export const inlineBytesMax = 256 << 10
+export const maxInlineBytes = 256 << 10
 
-const forms: ReadonlySet<unknown> = new Set(Object.values(Form))
+const forms: ReadonlySet<unknown> = new Set(Object.values(PayloadForm))
 
 /** An input or a result. */
 export interface StoredValue {
-  readonly form: Form
+  readonly form: PayloadForm
   /** Empty when the value is a blob. */
   readonly bytes: Uint8Array
   /** The id of the blob. */
@@ -87,43 +87,45 @@ export function encodeJob(job: JobRecord): Uint8Array {
     input: { form, bytes, blob },
     after,
   } = job
-  const jobVersion = after === undefined ? version : laterVersion
+  const jobVersion = after === undefined ? version : versionWithPredecessors
   const fields = [jobVersion, from, key, attempts, backoffMs, expiresAt, enqueuedAt, trace, form, bytes, blob]
   if (after !== undefined) fields.push(timeoutMs, ...after)
   else if (timeoutMs !== undefined) fields.push(timeoutMs)
-  return ownBytes(encodeFields(fields, recordBytesMax))
+  return toOwnedBytes(encodeFields(fields, maxRecordBytes))
 }
 
 /** Undefined when the bytes are malformed or of a later release. */
 export function decodeJob(stored: Uint8Array): JobRecord | undefined {
-  const fields = fieldsOf(stored, laterVersion)
+  const fields = decodeRecordFields(stored, versionWithPredecessors)
   const [, from, key, attempts, backoffMs, expiresAt, enqueuedAt, trace, form, bytes, blob, timeout] = fields
   const input = readStoredValue(form, bytes, blob)
-  if (input === undefined || typeof from !== 'string' || !isOptionalText(key)) return undefined
+  if (input === undefined || typeof from !== 'string' || !isOptionalString(key)) return undefined
   if (!isCount(attempts) || !isCount(backoffMs) || typeof expiresAt !== 'number' || typeof enqueuedAt !== 'number') {
     return undefined
   }
   if (trace !== undefined && !(trace instanceof Uint8Array)) return undefined
   const settings = { attempts, backoffMs, timeoutMs: isCount(timeout) ? timeout : undefined }
   const job = { from, key, settings, expiresAt, enqueuedAt, trace, input }
-  return fields.length > afterAt ? { ...job, after: fields.slice(afterAt).map(String) } : job
+  return fields.length > firstPredecessorIndex
+    ? { ...job, after: fields.slice(firstPredecessorIndex).map(String) }
+    : job
 }
 
 export function encodeOutcome(outcome: JobOutcome): Uint8Array {
   const { isDone, peer, attempt } = outcome
   if (isDone) {
     const { form, bytes, blob } = outcome.result
-    return ownBytes(encodeFields([version, true, peer, attempt, form, bytes, blob], recordBytesMax))
+    return toOwnedBytes(encodeFields([version, true, peer, attempt, form, bytes, blob], maxRecordBytes))
   }
   const { code, message, record } = outcome
   const encode = (some: ErrorRecord | undefined): Uint8Array =>
-    ownBytes(encodeValue([version, false, peer, attempt, code, message, some], inlineBytesMax))
-  return record === undefined ? encode(undefined) : encodeRecord(record, encode)
+    toOwnedBytes(encodeValue([version, false, peer, attempt, code, message, some], maxInlineBytes))
+  return record === undefined ? encode(undefined) : encodeErrorRecord(record, encode)
 }
 
 /** Undefined when the bytes are malformed or of a later release. */
 export function decodeOutcome(stored: Uint8Array): JobOutcome | undefined {
-  const [, isDone, peer, attempt, ...rest] = fieldsOf(stored)
+  const [, isDone, peer, attempt, ...rest] = decodeRecordFields(stored)
   if (typeof peer !== 'string' || !isCount(attempt)) return undefined
   if (isDone === true) {
     const result = readStoredValue(rest[0], rest[1], rest[2])
@@ -131,29 +133,29 @@ export function decodeOutcome(stored: Uint8Array): JobOutcome | undefined {
   }
   const [code, message, record] = rest
   if (isDone !== false || !isCode(code) || typeof message !== 'string') return undefined
-  return { isDone, peer, attempt, code, message, record: record === undefined ? undefined : readRecord(record) }
+  return { isDone, peer, attempt, code, message, record: record === undefined ? undefined : readErrorRecord(record) }
 }
 
 /** Decodes an input or a result. `blob` holds its bytes if they are stored as one. */
 export function decodeStoredValue({ form, bytes }: StoredValue, blob: Uint8Array | undefined): unknown {
   // programs may read all of the value's `buffer`, so it must not be that of the record
-  const source = blob ?? (form === Form.encoded ? bytes : Buffer.from(bytes))
+  const source = blob ?? (form === PayloadForm.encoded ? bytes : Buffer.from(bytes))
   return decodePayload(source, form, 0, source.length)
 }
 
 /** The error that users get for a failed job. */
 export function jobError({ code, message, peer, record, attempt }: JobFailure): TelepathineError {
   // a discarded job was a dead letter, so it was begun; a denied job was begun only if it had an earlier attempt
-  const isBegun = code === 'ERR_HANDLER' || code === 'ERR_PEER_LOST' || code === 'ERR_ABORTED'
+  const hasStarted = code === 'ERR_HANDLER' || code === 'ERR_PEER_LOST' || code === 'ERR_ABORTED'
   return new CallError(code, message, {
     peer,
-    maybeExecuted: isBegun || attempt > (code === 'ERR_DENIED' ? 1 : 0),
+    maybeExecuted: hasStarted || attempt > (code === 'ERR_DENIED' ? 1 : 0),
     ...(record !== undefined && { cause: new RemoteError(record, peer) }),
   })
 }
 
 /** @param latest the latest version that the caller understands */
-function fieldsOf(stored: Uint8Array, latest = version): readonly unknown[] {
+function decodeRecordFields(stored: Uint8Array, latest = version): readonly unknown[] {
   try {
     const fields = decodeViews(stored)
     if (Array.isArray(fields) && (fields[0] === version || fields[0] === latest)) return fields
@@ -164,11 +166,11 @@ function fieldsOf(stored: Uint8Array, latest = version): readonly unknown[] {
 }
 
 function readStoredValue(form: unknown, bytes: unknown, blob: unknown): StoredValue | undefined {
-  if (!forms.has(form) || !(bytes instanceof Uint8Array) || !isOptionalText(blob)) return undefined
-  return { form: form as Form, bytes, blob }
+  if (!forms.has(form) || !(bytes instanceof Uint8Array) || !isOptionalString(blob)) return undefined
+  return { form: form as PayloadForm, bytes, blob }
 }
 
-function isOptionalText(value: unknown): value is string | undefined {
+function isOptionalString(value: unknown): value is string | undefined {
   return value === undefined || typeof value === 'string'
 }
 

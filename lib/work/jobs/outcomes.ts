@@ -1,23 +1,23 @@
 import { offAbort, onAbort } from '../../common/async/abort.js'
 import { CallError } from '../errors.js'
 import type { Cancellations } from './cancellations.js'
-import { afterLong, type Clock } from '../../common/time/clock.js'
-import type { JobStore } from './job-store.js'
+import { setLongTimeout, type Clock } from '../../common/time/clock.js'
+import type { JobStorage } from './job-store.js'
 import type { OutcomeOptions, Settled } from '../types.js'
 import { TelepathineError } from '../../common/errors.js'
 import { checkToken, outcomeSettings } from '../options.js'
-import { withFacts } from '../../queue/failures.js'
+import { withFailureInfo } from '../../queue/failures.js'
 import { deferred } from '../../common/async/wait.js'
 
 /** Reads the outcomes of jobs, and waits for them. */
-export class Outcomes {
+export class JobOutcomes {
   readonly #clock: Clock
-  readonly #store: JobStore
+  readonly #store: JobStorage
   readonly #cancellations: Cancellations
   /** Functions that reject a wait for an outcome, and the owner of each. */
   readonly #waits = new Map<(why: Error) => void, object>()
 
-  constructor(clock: Clock, store: JobStore, cancellations: Cancellations) {
+  constructor(clock: Clock, store: JobStorage, cancellations: Cancellations) {
     this.#clock = clock
     this.#store = store
     this.#cancellations = cancellations
@@ -31,7 +31,7 @@ export class Outcomes {
     const { promise, resolve, reject } = deferred<Uint8Array>()
     let isOver = false
     const found = (stored: Uint8Array): void => {
-      const ended = this.#cancellations.handlerEnded(token, stored, () => isOver)
+      const ended = this.#cancellations.waitForHandlerExit(token, stored, () => isOver)
       if (ended === undefined) resolve(stored)
       else
         ended.then(
@@ -40,10 +40,10 @@ export class Outcomes {
         )
     }
     let fail = reject
-    const giveUp = (): void => fail(new CallError('ERR_ABORTED', 'the wait was aborted', { cause: signal?.reason }))
-    if (signal?.aborted === true) giveUp()
-    onAbort(signal, giveUp)
-    const cancelTimer = afterLong(this.#clock, timeoutMs, () => {
+    const abortWait = (): void => fail(new CallError('ERR_ABORTED', 'the wait was aborted', { cause: signal?.reason }))
+    if (signal?.aborted === true) abortWait()
+    onAbort(signal, abortWait)
+    const cancelTimer = setLongTimeout(this.#clock, timeoutMs, () => {
       reject(
         new CallError(
           'ERR_TIMEOUT',
@@ -51,14 +51,14 @@ export class Outcomes {
         ),
       )
     })
-    const look = (known?: Uint8Array): void => {
+    const onNotified = (known?: Uint8Array): void => {
       if (known === undefined) engine.outcome(token).then((stored) => stored && found(stored), reject)
       else found(known)
     }
     let unwatch = (): void => undefined
     this.#waits.set(reject, owner)
     try {
-      const watching = engine.watch(token, look)
+      const watching = engine.watch(token, onNotified)
       // the wait may end before the watch has begun
       unwatch = () =>
         void watching.then(
@@ -72,14 +72,14 @@ export class Outcomes {
         fail = rejectResult
         this.#store
           .result(stored, token)
-          .then(resolveResult, (error) => rejectResult(withFacts(error, { isUnsent: false })))
+          .then(resolveResult, (error) => rejectResult(withFailureInfo(error, { isUnsent: false })))
       })
     } finally {
       isOver = true
       this.#waits.delete(reject)
       unwatch()
       cancelTimer()
-      offAbort(signal, giveUp)
+      offAbort(signal, abortWait)
     }
   }
 

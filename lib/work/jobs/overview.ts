@@ -1,5 +1,5 @@
 /** Joins the counts of a queue with the workers of the cluster. */
-import type { Survey } from '../../queue/engine.js'
+import type { JobCounts } from '../../queue/engine.js'
 import type { ServiceRegistry } from '../routing/service-registry.js'
 import type { QueueInfo, QueueOverview } from '../types.js'
 import { decodeJob } from './job.js'
@@ -16,9 +16,9 @@ export function durableWorkers(registry: ServiceRegistry): Map<string, string[]>
 }
 
 /** @param peers those that take jobs of this name, from any queue */
-export function overviewOf(
+export function buildOverview(
   info: QueueInfo,
-  survey: Survey | undefined,
+  survey: JobCounts | undefined,
   peers: readonly string[],
   now: number,
 ): QueueOverview {
@@ -43,6 +43,6 @@ function needsWorker({ waiting, delayed, running = 0 }: QueueInfo): boolean {
 }
 
 /** The counts of a name that RabbitMQ does not report, as this peer has not used it. */
-export function uncounted(service: string): Survey {
+export function createUnknownCounts(service: string): JobCounts {
   return { service, waiting: 0, delayed: undefined, running: undefined, dead: undefined, atLeast: ['waiting'] }
 }

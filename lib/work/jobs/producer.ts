@@ -2,33 +2,33 @@ import { CallTrace } from '../tracing.js'
 import type { EnqueueOptions } from '../types.js'
 import { encodeJob, type JobRecord, type StoredValue } from './job.js'
 import { dedupeId, keyedToken, newToken } from './token.js'
-import type { DurableCheck } from './durable-check.js'
-import type { JobStore } from './job-store.js'
+import type { MissingConsumerCheck } from './durable-check.js'
+import type { JobStorage } from './job-store.js'
 import { OutcomeCounts } from '../stats.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { QueueHealth } from '../queues/queue-health.js'
 import { TelepathineError } from '../../common/errors.js'
-import { describe } from '../../common/arguments.js'
-import { enqueueSettings, nameBytes } from '../options.js'
-import { need } from '../../queue/capabilities.js'
+import { describeValue } from '../../common/arguments.js'
+import { enqueueSettings, encodeName } from '../options.js'
+import { requireCapability } from '../../queue/capabilities.js'
 import type { DatabaseClient, DedupedJob, NewJob } from '../../queue/engine.js'
-import { warnOfUnknown } from '../../queue/predecessors.js'
+import { warnUnknownDependency } from '../../queue/predecessors.js'
 import { warnOnce } from '../../common/warnings.js'
 
 type Settings = ReturnType<typeof enqueueSettings>
 
 /** Enqueues jobs: checks the options, stores the input, and adds the record to the queue. */
-export class Producer {
+export class JobProducer {
   /** Outcomes of `enqueue`, for metrics. */
   readonly enqueued = new OutcomeCounts()
   readonly #port: PeerPort
-  readonly #store: JobStore
+  readonly #store: JobStorage
   readonly #health: QueueHealth
-  readonly #durableCheck: DurableCheck
+  readonly #durableCheck: MissingConsumerCheck
   /** For each id of `dedupe` with a blob under way: resolves when its last call has gone to the engine. */
   readonly #uploads = new Map<string, Promise<unknown>>()
 
-  constructor(port: PeerPort, store: JobStore, health: QueueHealth, durableCheck: DurableCheck) {
+  constructor(port: PeerPort, store: JobStorage, health: QueueHealth, durableCheck: MissingConsumerCheck) {
     this.#port = port
     this.#store = store
     this.#health = health
@@ -40,12 +40,12 @@ export class Producer {
     if (!port.isRunning) {
       throw new TelepathineError('ERR_STOPPED', `${port.peer.name} is not running: call start() and wait for ready()`)
     }
-    nameBytes('name', name, 'ERR_KEY')
-    const settings = enqueueSettings(options, this.#store.engine.priorityMax, port.clock.wall())
+    encodeName('name', name, 'ERR_KEY')
+    const settings = enqueueSettings(options, this.#store.engine.maxPriority, port.clock.wall())
     const trace = CallTrace.of(port.name, name, 'enqueue')
     const add = (): Promise<string> => this.#add(name, input, settings, trace?.bytes)
     try {
-      const token = await (trace === undefined ? add() : trace.follow(add))
+      const token = await (trace === undefined ? add() : trace.runAsync(add))
       this.enqueued.add(name, undefined)
       this.#durableCheck.enqueued(name, token, settings.delayMs)
       return token
@@ -61,17 +61,17 @@ export class Producer {
 
   async #add(service: string, value: unknown, settings: Settings, trace: Uint8Array | undefined): Promise<string> {
     const { after, client, dedupe } = settings
-    if (dedupe !== undefined) need(this.#store.engine, 'deduping', 'dedupe')
+    if (dedupe !== undefined) requireCapability(this.#store.engine, 'deduping', 'dedupe')
     if (client !== undefined) return this.#addInTransaction(client, service, value, settings, trace)
     if (dedupe !== undefined) return this.#addDeduped(dedupeId(service, dedupe), service, value, settings, trace)
-    if (after !== undefined) need(this.#store.engine, 'control', 'after')
+    if (after !== undefined) requireCapability(this.#store.engine, 'control', 'after')
     const stored = this.#store.put(value, 'input')
     const input = stored instanceof Promise ? await stored : stored
     const job = this.#newJob(service, input, settings, trace)
     // keep the blob after an error, as the job may be stored all the same
     const result = await this.#store.engine.add(job)
     if (result === 'dropped') this.#store.dropBlob(input)
-    else if (typeof result === 'object') warnOfUnknown(service, job.token, result.unknown)
+    else if (typeof result === 'object') warnUnknownDependency(service, job.token, result.unknown)
     return job.token
   }
 
@@ -83,9 +83,9 @@ export class Producer {
     settings: Settings,
     trace: Uint8Array | undefined,
   ): Promise<string> {
-    const deduping = need(this.#store.engine, 'deduping', 'dedupe')
+    const deduping = requireCapability(this.#store.engine, 'deduping', 'dedupe')
     const add = (input: StoredValue): Promise<string> =>
-      deduping.add(deduped(this.#newJob(service, input, settings, trace), id, input, settings))
+      deduping.add(toDedupedJob(this.#newJob(service, input, settings, trace), id, input, settings))
     const [stored, earlier] = [this.#store.put(value, 'input'), this.#uploads.get(id)]
     if (!(stored instanceof Promise) && earlier === undefined) return add(stored)
     const sent = Promise.allSettled([earlier, stored]).then(async () => ({ token: add(await stored) }))
@@ -104,19 +104,19 @@ export class Producer {
     settings: Settings,
     trace: Uint8Array | undefined,
   ): Promise<string> {
-    const transactions = need(this.#store.engine, 'transactions', 'client')
+    const transactions = requireCapability(this.#store.engine, 'transactions', 'client')
     const { input, blob } = this.#store.prepare(value)
     const job = this.#newJob(service, input, settings, trace)
     const { dedupe } = settings
-    const added = dedupe === undefined ? job : deduped(job, dedupeId(service, dedupe), input, settings)
+    const added = dedupe === undefined ? job : toDedupedJob(job, dedupeId(service, dedupe), input, settings)
     const { isInTransaction, unknown, token = job.token } = await transactions.add(client, added, blob)
     if (!isInTransaction) {
       const remedy = 'pass the connection that ran BEGIN, not a pool'
-      const cause = `the client for ${describe(service)} is not in a transaction, so a rollback cannot remove the job`
+      const cause = `the client for ${describeValue(service)} is not in a transaction, so a rollback cannot remove the job`
       warnOnce(`client ${service}`, `${cause}: ${remedy}`)
     }
     // The job is already added, so a failure of this check must not fail `enqueue`.
-    if (unknown.length > 0) this.#warnOfUnknown(job, unknown).catch(() => undefined)
+    if (unknown.length > 0) this.#warnIfPredecessorUnknown(job, unknown).catch(() => undefined)
     return token
   }
 
@@ -136,15 +136,15 @@ export class Producer {
     }
   }
 
-  async #warnOfUnknown(job: NewJob, tokens: readonly string[]): Promise<void> {
-    const control = need(this.#store.engine, 'control', 'after')
+  async #warnIfPredecessorUnknown(job: NewJob, tokens: readonly string[]): Promise<void> {
+    const control = requireCapability(this.#store.engine, 'control', 'after')
     const known = await Promise.all(tokens.map((token) => control.has(token)))
     const unknown = tokens.find((_, at) => known[at] === false)
-    if (unknown !== undefined) warnOfUnknown(job.service, job.token, unknown)
+    if (unknown !== undefined) warnUnknownDependency(job.service, job.token, unknown)
   }
 }
 
-function deduped(job: NewJob, id: string, { blob }: StoredValue, settings: Settings): DedupedJob {
+function toDedupedJob(job: NewJob, id: string, { blob }: StoredValue, settings: Settings): DedupedJob {
   const { replaces, expiresAt } = settings
   return { ...job, id, replaces, attempts: settings.job.attempts, expiresAt, blob }
 }

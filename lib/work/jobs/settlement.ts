@@ -1,10 +1,10 @@
 import { createDebug } from '../../common/debug.js'
 import { dropOldest } from '../../common/pure/bounded.js'
 import type { PeerPort } from '../../peer/port.js'
-import { attemptsMade, backoffAfter, hasAttemptsLeft } from '../../queue/attempts.js'
+import { attemptsMade, computeBackoffMs, hasAttemptsLeft } from '../../queue/attempts.js'
 import type { Counting, Delivery } from '../../queue/engine.js'
-import { Refusal } from '../wire/frame.js'
-import { refusalOf } from '../server/handler.js'
+import { RejectionReason } from '../wire/frame.js'
+import { toRejection } from '../server/handler.js'
 import {
   decodeJob,
   encodeOutcome,
@@ -15,18 +15,18 @@ import {
   type StoredValue,
 } from './job.js'
 import { cancelledMessage, type JobCall } from './job-call.js'
-import type { JobStore } from './job-store.js'
-import { recordOf } from '../wire/error-record.js'
+import type { JobStorage } from './job-store.js'
+import { toErrorRecord } from '../wire/error-record.js'
 import { isInvalidInput } from '../server/validation.js'
 import { outsideRequest } from '../../common/async/context.js'
 import { TelepathineError } from '../../common/errors.js'
-import { reasonOf, toError } from '../../common/thrown.js'
+import { errorReason, toError } from '../../common/thrown.js'
 import type { FailedJob } from '../../peer/types.js'
 
 const log = createDebug('telepathine:work')
 
 /** Delay of a job that is put back because it was not begun. */
-const notBegunMs = 500
+const unstartedRequeueDelayMs = 500
 
 /**
  * Settles deliveries: stores the outcome of a job, or puts the job back for another attempt.
@@ -34,14 +34,14 @@ const notBegunMs = 500
  * A job is acknowledged after its handler has finished, so it runs at least once. It runs again when its worker dies
  * before the outcome is stored. `lib/queue/attempts.ts` has the rule by which attempts are counted.
  */
-export class Settlement {
+export class JobSettlement {
   readonly #port: PeerPort
-  readonly #store: JobStore
+  readonly #store: JobStorage
   readonly #stacks: boolean
   readonly #unreadable = new UnreadableJobs()
 
   /** @param stacks whether outcomes contain the stacks of errors */
-  constructor(port: PeerPort, store: JobStore, stacks: boolean) {
+  constructor(port: PeerPort, store: JobStorage, stacks: boolean) {
     this.#port = port
     this.#store = store
     this.#stacks = stacks
@@ -57,8 +57,8 @@ export class Settlement {
       subject: delivery.service,
       cause: `the job ${delivery.token} of ${JSON.stringify(delivery.service)} expired before it started`,
       remedy: 'add workers, or set a later expiry',
-      lost: 'jobs',
-      isHeard: true,
+      reportLostMessages: 'jobs',
+      isHandled: true,
     })
     return this.#finish(delivery, job, this.#failure(delivery, 'ERR_TIMEOUT', 'the job expired before it started'))
   }
@@ -71,44 +71,48 @@ export class Settlement {
 
   workersLost(delivery: Delivery, job: JobRecord): Promise<void> {
     const message = `the worker was lost during the last attempt (attempt ${job.settings.attempts})`
-    return this.#bury(delivery, this.#failure(delivery, 'ERR_PEER_LOST', message))
+    return this.#moveToDeadLetters(delivery, this.#failure(delivery, 'ERR_PEER_LOST', message))
   }
 
   /** The handler threw: retries the job, or makes it a dead letter after its last attempt, or if it is refused. */
-  async threw(service: string, delivery: Delivery, job: JobRecord, thrown: unknown): Promise<void> {
-    const refusal = refusalOf(thrown)
-    if (refusal === Refusal.draining) return this.notBegun(delivery)
+  async handleError(service: string, delivery: Delivery, job: JobRecord, thrown: unknown): Promise<void> {
+    const rejection = toRejection(thrown)
+    if (rejection === RejectionReason.draining) return this.requeueUnstarted(delivery)
     const error = toError(thrown)
     if (this.#port.announcer.isWanted('job', 'failed')) {
-      const input = await this.#inputOf(job)
-      this.#announce('failed', delivery, { input, attempt: attemptsMade(delivery.attempt, 'counted'), error })
+      const input = await this.#readInput(job)
+      this.#emitEvent('failed', delivery, { input, attempt: attemptsMade(delivery.attempt, 'counted'), error })
     }
-    if (refusal === Refusal.denied) {
-      const record = recordOf(thrown)
+    if (rejection === RejectionReason.denied) {
+      const record = toErrorRecord(thrown)
       const failure = this.#failure(delivery, 'ERR_DENIED', `${service} denied the job: ${record.message}`)
-      return this.#bury(delivery, { ...failure, record: record.cause }, error)
+      return this.#moveToDeadLetters(delivery, { ...failure, record: record.cause }, error)
     }
     if (isInvalidInput(thrown)) {
-      const record = recordOf(thrown)
-      return this.#bury(delivery, { ...this.#failure(delivery, 'ERR_VALUE', record.message), record }, error)
+      const record = toErrorRecord(thrown)
+      return this.#moveToDeadLetters(
+        delivery,
+        { ...this.#failure(delivery, 'ERR_VALUE', record.message), record },
+        error,
+      )
     }
     const failure = this.#handlerFailure(delivery, thrown)
     if (!hasAttemptsLeft(delivery.attempt, 'counted', job.settings.attempts))
-      return this.#bury(delivery, failure, error)
-    await this.#putBack(
+      return this.#moveToDeadLetters(delivery, failure, error)
+    await this.#requeue(
       delivery,
-      backoffAfter(delivery.attempt, job.settings.backoffMs, this.#port.random.unit()),
+      computeBackoffMs(delivery.attempt, job.settings.backoffMs, this.#port.random.unit()),
       'counted',
     )
   }
 
   /** The outcome cannot be stored although the engine works. The job must not be held for ever. */
-  async unstorable({ delivery, job, phase }: JobCall, cause: unknown): Promise<void> {
+  async handleUnstorable({ delivery, job, phase }: JobCall, cause: unknown): Promise<void> {
     const hasSucceeded = phase === 'succeeded'
     const what = hasSucceeded
       ? 'the job is done, but its result cannot be stored'
       : 'the job failed, and its error cannot be stored'
-    const error = new Error(`${what}: ${recordOf(cause).message}`, { cause })
+    const error = new Error(`${what}: ${toErrorRecord(cause).message}`, { cause })
     const failure = this.#handlerFailure(delivery, error)
     try {
       // A job that succeeded is finished, because a dead letter could be retried and run twice.
@@ -116,13 +120,13 @@ export class Settlement {
     } catch (finishError) {
       log('%s %s: %O', delivery.service, delivery.token, finishError)
     }
-    await this.#bury(delivery, failure, error).catch((buryError: unknown) => log('%O', buryError))
+    await this.#moveToDeadLetters(delivery, failure, error).catch((buryError: unknown) => log('%O', buryError))
   }
 
   /** A later release stored the job. Leaves it to a worker that can read it. */
   unreadable(delivery: Delivery): Promise<void> {
-    const pauseMs = this.#unreadable.add(delivery.token, delivery.service, this.#port.clock.now())
-    return this.#putBack(delivery, pauseMs, 'uncounted')
+    const delayMs = this.#unreadable.add(delivery.token, delivery.service, this.#port.clock.now())
+    return this.#requeue(delivery, delayMs, 'uncounted')
   }
 
   unreadableCounts(): ReadonlyMap<string, number> {
@@ -132,18 +136,18 @@ export class Settlement {
   /** @param token of the failed job that this one waits for */
   predecessorFailed(delivery: Delivery, token: string): Promise<void> {
     const message = `the job ${token} failed, and this job depends on it`
-    return this.#bury(delivery, this.#failure(delivery, 'ERR_ABORTED', message))
+    return this.#moveToDeadLetters(delivery, this.#failure(delivery, 'ERR_ABORTED', message))
   }
 
   /** Puts a job back that was not begun. The delay gives other workers a chance to take it. */
-  notBegun(delivery: Delivery): Promise<void> {
-    return this.#putBack(delivery, notBegunMs, 'uncounted')
+  requeueUnstarted(delivery: Delivery): Promise<void> {
+    return this.#requeue(delivery, unstartedRequeueDelayMs, 'uncounted')
   }
 
   /** Gives a job back at once. If the engine fails, closing it does the same. */
   async release(delivery: Delivery): Promise<void> {
     try {
-      await this.#putBack(delivery, 0, 'uncounted')
+      await this.#requeue(delivery, 0, 'uncounted')
     } catch (error) {
       log('%s %s: %O', delivery.service, delivery.token, error)
     }
@@ -151,25 +155,25 @@ export class Settlement {
 
   #finish(delivery: Delivery, { input }: Pick<JobRecord, 'input'>, outcome: JobOutcome): Promise<void> {
     const store = this.#store
-    const finished = store.persist(() => store.engine.finish(delivery, encodeOutcome(outcome)))
+    const finished = store.withRetry(() => store.engine.finish(delivery, encodeOutcome(outcome)))
     return input.blob === undefined ? finished : finished.then(() => store.dropBlob(input))
   }
 
-  async #bury(delivery: Delivery, failure: JobFailure, thrown?: Error): Promise<void> {
+  async #moveToDeadLetters(delivery: Delivery, failure: JobFailure, thrown?: Error): Promise<void> {
     // A large input is read first, because discarding the dead letter deletes it.
     const isWanted = this.#port.announcer.isWanted('job', 'dead')
-    const input = isWanted ? await this.#inputOf(decodeJob(delivery.bytes)) : undefined
-    await this.#store.persist(() => this.#store.engine.bury(delivery, encodeOutcome(failure)))
+    const input = isWanted ? await this.#readInput(decodeJob(delivery.bytes)) : undefined
+    await this.#store.withRetry(() => this.#store.engine.bury(delivery, encodeOutcome(failure)))
     const { service, token } = delivery
     const { code, message, attempt } = failure
     this.#port.reporter.report({
       code,
       subject: service,
       cause: `the job ${token} of ${JSON.stringify(service)} is a dead letter`,
-      detail: reasonOf(jobError(failure)),
+      detail: errorReason(jobError(failure)),
       remedy: 'fix the cause, and call retry() with its token',
-      lost: 'dead_letters',
-      isHeard: this.#announce('dead', delivery, {
+      reportLostMessages: 'dead_letters',
+      isHandled: this.#emitEvent('dead', delivery, {
         input,
         attempt,
         error: thrown ?? new TelepathineError(code, message),
@@ -178,26 +182,26 @@ export class Settlement {
   }
 
   /** Decodes the input anew, as the handler may have changed its copy. A failure must not hold up the settlement. */
-  async #inputOf(job: JobRecord | undefined): Promise<unknown> {
+  async #readInput(job: JobRecord | undefined): Promise<unknown> {
     return job && this.#store.value(job.input).catch((error: unknown) => log('%O', error))
   }
 
   /** Returns whether the event has a listener. */
-  #announce(
+  #emitEvent(
     event: 'failed' | 'dead',
     { service: name, token }: Delivery,
-    facts: Omit<FailedJob, 'name' | 'token'>,
+    details: Omit<FailedJob, 'name' | 'token'>,
   ): boolean {
-    const job: FailedJob = { name, token, ...facts }
+    const job: FailedJob = { name, token, ...details }
     return outsideRequest(() => this.#port.announcer.announceIn('job', event, job))
   }
 
-  #putBack(delivery: Delivery, delayMs: number, attempt: Counting): Promise<void> {
-    return this.#store.persist(() => this.#store.engine.requeue(delivery, delayMs, attempt))
+  #requeue(delivery: Delivery, delayMs: number, attempt: Counting): Promise<void> {
+    return this.#store.withRetry(() => this.#store.engine.requeue(delivery, delayMs, attempt))
   }
 
   #handlerFailure(delivery: Delivery, thrown: unknown): JobFailure {
-    const record = recordOf(thrown, this.#stacks)
+    const record = toErrorRecord(thrown, this.#stacks)
     return { ...this.#failure(delivery, 'ERR_HANDLER', record.message), record }
   }
 
@@ -206,38 +210,38 @@ export class Settlement {
     code: 'ERR_TIMEOUT' | 'ERR_PEER_LOST' | 'ERR_DENIED' | 'ERR_HANDLER' | 'ERR_ABORTED' | 'ERR_VALUE',
     message: string,
   ): JobFailure {
-    const isBegun = code === 'ERR_HANDLER' || code === 'ERR_DENIED'
-    const attempts = attemptsMade(attempt, isBegun ? 'counted' : 'uncounted')
+    const hasStarted = code === 'ERR_HANDLER' || code === 'ERR_DENIED'
+    const attempts = attemptsMade(attempt, hasStarted ? 'counted' : 'uncounted')
     return { isDone: false, peer: this.#port.name, attempt: attempts, code, message, record: undefined }
   }
 }
 
 /** How long a job is left to other workers, doubled each time from the first to the second. */
-const unreadableMs = 1_000
-const unreadableMsMax = 60_000
+const initialUnreadableDelayMs = 1_000
+const maxUnreadableDelayMs = 60_000
 /** A job that has not come back for so long was taken by another worker. */
-const takenMs = 10_000
-const unreadableJobsMax = 10_000
+const assumeTakenAfterMs = 10_000
+const maxUnreadableJobs = 10_000
 
 /** Jobs of a later release that were delivered here and cannot be read. */
 export class UnreadableJobs {
-  readonly #jobs = new Map<string, { readonly service: string; readonly pauseMs: number; readonly dueAt: number }>()
+  readonly #jobs = new Map<string, { readonly service: string; readonly delayMs: number; readonly dueAt: number }>()
 
   /** Returns how long to leave the job to other workers, in milliseconds. */
   add(token: string, service: string, now: number): number {
     const known = this.#jobs.get(token)
-    const pauseMs = known === undefined ? unreadableMs : Math.min(2 * known.pauseMs, unreadableMsMax)
+    const delayMs = known === undefined ? initialUnreadableDelayMs : Math.min(2 * known.delayMs, maxUnreadableDelayMs)
     this.#jobs.delete(token)
-    this.#jobs.set(token, { service, pauseMs, dueAt: now + pauseMs })
-    dropOldest(this.#jobs, unreadableJobsMax)
-    return pauseMs
+    this.#jobs.set(token, { service, delayMs, dueAt: now + delayMs })
+    dropOldest(this.#jobs, maxUnreadableJobs)
+    return delayMs
   }
 
   /** The number of unreadable jobs by service. */
   counts(now: number): Map<string, number> {
     const counts = new Map<string, number>()
     for (const [token, { service, dueAt }] of this.#jobs) {
-      if (dueAt + takenMs < now) this.#jobs.delete(token)
+      if (dueAt + assumeTakenAfterMs < now) this.#jobs.delete(token)
       else counts.set(service, (counts.get(service) ?? 0) + 1)
     }
     return counts

@@ -1,20 +1,20 @@
 import { type Clock, systemClock } from '../../common/time/clock.js'
 import { seededRandom } from '../../common/pure/random.js'
-import { portOf } from '../../peer/port.js'
+import { getPeerPort } from '../../peer/port.js'
 import type { EngineSettings } from '../../queue/engine.js'
-import { MemoryConnection, MemoryStore } from '../../queue/memory/connection.js'
+import { MemoryConnection, MemoryQueueState } from '../../queue/memory/connection.js'
 import { checkFaults, type Faults, noFaults, type QueueFaults } from '../../queue/memory/faults.js'
 import { Queue, type QueuePeer } from '../../queue/queue.js'
 import type { Telepathine } from '../../telepathine.js'
 
 export function openMemory({ keepMs }: EngineSettings): MemoryQueue {
-  return new MemoryQueue(new MemoryStore(keepMs))
+  return new MemoryQueue(new MemoryQueueState(keepMs))
 }
 
 /** The dependencies of an in-memory queue. */
 interface MemoryDeps {
-  readonly store: MemoryStore
-  readonly clock: FollowingClock
+  readonly store: MemoryQueueState
+  readonly clock: DelegatingClock
   /** The queue that this one was made from. */
   readonly parent: MemoryQueue | undefined
   readonly peer: QueuePeer | undefined
@@ -35,9 +35,9 @@ export class MemoryQueue extends Queue {
   #isCrashed = false
 
   /** @internal */
-  constructor(store: MemoryStore, parent?: MemoryQueue, peer?: QueuePeer) {
+  constructor(store: MemoryQueueState, parent?: MemoryQueue, peer?: QueuePeer) {
     const simulated = peer?.clock.simulated
-    const clock = new FollowingClock(simulated?.clock ?? peer?.clock ?? systemClock)
+    const clock = new DelegatingClock(simulated?.clock ?? peer?.clock ?? systemClock)
     const random = peer?.random.fork('queue') ?? seededRandom(store.connections.size)
     const connection = new MemoryConnection({ store, clock, random, faults: () => this.#currentFaults() })
     super('memory:', connection.engine, clock)
@@ -55,7 +55,7 @@ export class MemoryQueue extends Queue {
    * @throws A `TelepathineError` with code `ERR_OPTION` if `peer` isn't a `Telepathine`.
    */
   of(peer: Telepathine): MemoryQueue {
-    return this.forPeer(portOf(peer))
+    return this.forPeer(getPeerPort(peer))
   }
 
   /**
@@ -85,7 +85,7 @@ export class MemoryQueue extends Queue {
     const known = this.#children.get(peer)
     if (known !== undefined && !known.#isClosed) return known
     // On the system clock, outcomes stored in simulated time would appear to have expired.
-    clock.followed = peer.clock.simulated?.outside ?? peer.clock
+    clock.delegate = peer.clock.simulated?.outside ?? peer.clock
     const child = new MemoryQueue(store, this, peer)
     this.#children.set(peer, child)
     return child
@@ -98,30 +98,30 @@ export class MemoryQueue extends Queue {
 }
 
 /** The clock of a queue, which is opened before its peers are known. */
-class FollowingClock implements Clock {
-  followed: Clock
+class DelegatingClock implements Clock {
+  delegate: Clock
 
-  constructor(followed: Clock) {
-    this.followed = followed
+  constructor(delegate: Clock) {
+    this.delegate = delegate
   }
 
   get simulated(): Clock['simulated'] {
-    return this.followed.simulated
+    return this.delegate.simulated
   }
 
   now(): number {
-    return this.followed.now()
+    return this.delegate.now()
   }
 
   wall(): number {
-    return this.followed.wall()
+    return this.delegate.wall()
   }
 
   after(ms: number, run: () => void): () => void {
-    return this.followed.after(ms, run)
+    return this.delegate.after(ms, run)
   }
 
   soon(run: () => void): () => void {
-    return this.followed.soon(run)
+    return this.delegate.soon(run)
   }
 }

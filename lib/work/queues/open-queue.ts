@@ -1,6 +1,6 @@
-import { warnOfIgnored } from '../../common/ignored-option.js'
+import { warnIgnoredOption } from '../../common/ignored-option.js'
 import type { DatabasePool } from '../../queue/postgres/address.js'
-import { openStored, type Queue, type QueueOptions, settingsOf } from '../../queue/queue.js'
+import { openPersistentQueue, type Queue, type QueueOptions, parseQueueOptions } from '../../queue/queue.js'
 import type { MemoryQueue } from './memory-queue.js'
 
 /**
@@ -23,10 +23,10 @@ export function openQueue(url: 'memory:', options?: QueueOptions): Promise<Memor
  */
 export function openQueue(url: string | DatabasePool, options?: QueueOptions): Promise<Queue>
 export async function openQueue(url: string | DatabasePool, options: QueueOptions = {}): Promise<Queue> {
-  const settings = settingsOf(options)
+  const settings = parseQueueOptions(options)
   if (options.name !== undefined && typeof url === 'string' && url.startsWith('file:')) {
-    warnOfIgnored('name', 'for a queue in a directory', 'use a separate directory for each queue')
+    warnIgnoredOption('name', 'for a queue in a directory', 'use a separate directory for each queue')
   }
-  if (url !== 'memory:') return openStored(url, settings)
+  if (url !== 'memory:') return openPersistentQueue(url, settings)
   return (await import('./memory-queue.js')).openMemory(settings)
 }

@@ -1,12 +1,12 @@
 import type { PeerPort } from '../../peer/port.js'
-import { textOf } from '../../common/warnings.js'
-import { type Finding, shortMessageOf } from '../../peer/health/problems.js'
+import { formatReport } from '../../common/warnings.js'
+import { type Finding, shortErrorMessage } from '../../peer/health/problems.js'
 import type { Queue } from '../../queue/queue.js'
 
 /** Interval of the probes, and the time that each has. */
-const probeMs = 5_000
+const probeIntervalMs = 5_000
 /** How long the problem lasts after a failure. */
-const problemMs = 2.5 * probeMs
+const problemDurationMs = 2.5 * probeIntervalMs
 /** No job has this token. */
 const probeToken = 'probe'
 
@@ -17,7 +17,7 @@ export class QueueHealth {
   readonly #unobserve: () => void
   #cancel: (() => void) | undefined
   /** For how many intervals the probe has had no answer; undefined: none is under way. */
-  #overdue: number | undefined
+  #overdueIntervals: number | undefined
   /** Whether the current problem was logged only as a missing response. */
   #lacksCause = false
   #isEnded = false
@@ -25,18 +25,18 @@ export class QueueHealth {
   constructor(port: PeerPort, queue: Queue) {
     this.#port = port
     this.#queue = queue
-    this.#unobserve = port.observe({ started: () => this.#arm(), stopping: () => this.#cancel?.() })
+    this.#unobserve = port.observe({ started: () => this.#scheduleProbe(), stopping: () => this.#cancel?.() })
   }
 
   /** A call of the engine has failed. */
   readonly failed = (error: unknown): void => {
     if (this.#isEnded) return
     const { problems } = this.#port
-    const finding = this.#findingOf(shortMessageOf(error))
+    const finding = this.#createFinding(shortErrorMessage(error))
     // A problem is logged once, but an idle worker has no other way to learn why its engine can't reconnect.
-    if (this.#lacksCause && problems.counts.queue > 0) problems.write('warn', textOf(finding))
+    if (this.#lacksCause && problems.counts.queue > 0) problems.logPrivate('warn', formatReport(finding))
     this.#lacksCause = false
-    problems.report(finding, problemMs)
+    problems.report(finding, problemDurationMs)
   }
 
   end(): void {
@@ -45,31 +45,31 @@ export class QueueHealth {
     this.#cancel?.()
   }
 
-  #arm(): void {
-    if (this.#port.problems.isWatching) this.#cancel = this.#port.clock.after(probeMs, () => this.#probe())
+  #scheduleProbe(): void {
+    if (this.#port.problems.isEnabled) this.#cancel = this.#port.clock.after(probeIntervalMs, () => this.#probe())
   }
 
   #probe(): void {
-    this.#arm()
-    if (this.#overdue !== undefined) {
+    this.#scheduleProbe()
+    if (this.#overdueIntervals !== undefined) {
       // after a stall of this process, the answer may wait to be read
-      if (++this.#overdue > 1) this.#reportSilence(this.#overdue * probeMs)
+      if (++this.#overdueIntervals > 1) this.#reportNoResponse(this.#overdueIntervals * probeIntervalMs)
       return
     }
-    this.#overdue = 0
+    this.#overdueIntervals = 0
     const { engine } = this.#queue
     // RabbitMQ, the engine without records, answers for outcomes from memory. Counts are expensive on JetStream.
-    const answer = engine.records === undefined ? engine.depths() : engine.outcome(probeToken)
-    void answer.catch(this.failed).finally(() => (this.#overdue = undefined))
+    const response = engine.records === undefined ? engine.depths() : engine.outcome(probeToken)
+    void response.catch(this.failed).finally(() => (this.#overdueIntervals = undefined))
   }
 
-  #reportSilence(ms: number): void {
+  #reportNoResponse(ms: number): void {
     const { problems } = this.#port
     this.#lacksCause ||= problems.counts.queue === 0
-    problems.report(this.#findingOf(`no response for ${ms / 1_000} s`), problemMs)
+    problems.report(this.#createFinding(`no response for ${ms / 1_000} s`), problemDurationMs)
   }
 
-  #findingOf(detail: string): Finding {
+  #createFinding(detail: string): Finding {
     const { url } = this.#queue
     return {
       kind: 'queue',

@@ -1,9 +1,9 @@
 import { createHash } from 'node:crypto'
-import { describe } from '../../common/arguments.js'
+import { describeValue } from '../../common/arguments.js'
 import type { Notice } from '../../gossip/effects.js'
 import { systemKey } from '../../peer/names.js'
 import type { PeerObserver, PeerPort } from '../../peer/port.js'
-import { encodeValue, ownBytes } from '../../common/codec/values.js'
+import { encodeValue, toOwnedBytes } from '../../common/codec/values.js'
 import type { EngineRecord } from '../../queue/engine.js'
 import type { Queue } from '../../queue/queue.js'
 import { readAdvert } from '../routing/adverts.js'
@@ -14,17 +14,17 @@ export const identityName = '\0identity'
 /** The advert has the identity, the names that the peer wants to lead, and its database in a list, if known. */
 const advertName = 'wq'
 const advertKey = systemKey(advertName)
-const ledMax = 50
-const bytesMax = 16_384
+const maxAdvertisedElections = 50
+const maxBytes = 16_384
 /** A difference counts when it has lasted this long. Peers read a new identity within five seconds of each other. */
-const settleMs = 6_000
+const mismatchDelayMs = 6_000
 
 /** The queue of another peer. */
 interface OtherQueue {
   readonly identity: string
   /** Empty if it is unknown, as in release 1.2.0. */
   readonly database: string
-  readonly led: readonly unknown[]
+  readonly elections: readonly unknown[]
   /** When the identity was first seen; monotonic. */
   readonly seenAt: number
 }
@@ -42,7 +42,7 @@ export class QueueIdentity implements PeerObserver {
   /** The queues of other peers, by peer. Bounded by the members. */
   readonly #others = new Map<string, OtherQueue>()
   /** The names of the peer's leaders; a name may have several. */
-  readonly #led: string[] = []
+  readonly #elections: string[] = []
   readonly #unobserve: () => void
   #identity: string | undefined
   /** Tells a database from its copies, which have the same identity. Empty if the engine cannot tell. */
@@ -56,7 +56,7 @@ export class QueueIdentity implements PeerObserver {
     this.#port = port
     this.#queue = queue
     this.#registry = registry
-    if (queue.engine.records === undefined && queue.place !== '') this.#identity = hashOf(queue.place)
+    if (queue.engine.records === undefined && queue.place !== '') this.#identity = shortHash(queue.place)
     this.#unobserve = port.observe(this)
   }
 
@@ -68,51 +68,52 @@ export class QueueIdentity implements PeerObserver {
    */
   async update(found: string | undefined): Promise<string | undefined> {
     const stored = found ?? (await this.#create())
-    const identity = stored && hashOf(`${stored} ${this.#queue.place}`)
+    const identity = stored && shortHash(`${stored} ${this.#queue.place}`)
     // A database may move behind its address. A peer that started after the move would then seem to use a copy.
-    const isInDoubt = identity !== this.#identity || this.#differing().size > 0
+    const mayHaveMoved = identity !== this.#identity || this.#findMismatchedPeers().size > 0
     const { values } = this.#queue.engine
-    const database = isInDoubt && values?.place ? await values.place().then((it) => it && hashOf(it)) : this.#database
+    const database =
+      mayHaveMoved && values?.place ? await values.place().then((it) => it && shortHash(it)) : this.#database
     const isSame = identity === this.#identity && database === this.#database
     if (this.#isEnded || (isSame && this.#isAdvertised)) return stored
     if (!isSame) this.#seenAt = this.#port.clock.now()
     this.#identity = identity
     this.#database = database
-    this.#changed()
+    this.#advertise()
     return stored
   }
 
   /** Counts a name as led here. Returns a function that ends that. */
   lead(name: string): () => void {
-    this.#led.push(name)
-    this.#changed()
+    this.#elections.push(name)
+    this.#advertise()
     return () => {
-      this.#led.splice(this.#led.indexOf(name), 1)
-      this.#changed()
+      this.#elections.splice(this.#elections.indexOf(name), 1)
+      this.#advertise()
     }
   }
 
   /** The live peers that take the jobs of a name from another queue, by name. */
-  strangers(): Map<string, string[]> {
-    const strangers = new Map<string, string[]>()
-    for (const peer of this.#differing().keys()) {
-      for (const [name, { offer }] of this.#registry.offersOf(peer)) {
-        if (offer.durable) strangers.set(name, [...(strangers.get(name) ?? []), peer])
+  peersOnOtherQueues(): Map<string, string[]> {
+    const peersOnOtherQueues = new Map<string, string[]>()
+    for (const peer of this.#findMismatchedPeers().keys()) {
+      for (const [name, { offer }] of this.#registry.getPeerEndpoints(peer)) {
+        if (offer.durable) peersOnOtherQueues.set(name, [...(peersOnOtherQueues.get(name) ?? []), peer])
       }
     }
-    return strangers
+    return peersOnOtherQueues
   }
 
   end(): void {
     this.#unobserve()
     this.#identity = undefined
-    if (this.#isAdvertised) this.#changed()
+    if (this.#isAdvertised) this.#advertise()
     this.#isEnded = true
     this.stopping()
   }
 
   started(): void {
-    this.#changed()
+    this.#advertise()
   }
 
   stopping(): void {
@@ -125,47 +126,51 @@ export class QueueIdentity implements PeerObserver {
       if (notice.kind === 'peer:forgotten') {
         this.#others.delete(notice.peer)
       } else if (notice.kind === 'peer:start') {
-        this.#watch()
+        this.#scheduleComparison()
       } else if ((notice.kind === 'set' || notice.kind === 'delete') && notice.key === advertKey) {
-        this.#heard(notice.peer, (notice.kind === 'set' ? readAdvert(notice.value) : undefined) ?? [])
+        this.#handleAdvert(notice.peer, (notice.kind === 'set' ? readAdvert(notice.value) : undefined) ?? [])
       }
     }
   }
 
-  #heard(peer: string, [identity, ...led]: readonly unknown[]): void {
+  #handleAdvert(peer: string, [identity, ...elections]: readonly unknown[]): void {
     if (typeof identity !== 'string') return void this.#others.delete(peer)
     const known = this.#others.get(peer)
-    const listed: unknown = led.find(Array.isArray)?.[0]
+    const listed: unknown = elections.find(Array.isArray)?.[0]
     const database = typeof listed === 'string' ? listed : ''
     const seenAt = known?.identity === identity && known.database === database ? known.seenAt : this.#port.clock.now()
-    this.#others.set(peer, { identity, database, led, seenAt })
-    this.#watch()
+    this.#others.set(peer, { identity, database, elections, seenAt })
+    this.#scheduleComparison()
   }
 
   async #create(): Promise<string | undefined> {
     const { records } = this.#queue.engine
     const random = this.#port.random.fork('queue identity')
     const numbers = [this.#port.clock.wall(), random.below(2 ** 32), random.below(2 ** 32)]
-    const bytes = ownBytes(encodeValue([version, hashOf(numbers.join(' '))], bytesMax))
+    const bytes = toOwnedBytes(encodeValue([version, shortHash(numbers.join(' '))], maxBytes))
     await records?.replace({ name: identityName, revision: 0, bytes }, [])
     const record = await records?.get(identityName)
-    return record && identityIn([record])
+    return record && findIdentity([record])
   }
 
-  #changed(): void {
+  #advertise(): void {
     if (this.#isEnded || !this.#port.isRunning) return
-    const fields = [this.#identity, ...this.#led.slice(0, ledMax), ...(this.#database === '' ? [] : [[this.#database]])]
-    const advert = this.#identity === undefined ? undefined : ownBytes(encodeValue(fields, bytesMax))
+    const fields = [
+      this.#identity,
+      ...this.#elections.slice(0, maxAdvertisedElections),
+      ...(this.#database === '' ? [] : [[this.#database]]),
+    ]
+    const advert = this.#identity === undefined ? undefined : toOwnedBytes(encodeValue(fields, maxBytes))
     try {
       this.#isAdvertised = this.#port.advertise(advertName, advert)
     } catch {
       // The peer's state is full. The next update retries the advert.
       this.#isAdvertised = false
     }
-    this.#watch()
+    this.#scheduleComparison()
   }
 
-  #differing(): Map<string, OtherQueue> {
+  #findMismatchedPeers(): Map<string, OtherQueue> {
     const own = this.#identity
     const differs = ({ identity, database }: OtherQueue): boolean =>
       identity !== own || (database !== this.#database && database !== '' && this.#database !== '')
@@ -178,7 +183,7 @@ export class QueueIdentity implements PeerObserver {
   }
 
   /** Compares the names again and again while a live peer has another queue. */
-  #watch(): void {
+  #scheduleComparison(): void {
     if (this.#cancelTimer !== undefined || !this.#port.isRunning) return
     this.#cancelTimer = this.#port.clock.after(0, () => this.#compareAll())
   }
@@ -186,23 +191,24 @@ export class QueueIdentity implements PeerObserver {
   #compareAll(): void {
     const { clock } = this.#port
     let waitMs = Infinity
-    for (const [peer, other] of this.#differing()) {
-      const leftMs = Math.ceil(Math.max(other.seenAt, this.#seenAt) + settleMs - clock.now())
-      if (leftMs <= 0) this.#compare(peer, other)
-      waitMs = Math.min(waitMs, leftMs <= 0 ? settleMs : leftMs)
+    for (const [peer, other] of this.#findMismatchedPeers()) {
+      const remainingMs = Math.ceil(Math.max(other.seenAt, this.#seenAt) + mismatchDelayMs - clock.now())
+      if (remainingMs <= 0) this.#compare(peer, other)
+      waitMs = Math.min(waitMs, remainingMs <= 0 ? mismatchDelayMs : remainingMs)
     }
     this.#cancelTimer = waitMs === Infinity ? undefined : clock.after(waitMs, () => this.#compareAll())
   }
 
-  #compare(peer: string, { led }: OtherQueue): void {
-    const own = this.#registry.offersOf(this.#port.name)
+  #compare(peer: string, { elections }: OtherQueue): void {
+    const own = this.#registry.getPeerEndpoints(this.#port.name)
     const [served] =
-      [...this.#registry.offersOf(peer)].find(([name, { offer }]) => offer.durable && own.get(name)?.offer.durable) ??
-      []
-    const name = served ?? this.#led.find((each) => led.includes(each))
+      [...this.#registry.getPeerEndpoints(peer)].find(
+        ([name, { offer }]) => offer.durable && own.get(name)?.offer.durable,
+      ) ?? []
+    const name = served ?? this.#elections.find((each) => elections.includes(each))
     if (name === undefined) return
     const cause =
-      `${peer} ${served === undefined ? 'leads' : 'serves'} ${describe(name)} from a different queue than ` +
+      `${peer} ${served === undefined ? 'leads' : 'serves'} ${describeValue(name)} from a different queue than ` +
       `${this.#port.name} (${this.#queue.url}). Each queue has its own jobs, schedules, locks and leaders`
     const remedy = 'open the same queue on all peers: one directory on one machine, or a server for several machines'
     const subject = `another queue ${this.#port.name} ${name}`
@@ -211,11 +217,11 @@ export class QueueIdentity implements PeerObserver {
 }
 
 /** The stored identity. It changes when a queue loses its data. */
-export function identityIn(records: readonly EngineRecord[]): string | undefined {
+export function findIdentity(records: readonly EngineRecord[]): string | undefined {
   const bytes = records.find(({ name }) => name === identityName)?.bytes
   return bytes && Buffer.from(bytes).toString('base64url')
 }
 
-function hashOf(text: string): string {
+function shortHash(text: string): string {
   return createHash('sha256').update(text).digest('base64url').slice(0, 16)
 }

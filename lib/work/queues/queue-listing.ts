@@ -9,7 +9,7 @@ export class QueueListing {
   readonly #directory: EngineDirectory
   readonly #unobserve: () => void
   /** Rises at each stop, so that a late answer has no effect. */
-  #stops = 0
+  #stopCount = 0
   #cancelTimer: (() => void) | undefined
 
   constructor(port: PeerPort, directory: EngineDirectory) {
@@ -24,19 +24,19 @@ export class QueueListing {
   }
 
   #stop(): void {
-    this.#stops++
+    this.#stopCount++
     this.#cancelTimer?.()
   }
 
   /** Each peer looks again after it is listed. Of two that start together, at least one then sees the other. */
   async #announce(): Promise<void> {
-    const stops = this.#stops
+    const stopCount = this.#stopCount
     const isListed = await this.#directory.announce(this.#port.name).then(
       () => true,
       // `QueueHealth` reports a queue that fails
       () => false,
     )
-    if (stops !== this.#stops) return
+    if (stopCount !== this.#stopCount) return
     if (isListed) this.#port.refreshSeeds()
     else this.#cancelTimer = this.#port.clock.after(retryMs, () => void this.#announce())
   }

@@ -6,22 +6,22 @@
  * Frames go only to peers with the advert `wn`, which has the id of their engine's process, and their site. Releases
  * before 1.2.0 have none.
  */
-import { decodeValue, encodeValue, ownBytes } from '../../common/codec/values.js'
+import { decodeValue, encodeValue, toOwnedBytes } from '../../common/codec/values.js'
 import type { Notice } from '../../gossip/effects.js'
 import type { LinkDown } from '../../net/transport.js'
 import { systemKey } from '../../peer/names.js'
 import { highWaterBytes, type PeerObserver, type PeerPort } from '../../peer/port.js'
-import { dialsElsewhere, siteOf } from '../../peer/site.js'
+import { mayDialWrongSocket, listenerId } from '../../peer/site.js'
 import type { EngineNotices, QueueNotice } from '../../queue/engine.js'
 import { readAdvert } from '../routing/adverts.js'
 
 const frameByte = 0x6e
 const advertName = 'wn'
 const advertKey = systemKey(advertName)
-const frameBytesMax = 64 * 1024
+const maxFrameBytes = 64 * 1024
 /** Most tokens in a frame, and most names of each kind, which have some 200 bytes. */
-const tokensMax = 800
-const namesMax = 80
+const maxTokens = 800
+const maxNames = 80
 /** Notices are batched for 1 ms per this many receivers, which bounds the frames sent in a large cluster. */
 const receiversPerMs = 4
 
@@ -41,7 +41,7 @@ export class QueueNotices implements PeerObserver {
 
   /** Connects an engine with those of other peers. Returns a function that ends that. */
   static connect(port: PeerPort, engine: EngineNotices): () => void {
-    const own = port.own(QueueNotices, () => new QueueNotices(port))
+    const own = port.getOrCreate(QueueNotices, () => new QueueNotices(port))
     const unlisten = engine.listen((notice) => own.#collect(notice))
     own.#engine = engine
     own.#advertise()
@@ -107,9 +107,9 @@ export class QueueNotices implements PeerObserver {
   /** A peer also counts as failed when its event loop is blocked. Only a new connection shows whether it has ended. */
   #probe(peer: string): void {
     const found = this.#processes.get(peer)
-    if (found === undefined || this.#engine === undefined || dialsElsewhere(this.#port, peer, found.site)) return
+    if (found === undefined || this.#engine === undefined || mayDialWrongSocket(this.#port, peer, found.site)) return
     this.#failed.set(peer, found.id)
-    this.#port.send(peer, frameOf([[], [], [], false]))
+    this.#port.send(peer, encodeFrame([[], [], [], false]))
   }
 
   #collect(notice: QueueNotice): void {
@@ -132,8 +132,8 @@ export class QueueNotices implements PeerObserver {
     const locks = [...new Set(unsent.flatMap((notice) => notice.locks))]
     const hasCancelled = unsent.some((notice) => notice.hasCancelled)
     while (services.length + tokens.length + locks.length > 0) {
-      const lists = [services.splice(0, namesMax), tokens.splice(0, tokensMax), locks.splice(0, namesMax)]
-      const frame = frameOf([...lists, hasCancelled])
+      const lists = [services.splice(0, maxNames), tokens.splice(0, maxTokens), locks.splice(0, maxNames)]
+      const frame = encodeFrame([...lists, hasCancelled])
       for (const peer of this.#processes.keys()) {
         // A lagging peer is skipped. It finds the changes at its next look.
         if (this.#live.has(peer) && port.backlog(peer) < highWaterBytes) port.send(peer, frame)
@@ -145,7 +145,8 @@ export class QueueNotices implements PeerObserver {
     const id = this.#engine?.process
     if (id === this.#advertised || !this.#port.isRunning) return
     try {
-      const advert = id === undefined ? undefined : ownBytes(encodeValue([id, siteOf(this.#port)], frameBytesMax))
+      const advert =
+        id === undefined ? undefined : toOwnedBytes(encodeValue([id, listenerId(this.#port)], maxFrameBytes))
       if (this.#port.advertise(advertName, advert)) this.#advertised = id
     } catch {
       // The peer's state is full. The next notice retries the advert.
@@ -153,16 +154,17 @@ export class QueueNotices implements PeerObserver {
   }
 }
 
-function frameOf(fields: readonly unknown[]): Uint8Array[] {
-  return [Uint8Array.of(frameByte), ownBytes(encodeValue(fields, frameBytesMax))]
+function encodeFrame(fields: readonly unknown[]): Uint8Array[] {
+  return [Uint8Array.of(frameByte), toOwnedBytes(encodeValue(fields, maxFrameBytes))]
 }
 
 /** Undefined if the frame is malformed. Later releases may add fields. */
 function readFrame(bytes: Uint8Array): QueueNotice | undefined {
-  const isTexts = (list: unknown): list is string[] => Array.isArray(list) && list.every((it) => typeof it === 'string')
+  const isStringArray = (list: unknown): list is string[] =>
+    Array.isArray(list) && list.every((it) => typeof it === 'string')
   try {
     const [services, tokens, locks, hasCancelled] = decodeValue(bytes.subarray(1)) as unknown[]
-    if (!isTexts(services) || !isTexts(tokens) || !isTexts(locks)) return undefined
+    if (!isStringArray(services) || !isStringArray(tokens) || !isStringArray(locks)) return undefined
     return { services, tokens, locks, hasCancelled: hasCancelled === true }
   } catch {
     return undefined

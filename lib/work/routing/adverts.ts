@@ -21,12 +21,12 @@ export const startingTag = 'telepathine:starting'
 /** Tags a starting worker that will consume durable jobs once it has started. */
 export const durableLaterTag = 'telepathine:durable-later'
 
-const advertBytesMax = 16_384
+const maxAdvertBytes = 16_384
 
 export const noStats: ReadonlyMap<string, ServiceStats> = new Map()
 
 export function encodeOffer({ version, concurrency, tags, durable }: Offer): Uint8Array {
-  return ownEncoded([version, concurrency, tags, durable])
+  return encodeAdvert([version, concurrency, tags, durable])
 }
 
 export function encodeLoad(
@@ -36,18 +36,18 @@ export function encodeLoad(
   stats: ReadonlyMap<string, ServiceStats> = noStats,
   entities: AdvertisedEntities = [],
 ): Uint8Array {
-  if (entities.length > 0) return ownEncoded([stamp, inflight, status, statsToAdvert(stats), entities])
-  return ownEncoded([stamp, inflight, status, ...(stats.size === 0 ? [] : [statsToAdvert(stats)])])
+  if (entities.length > 0) return encodeAdvert([stamp, inflight, status, statsToAdvert(stats), entities])
+  return encodeAdvert([stamp, inflight, status, ...(stats.size === 0 ? [] : [statsToAdvert(stats)])])
 }
 
-function ownEncoded(fields: readonly unknown[]): Uint8Array {
-  return Uint8Array.from(encodeValue(fields, advertBytesMax))
+function encodeAdvert(fields: readonly unknown[]): Uint8Array {
+  return Uint8Array.from(encodeValue(fields, maxAdvertBytes))
 }
 
 /** The fields of an advert; undefined when it is malformed. */
 export function readAdvert(value: Uint8Array): readonly unknown[] | undefined {
   try {
-    const fields = value.length <= advertBytesMax ? decodeValue(value) : undefined
+    const fields = value.length <= maxAdvertBytes ? decodeValue(value) : undefined
     return Array.isArray(fields) ? fields : undefined
   } catch {
     return undefined

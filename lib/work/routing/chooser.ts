@@ -2,7 +2,7 @@ import type { Random } from '../../common/pure/random.js'
 import type { Clock } from '../../common/time/clock.js'
 import { CallError } from '../errors.js'
 import type { Endpoint, ServiceRegistry } from './service-registry.js'
-import { choose, matches, type Policy, type TagFilter } from './selection.js'
+import { choose, matchesTags, type Policy, type TagFilter } from './selection.js'
 import type { Selector, WorkerInfo } from '../types.js'
 import type { TelepathineError } from '../../common/errors.js'
 import { mayEject, withoutEjected } from './health.js'
@@ -26,7 +26,7 @@ export interface RoutedCall {
 }
 
 /** Services whose round-robin turns are remembered. */
-const turnsMax = 1_024
+const maxRoundRobinServices = 1_024
 
 /** Chooses endpoints for calls, and avoids those that keep failing. */
 export class EndpointChooser {
@@ -34,7 +34,7 @@ export class EndpointChooser {
   readonly #random: Random
   readonly #clock: Clock
   /** Round-robin turns by service. */
-  readonly #turns = new Map<string, number>()
+  readonly #roundRobinCounters = new Map<string, number>()
   /** When the last ejection ends. */
   #ejectedUntil = -Infinity
 
@@ -48,7 +48,7 @@ export class EndpointChooser {
   candidates(service: string, { target, tags }: Routing): readonly Endpoint[] {
     let endpoints = this.#registry.endpoints(service)
     if (target !== undefined) endpoints = endpoints.filter(({ peer }) => peer === target)
-    if (tags !== undefined) endpoints = endpoints.filter((endpoint) => matches(endpoint.tags, tags))
+    if (tags !== undefined) endpoints = endpoints.filter((endpoint) => matchesTags(endpoint.tags, tags))
     return endpoints
   }
 
@@ -63,8 +63,8 @@ export class EndpointChooser {
     if (tried !== undefined) endpoints = endpoints.filter(({ peer }) => !tried.has(peer))
     // only the membership moves a key
     if (endpoints.length > 1 && typeof policy !== 'object') endpoints = this.healthy(endpoints)
-    if (typeof policy === 'function') return select(call, policy, endpoints)
-    return choose(policy, endpoints, this.#random, () => this.#nextTurn(service))
+    if (typeof policy === 'function') return runSelector(call, policy, endpoints)
+    return choose(policy, endpoints, this.#random, () => this.#nextRoundRobinIndex(service))
   }
 
   /** Whether more than one endpoint could serve a call. */
@@ -89,16 +89,16 @@ export class EndpointChooser {
     this.#ejectedUntil = Math.max(this.#ejectedUntil, endpoint.health.eject(now))
   }
 
-  #nextTurn(service: string): number {
-    const turn = this.#turns.get(service) ?? 0
-    if (this.#turns.size >= turnsMax) this.#turns.clear()
-    this.#turns.set(service, turn + 1)
-    return turn
+  #nextRoundRobinIndex(service: string): number {
+    const index = this.#roundRobinCounters.get(service) ?? 0
+    if (this.#roundRobinCounters.size >= maxRoundRobinServices) this.#roundRobinCounters.clear()
+    this.#roundRobinCounters.set(service, index + 1)
+    return index
   }
 }
 
 /** The endpoint that the user's function selects. When it throws, the call keeps the error. */
-function select(call: RoutedCall, selector: Selector, endpoints: readonly Endpoint[]): Endpoint | undefined {
+function runSelector(call: RoutedCall, selector: Selector, endpoints: readonly Endpoint[]): Endpoint | undefined {
   try {
     const selected: unknown = selector(endpoints.map(workerInfo))
     for (const each of Array.isArray(selected) ? selected : [selected]) {

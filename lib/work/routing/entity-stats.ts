@@ -19,10 +19,10 @@ export const entityServicePrefix = '\0entity '
 export type AdvertisedEntities = readonly (readonly [type: string, ...counts: number[]])[]
 
 /** Types in one advert. */
-const typesMax = 64
+const maxTypes = 64
 
 export function entitiesToAdvert(types: ReadonlyMap<string, () => EntityStats>): AdvertisedEntities {
-  return [...types].slice(0, typesMax).map(([type, read]) => {
+  return [...types].slice(0, maxTypes).map(([type, read]) => {
     const { open, waiting, listeners, shards } = read()
     return [type, open, waiting, listeners, shards]
   })
@@ -32,7 +32,7 @@ export function entitiesToAdvert(types: ReadonlyMap<string, () => EntityStats>):
 export function entitiesFromAdvert(advertised: unknown): ReadonlyMap<string, EntityStats> | undefined {
   if (!Array.isArray(advertised)) return undefined
   const types = new Map<string, EntityStats>()
-  for (const each of advertised.slice(0, typesMax)) {
+  for (const each of advertised.slice(0, maxTypes)) {
     const [type, open, waiting, listeners, shards] = Array.isArray(each) ? (each as unknown[]) : []
     if (typeof type === 'string' && isCount(open) && isCount(waiting) && isCount(listeners) && isCount(shards)) {
       types.set(type, { open, waiting, listeners, shards })

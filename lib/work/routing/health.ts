@@ -1,16 +1,16 @@
 /** Which endpoints a caller avoids for a time, as their calls keep failing. */
 
 /** Failures in a row until an endpoint is ejected. */
-const failuresMax = 5
+const maxFailures = 5
 /** Length of the first ejection; each further one is twice as long, up to the maximum. */
-const ejectionMs = 10_000
-const ejectionMsMax = 300_000
+const initialEjectionMs = 10_000
+const maxEjectionMs = 300_000
 
 /**
  * The health of an endpoint as this caller sees it. Errors, timeouts and losses are failures. A refusal as busy is not:
  * the load accounts for it already, and ejecting busy workers would take away the capacity that is missing.
  */
-export class Health {
+export class EndpointHealth {
   #failures = 0
   #ejections = 0
   #ejectedUntil = -Infinity
@@ -26,12 +26,12 @@ export class Health {
 
   /** Returns true when the endpoint should be ejected. */
   failed(): boolean {
-    return ++this.#failures >= failuresMax
+    return ++this.#failures >= maxFailures
   }
 
   /** Ejects the endpoint. Returns the end of the ejection. */
   eject(now: number): number {
-    this.#ejectedUntil = now + Math.min(ejectionMs * 2 ** this.#ejections, ejectionMsMax)
+    this.#ejectedUntil = now + Math.min(initialEjectionMs * 2 ** this.#ejections, maxEjectionMs)
     this.#ejections++
     this.#failures = 0
     return this.#ejectedUntil
@@ -39,7 +39,7 @@ export class Health {
 }
 
 interface WithHealth {
-  readonly health: Health
+  readonly health: EndpointHealth
 }
 
 /** The endpoints that are not ejected; or all of them when more than half are, as the cause lies elsewhere then. */

@@ -18,7 +18,7 @@ export class LoadEstimate {
   /** Recent statistics of its services; undefined when it advertises none. */
   stats: ReadonlyMap<string, ServiceStats> | undefined
   /** Calls of all its services at the time of `stats`, also of those that `stats` leaves out. */
-  #advertised = 0
+  #advertisedCalls = 0
   #stamp: number | undefined
   #statusStamp = 0
   #reported = 0
@@ -42,15 +42,15 @@ export class LoadEstimate {
   }
 
   /** Takes from an advert how the worker's calls are spread over its services. */
-  takeAdvert(inflight: number, stats: ReadonlyMap<string, ServiceStats>): void {
-    this.#advertised = inflight
+  applyAdvert(inflight: number, stats: ReadonlyMap<string, ServiceStats>): void {
+    this.#advertisedCalls = inflight
     this.stats = stats
   }
 
   /** Calls of all services but one, by the latest advert. */
-  advertisedBeside(service: string): number {
+  advertisedCallsExcept(service: string): number {
     const stats = this.stats?.get(service)
-    return stats === undefined ? this.#advertised : this.#advertised - stats.running - stats.waiting
+    return stats === undefined ? this.#advertisedCalls : this.#advertisedCalls - stats.running - stats.waiting
   }
 
   /** Forgets the reports of a restarted worker, whose new stamps would otherwise count as outdated. */
@@ -77,10 +77,10 @@ export class LoadEstimate {
 }
 
 /** How long to wait for answers to probes. A slower worker is a poor choice anyway. */
-const answerMs = 250
+const probeTimeoutMs = 250
 
 interface ProbeGroup {
-  readonly unanswered: Set<string>
+  readonly pending: Set<string>
   finish(): void
 }
 
@@ -98,18 +98,18 @@ export class LoadProbes {
   }
 
   /** Calls `answered` once all peers have answered, or after `msMax`. Returns a function that cancels. */
-  start(peers: readonly string[], answered: () => void, msMax = answerMs): () => void {
+  start(peers: readonly string[], done: () => void, maxMs = probeTimeoutMs): () => void {
     const cancel = (): void => {
       cancelTimer()
-      for (const peer of group.unanswered) this.#remove(peer, group)
+      for (const peer of group.pending) this.#remove(peer, group)
     }
     const finish = (): void => {
       cancel()
-      answered()
+      done()
     }
-    const group: ProbeGroup = { unanswered: new Set(peers), finish }
-    const cancelTimer = this.#clock.after(msMax, finish)
-    for (const peer of group.unanswered) {
+    const group: ProbeGroup = { pending: new Set(peers), finish }
+    const cancelTimer = this.#clock.after(maxMs, finish)
+    for (const peer of group.pending) {
       const groups = this.#byPeer.get(peer) ?? new Set()
       this.#byPeer.set(peer, groups.add(group))
     }
@@ -121,9 +121,9 @@ export class LoadProbes {
     const groups = this.#byPeer.get(peer)
     if (groups === undefined) return
     for (const group of groups) {
-      group.unanswered.delete(peer)
+      group.pending.delete(peer)
       this.#remove(peer, group)
-      if (group.unanswered.size === 0) group.finish()
+      if (group.pending.size === 0) group.finish()
     }
   }
 

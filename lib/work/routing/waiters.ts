@@ -1,6 +1,6 @@
 import { redactedError } from '../../common/arguments.js'
 import { offAbort, onAbort } from '../../common/async/abort.js'
-import { afterLong, type Clock } from '../../common/time/clock.js'
+import { setLongTimeout, type Clock } from '../../common/time/clock.js'
 import { TelepathineError } from '../../common/errors.js'
 
 interface Waiter {
@@ -19,7 +19,7 @@ export interface WaitCondition {
 }
 
 /** Waits for conditions that depend on the service registry. */
-export class Waiters {
+export class RegistryWaiters {
   readonly #clock: Clock
   readonly #waiters = new Set<Waiter>()
 
@@ -33,14 +33,14 @@ export class Waiters {
 
   /** Resolves once the condition is met. Rejects after the timeout, or when the signal aborts. */
   wait(owner: object, { what, isMet, timeoutMs, signal }: WaitCondition): Promise<void> {
-    if (signal?.aborted === true) return Promise.reject(abortedBy(signal))
+    if (signal?.aborted === true) return Promise.reject(createAbortError(signal))
     if (isMet()) return Promise.resolve()
     return new Promise((resolve, reject) => {
-      const aborted = (): void => waiter.settle(abortedBy(signal))
+      const aborted = (): void => waiter.settle(createAbortError(signal))
       const onTimeout = (): void => {
         waiter.settle(redactedError('ERR_TIMEOUT', `${what} took longer than ${timeoutMs} ms`))
       }
-      const cancelTimer = afterLong(this.#clock, timeoutMs, onTimeout)
+      const cancelTimer = setLongTimeout(this.#clock, timeoutMs, onTimeout)
       const waiter: Waiter = {
         owner,
         isMet,
@@ -70,6 +70,6 @@ export class Waiters {
   }
 }
 
-function abortedBy(signal: AbortSignal | undefined): TelepathineError {
+function createAbortError(signal: AbortSignal | undefined): TelepathineError {
   return new TelepathineError('ERR_ABORTED', 'the wait was aborted', { cause: signal?.reason })
 }

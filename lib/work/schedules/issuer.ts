@@ -1,34 +1,34 @@
-import { describe } from '../../common/arguments.js'
-import { timeText } from '../../common/time/timetable.js'
+import { describeValue } from '../../common/arguments.js'
+import { toISOTime } from '../../common/time/timetable.js'
 import type { Report } from '../../common/warnings.js'
 import type { PeerPort } from '../../peer/port.js'
-import { need } from '../../queue/capabilities.js'
+import { requireCapability } from '../../queue/capabilities.js'
 import type { Engine, NewJob } from '../../queue/engine.js'
-import { dueTimes, isAhead, type Moment } from './due-times.js'
-import type { DurableCheck } from '../jobs/durable-check.js'
+import { dueTimes, isAhead, type ClockReading } from './due-times.js'
+import type { MissingConsumerCheck } from '../jobs/durable-check.js'
 import { encodeJob, encodeOutcome } from '../jobs/job.js'
 import { keyedToken } from '../jobs/token.js'
 import type { Schedule, ScheduleStore } from './schedule-store.js'
 
 /** Most jobs of a schedule that are issued in one step, and most of their bytes. */
-const jobsMax = 100
-const jobsBytesMax = 256 << 10
+const maxBatchJobs = 100
+const maxBatchBytes = 256 << 10
 /** How long schedules share a count of running jobs. Counting takes time for each name in the queue. */
-const sharedMs = 1_000
+const runningCacheMs = 1_000
 
 /**
  * Issues the jobs of a schedule. Its record contains the last time that has had a job. A peer raises that time and adds
  * the jobs in one step, which succeeds for one peer only.
  */
-export class Issuer {
+export class ScheduledJobProducer {
   readonly #port: PeerPort
   readonly #engine: Engine
   readonly #store: ScheduleStore
-  readonly #durableCheck: DurableCheck | undefined
+  readonly #durableCheck: MissingConsumerCheck | undefined
   /** The names with jobs that consumers hold, and when they were requested; unix milliseconds. */
-  #busy: { readonly atMs: number; readonly names: Promise<ReadonlySet<string>> } | undefined
+  #runningCache: { readonly atMs: number; readonly names: Promise<ReadonlySet<string>> } | undefined
 
-  constructor(port: PeerPort, engine: Engine, store: ScheduleStore, durableCheck?: DurableCheck) {
+  constructor(port: PeerPort, engine: Engine, store: ScheduleStore, durableCheck?: MissingConsumerCheck) {
     this.#port = port
     this.#engine = engine
     this.#store = store
@@ -36,7 +36,7 @@ export class Issuer {
   }
 
   /** Issues jobs that are due. Resolves to whether there were any; the schedule has to be read again then. */
-  async issueDue(schedule: Schedule, moment: Moment): Promise<boolean> {
+  async enqueueDue(schedule: Schedule, reading: ClockReading): Promise<boolean> {
     const {
       id,
       name,
@@ -45,15 +45,15 @@ export class Issuer {
       timetable,
     } = schedule
     if (schedule.isPaused) return false
-    if (isAhead(schedule, moment.nowMs)) this.#port.reporter.report(aheadWarning(schedule, moment.nowMs))
-    const fitting = Math.max(1, Math.min(jobsMax, Math.floor(jobsBytesMax / (input.length + 1))))
+    if (isAhead(schedule, reading.nowMs)) this.#port.reporter.report(createClockWarning(schedule, reading.nowMs))
+    const fitting = Math.max(1, Math.min(maxBatchJobs, Math.floor(maxBatchBytes / (input.length + 1))))
     const limit = overlap === 'skip' ? undefined : fitting
-    const due = dueTimes(timetable, schedule, moment, { missed, sinceMs: moment.nowMs - expiresAfterMs + 1, limit })
+    const due = dueTimes(timetable, schedule, reading, { missed, sinceMs: reading.nowMs - expiresAfterMs + 1, limit })
     if (due === undefined) return false
-    if (expiresAfterMs !== Infinity) await this.#removeExpired(schedule, expiresAfterMs, moment.nowMs)
-    const times = (await this.overlapping(schedule)) === undefined ? due.times : []
+    if (expiresAfterMs !== Infinity) await this.#removeExpired(schedule, expiresAfterMs, reading.nowMs)
+    const times = (await this.findOverlappingJob(schedule)) === undefined ? due.times : []
     const jobs = times.map((at) => {
-      const key = keyOf(schedule, at)
+      const key = getRunKey(schedule, at)
       return this.job(schedule, keyedToken(name, key), key, at)
     })
     const last = { token: jobs.at(-1)?.token ?? schedule.token, issuedAt: times.at(-1) ?? schedule.issuedAt }
@@ -64,7 +64,7 @@ export class Issuer {
   }
 
   /** The token of the job that waits or runs, if the schedule allows no further one beside it. */
-  async overlapping({ token, parts: { overlap } }: Schedule): Promise<string | undefined> {
+  async findOverlappingJob({ token, parts: { overlap } }: Schedule): Promise<string | undefined> {
     return overlap === 'skip' && token !== undefined && (await isUnfinished(this.#engine, token)) ? token : undefined
   }
 
@@ -74,19 +74,19 @@ export class Issuer {
     const untilMs = Math.min(lastMs, nowMs - afterMs)
     const times = new Map<string, number>()
     for (let at = timetable.next(lastMs - afterMs); at !== undefined && at <= untilMs; at = timetable.next(at)) {
-      if (times.set(keyedToken(name, keyOf(schedule, at)), at).size === jobsMax) break
+      if (times.set(keyedToken(name, getRunKey(schedule, at)), at).size === maxBatchJobs) break
     }
     // The last job may come from `runSchedule`. If it stayed, it would block a schedule that allows no overlap.
     if (token !== undefined && issuedAt <= nowMs - afterMs) times.set(token, issuedAt)
-    return this.#cancelUntaken(name, [...times.keys()], Math.max(...times.values()) + afterMs)
+    return this.#cancelUnclaimed(name, [...times.keys()], Math.max(...times.values()) + afterMs)
   }
 
   /** Cancels expired jobs that no worker has taken. `expiredAt` is when the last of the jobs expired. */
-  async #cancelUntaken(name: string, tokens: readonly string[], expiredAt: number): Promise<void> {
+  async #cancelUnclaimed(name: string, tokens: readonly string[], expiredAt: number): Promise<void> {
     const states = await Promise.all(tokens.map((token) => isUnfinished(this.#engine, token)))
     const left = tokens.filter((_, at) => states[at])
     // a job that began in time may finish. If none was held after the expiry, none can begin
-    if (left.length === 0 || (await this.#busyNames(expiredAt)).has(name)) return
+    if (left.length === 0 || (await this.#getRunningNames(expiredAt)).has(name)) return
     // the job may have had attempts, so the outcome must not say that it was never executed
     const outcome = encodeOutcome({
       isDone: false,
@@ -96,18 +96,18 @@ export class Issuer {
       record: undefined,
       message: 'the job expired while waiting',
     })
-    const control = need(this.#engine, 'control', 'a schedule')
+    const control = requireCapability(this.#engine, 'control', 'a schedule')
     await Promise.all(left.map((token) => control.cancel(token, outcome)))
   }
 
-  #busyNames(sinceMs: number): Promise<ReadonlySet<string>> {
+  #getRunningNames(sinceMs: number): Promise<ReadonlySet<string>> {
     const atMs = this.#port.clock.wall()
-    const known = this.#busy
-    if (known !== undefined && known.atMs >= sinceMs && Math.abs(atMs - known.atMs) < sharedMs) return known.names
+    const known = this.#runningCache
+    if (known !== undefined && known.atMs >= sinceMs && Math.abs(atMs - known.atMs) < runningCacheMs) return known.names
     const names = this.#engine
       .depths()
       .then((depths) => new Set(depths.filter(({ running }) => running !== 0).map(({ service }) => service)))
-    this.#busy = { atMs, names }
+    this.#runningCache = { atMs, names }
     return names
   }
 
@@ -125,16 +125,18 @@ export class Issuer {
 /** Whether a job waits, runs, or waits for its next attempt. */
 async function isUnfinished(engine: Engine, token: string): Promise<boolean> {
   // The outcome is read last, so that a job that ends between the two reads counts as finished.
-  return (await need(engine, 'control', 'a schedule').has(token)) && (await engine.outcome(token)) === undefined
+  return (
+    (await requireCapability(engine, 'control', 'a schedule').has(token)) && (await engine.outcome(token)) === undefined
+  )
 }
 
-function keyOf({ id, service }: Schedule, atMs: number): string {
-  return `schedule:${service === undefined ? '' : `${id}:`}${timeText(atMs)}`
+function getRunKey({ id, service }: Schedule, atMs: number): string {
+  return `schedule:${service === undefined ? '' : `${id}:`}${toISOTime(atMs)}`
 }
 
-function aheadWarning({ id, lastMs }: Schedule, nowMs: number): Report {
+function createClockWarning({ id, lastMs }: Schedule, nowMs: number): Report {
   const cause =
-    `the schedule ${describe(id)} has reached ${timeText(lastMs)}, but the local time is ${timeText(nowMs)} here: ` +
+    `the schedule ${describeValue(id)} has reached ${toISOTime(lastMs)}, but the local time is ${toISOTime(nowMs)} here: ` +
     'a clock is or was wrong'
   const remedy = 'times that already ran are skipped, unless you unschedule it and define it again'
   return { code: 'ERR_QUEUE', subject: 'schedule ahead', cause, remedy }

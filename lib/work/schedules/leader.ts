@@ -6,20 +6,20 @@ import type { LockHold, Locks } from '../../queue/locks.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { Queue } from '../../queue/queue.js'
 import type { QueueIdentity } from '../queues/queue-identity.js'
-import { need } from '../../queue/capabilities.js'
+import { requireCapability } from '../../queue/capabilities.js'
 import { sleep } from '../../common/async/wait.js'
 
 const log = createDebug('telepathine:work')
 
 /** Pause after a leader's function has ended or the engine has failed, so that another peer gets its turn. */
-const againMs = 1_000
+const retryDelayMs = 1_000
 
 /** The functions that this peer runs as leader. It campaigns for leadership whenever it is running. */
-export class Leaders {
+export class LeaderElections {
   readonly #port: PeerPort
   readonly #queue: Queue
   readonly #identity: QueueIdentity
-  readonly #leaders = new Set<Leader>()
+  readonly #leaders = new Set<LeaderCandidate>()
 
   constructor(port: PeerPort, queue: Queue, identity: QueueIdentity) {
     this.#port = port
@@ -32,10 +32,10 @@ export class Leaders {
    *
    * @throws TelepathineError `ERR_OPTION` if the engine has no locks
    */
-  add(name: string, act: LeaderDeps['act'], failed: LeaderDeps['failed']): () => Promise<void> {
+  add(name: string, act: CandidateDeps['act'], failed: CandidateDeps['failed']): () => Promise<void> {
     const { engine, locks } = this.#queue
-    need(engine, 'locks', 'lead')
-    const leader = new Leader({ name, act, locks, clock: this.#port.clock, failed })
+    requireCapability(engine, 'locks', 'lead')
+    const leader = new LeaderCandidate({ name, act, locks, clock: this.#port.clock, failed })
     const withdrawAdvert = this.#identity.lead(name)
     this.#leaders.add(leader)
     if (this.#port.isRunning) leader.start()
@@ -55,7 +55,7 @@ export class Leaders {
   }
 }
 
-interface LeaderDeps {
+interface CandidateDeps {
   readonly name: string
   readonly act: (hold: LockHold) => unknown
   readonly locks: Locks
@@ -65,13 +65,13 @@ interface LeaderDeps {
 }
 
 /** Runs a function while this peer is the leader. Each name has one leader in the cluster at a time. */
-class Leader {
-  readonly #deps: LeaderDeps
+class LeaderCandidate {
+  readonly #deps: CandidateDeps
   /** Ends the current campaign; undefined between two. */
   #controller: AbortController | undefined
   #ended: Promise<void> = Promise.resolve()
 
-  constructor(deps: LeaderDeps) {
+  constructor(deps: CandidateDeps) {
     this.#deps = deps
   }
 
@@ -98,7 +98,7 @@ class Leader {
       } catch (error) {
         log('%s: %O', name, error)
       }
-      if (!signal.aborted) await sleep(clock, againMs, signal)
+      if (!signal.aborted) await sleep(clock, retryDelayMs, signal)
     }
   }
 

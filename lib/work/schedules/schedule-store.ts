@@ -1,9 +1,9 @@
-import { describe } from '../../common/arguments.js'
+import { describeValue } from '../../common/arguments.js'
 import { createDebug } from '../../common/debug.js'
 import type { ClockedSlices } from '../../common/time/clocked-slices.js'
-import { type Timetable, timetableOf } from '../../common/time/timetable.js'
+import { type Timetable, createTimetable } from '../../common/time/timetable.js'
 import { TelepathineError } from '../../common/errors.js'
-import { need } from '../../queue/capabilities.js'
+import { requireCapability } from '../../queue/capabilities.js'
 import type { Engine, EngineRecord, EngineRecords, NewJob } from '../../queue/engine.js'
 import { identityName } from '../queues/queue-identity.js'
 import {
@@ -28,7 +28,7 @@ export interface Schedule extends ScheduleRecord {
 }
 
 /** What {@link ScheduleStore.update} has read. */
-export interface Update {
+export interface RefreshResult {
   /** The ids that were looked for; undefined for all. */
   readonly ids: readonly string[] | undefined
   /** Those that exist, and the queue's identity, which was read last. */
@@ -41,9 +41,9 @@ export class ScheduleStore {
   readonly #slices: ClockedSlices
   readonly #known = new Map<string, Schedule>()
   /** Ids changed here since the last update began. The next one reads them again: answers overtake each other. */
-  #touched = new Set<string>()
+  #changedLocally = new Set<string>()
   /** See `EngineRecords.changes`. */
-  #mark: string | undefined
+  #changeCursor: string | undefined
 
   constructor(engine: Engine, slices: ClockedSlices) {
     this.#engine = engine
@@ -62,31 +62,31 @@ export class ScheduleStore {
   }
 
   /** Brings {@link ScheduleStore.known} up to date. Calls must not overlap. */
-  async update(): Promise<Update> {
-    const [mark, touched] = [this.#mark, this.#touched]
+  async update(): Promise<RefreshResult> {
+    const [mark, changedLocally] = [this.#changeCursor, this.#changedLocally]
     // after a failure, the next update reads all
-    this.forgetMark()
-    this.#touched = new Set()
+    this.resetChangeCursor()
+    this.#changedLocally = new Set()
     const changes = await this.#records.changes?.(mark)
-    const ids = changes?.names && [...new Set([...changes.names, ...touched])]
-    const records = ids === undefined ? await this.#records.all() : await this.#recordsOf(ids)
+    const ids = changes?.names && [...new Set([...changes.names, ...changedLocally])]
+    const records = ids === undefined ? await this.#records.all() : await this.#readRecords(ids)
     const missing = new Set(ids ?? this.#known.keys())
     await this.#slices.map(records, async (record) => {
       const schedule = await this.#decode(record)
       missing.delete(record.name)
-      if (!this.#touched.has(record.name)) setOrDelete(this.#known, record.name, schedule)
+      if (!this.#changedLocally.has(record.name)) setOrDelete(this.#known, record.name, schedule)
     })
-    for (const id of missing) if (!this.#touched.has(id)) this.#known.delete(id)
-    this.#mark = changes?.mark
+    for (const id of missing) if (!this.#changedLocally.has(id)) this.#known.delete(id)
+    this.#changeCursor = changes?.mark
     return { ids, records }
   }
 
   /** Has the next update read all records. */
-  forgetMark(): void {
-    this.#mark = undefined
+  resetChangeCursor(): void {
+    this.#changeCursor = undefined
   }
 
-  async #recordsOf(ids: readonly string[]): Promise<EngineRecord[]> {
+  async #readRecords(ids: readonly string[]): Promise<EngineRecord[]> {
     const others = ids.filter((id) => id !== identityName)
     const records = await this.#slices.map(others, (id) => this.#records.get(id))
     return [...records, await this.#records.get(identityName)].filter((record) => record !== undefined)
@@ -96,16 +96,16 @@ export class ScheduleStore {
   async read(id: string): Promise<Schedule | undefined> {
     const record = await this.#records.get(id)
     const schedule = record && (await this.#decode(record))
-    this.#remember(id, schedule)
+    this.#updateCache(id, schedule)
     if (record === undefined || schedule !== undefined) return schedule
-    throw new TelepathineError('ERR_QUEUE', `a later release of telepathine stored the schedule ${describe(id)}`)
+    throw new TelepathineError('ERR_QUEUE', `a later release of telepathine stored the schedule ${describeValue(id)}`)
   }
 
   /** Stores a schedule and adds its jobs. Resolves to false if it has changed since that revision. */
   async write(id: string, revision: number, record: ScheduleRecord, jobs: readonly NewJob[] = []): Promise<boolean> {
     const bytes = encodeSchedule(record)
     const next = await this.#records.replace({ name: id, revision, bytes }, jobs)
-    if (next !== undefined) this.#remember(id, await scheduleOf({ name: id, revision: next, bytes }))
+    if (next !== undefined) this.#updateCache(id, await parseSchedule({ name: id, revision: next, bytes }))
     return next !== undefined
   }
 
@@ -114,15 +114,15 @@ export class ScheduleStore {
     for (;;) {
       const record = await this.#records.get(id)
       // the queue's own records begin with NUL
-      if (record === undefined || (id.startsWith('\0') && (await scheduleOf(record)) === undefined)) return false
+      if (record === undefined || (id.startsWith('\0') && (await parseSchedule(record)) === undefined)) return false
       if ((await this.#records.replace({ ...record, bytes: undefined }, [])) === undefined) continue
-      this.#remember(id, undefined)
+      this.#updateCache(id, undefined)
       return true
     }
   }
 
   get #records(): EngineRecords {
-    return need(this.#engine, 'records', 'a schedule')
+    return requireCapability(this.#engine, 'records', 'a schedule')
   }
 
   async #decode(record: EngineRecord): Promise<Schedule | undefined> {
@@ -130,13 +130,13 @@ export class ScheduleStore {
     const known = this.#known.get(name)
     // revisions begin again when a server has lost its data
     const isSame = known?.revision === revision && bytes !== undefined && Buffer.compare(known.bytes, bytes) === 0
-    return isSame ? known : scheduleOf(record)
+    return isSame ? known : parseSchedule(record)
   }
 
-  #remember(id: string, schedule: Schedule | undefined): void {
+  #updateCache(id: string, schedule: Schedule | undefined): void {
     if (this.#known.get(id) === schedule) return
     setOrDelete(this.#known, id, schedule)
-    this.#touched.add(id)
+    this.#changedLocally.add(id)
   }
 }
 
@@ -146,12 +146,12 @@ function setOrDelete(schedules: Map<string, Schedule>, id: string, schedule: Sch
 }
 
 /** Undefined for a record of another kind, and for a schedule that this process cannot read. */
-async function scheduleOf({ name: id, revision, bytes }: EngineRecord): Promise<Schedule | undefined> {
+async function parseSchedule({ name: id, revision, bytes }: EngineRecord): Promise<Schedule | undefined> {
   const record = bytes && decodeSchedule(bytes)
   const parts = record && decodeDefinition(record.definition)
   if (bytes === undefined || record === undefined || parts === undefined) return undefined
   try {
-    const timetable = await timetableOf(parts.when)
+    const timetable = await createTimetable(parts.when)
     return { ...record, id, name: record.service ?? id, revision, bytes, parts, timetable }
   } catch (error) {
     log('schedule %s: %O', id, error)

@@ -1,43 +1,49 @@
-import { describe, refuse } from '../../common/arguments.js'
+import { describeValue, invalidArgument } from '../../common/arguments.js'
 import { createDebug } from '../../common/debug.js'
 import { ClockedSlices } from '../../common/time/clocked-slices.js'
-import { type Timetable, timetableOf, timeText, type When, whenOf } from '../../common/time/timetable.js'
+import {
+  type Timetable,
+  createTimetable,
+  toISOTime,
+  type ScheduleSpec,
+  parseSchedule,
+} from '../../common/time/timetable.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { Engine, NewJob } from '../../queue/engine.js'
-import { type Moment, nextTime, passedOver, type Progress, ScheduleClock } from './due-times.js'
-import type { DurableCheck } from '../jobs/durable-check.js'
-import { Issuer } from './issuer.js'
+import { type ClockReading, nextTime, skipUntilNow, type ScheduleProgress, ScheduleClock } from './due-times.js'
+import type { MissingConsumerCheck } from '../jobs/durable-check.js'
+import { ScheduledJobProducer } from './issuer.js'
 import { decodeOutcome, jobError } from '../jobs/job.js'
 import { newToken } from '../jobs/token.js'
-import { nameBytes, nameBytesMax, scheduleSettings } from '../options.js'
-import { encodePayload, formOf } from '../wire/payload.js'
-import { identityIn, type QueueIdentity } from '../queues/queue-identity.js'
-import { encodeDefinition, scheduledInputBytesMax, type ScheduleRecord } from './schedule.js'
+import { encodeName, maxNameBytes, scheduleSettings } from '../options.js'
+import { encodePayload, getPayloadForm } from '../wire/payload.js'
+import { findIdentity, type QueueIdentity } from '../queues/queue-identity.js'
+import { encodeDefinition, maxScheduledInputBytes, type ScheduleRecord } from './schedule.js'
 import { type Schedule, ScheduleStore } from './schedule-store.js'
 import type { ScheduleInfo, ScheduleOptions } from '../types.js'
-import { need } from '../../queue/capabilities.js'
+import { requireCapability } from '../../queue/capabilities.js'
 
 const log = createDebug('telepathine:work')
 
 /** Maximum number of schedules processed concurrently. Their disk writes are batched. */
-const schedulesPerTurn = 250
+const maxConcurrentSchedules = 250
 
 /** Longest time until this peer notices a schedule that another one has defined. */
-const lookMs = 5_000
+const pollIntervalMs = 5_000
 /** Jitter that staggers the peers' checks, so that usually only one of them issues a job. */
-const spreadMs = 50
+const jitterMs = 50
 /** Pause before a schedule is tried again after an error. */
-const againMs = 1_000
+const retryDelayMs = 1_000
 
 export interface SchedulerDeps {
   readonly port: PeerPort
   readonly engine: Engine
   readonly identity?: QueueIdentity
-  readonly durableCheck?: DurableCheck
+  readonly durableCheck?: MissingConsumerCheck
 }
 
 /** A stretch of unix time in which a schedule has nothing to issue. */
-interface Rest {
+interface IdlePeriod {
   readonly fromMs: number
   readonly untilMs: number
 }
@@ -52,12 +58,12 @@ export class Scheduler {
   readonly #deps: SchedulerDeps
   readonly #slices: ClockedSlices
   readonly #store: ScheduleStore
-  readonly #issuer: Issuer
+  readonly #producer: ScheduledJobProducer
   readonly #clock: ScheduleClock
-  readonly #rests = new WeakMap<Schedule, Rest>()
+  readonly #idlePeriods = new WeakMap<Schedule, IdlePeriod>()
   /** The schedules that this process has defined, as it saw them last, and the identity of their queue. */
-  readonly #own = new Map<string, Schedule>()
-  #ownIdentity: string | undefined
+  readonly #localSchedules = new Map<string, Schedule>()
+  #knownQueueIdentity: string | undefined
   /** When the changes of other peers are read again, and when the timer ends; both monotonic. */
   #updateAt = 0
   #wakeAt = Infinity
@@ -68,9 +74,9 @@ export class Scheduler {
 
   constructor(deps: SchedulerDeps) {
     this.#deps = deps
-    this.#slices = new ClockedSlices(deps.port.clock, schedulesPerTurn)
+    this.#slices = new ClockedSlices(deps.port.clock, maxConcurrentSchedules)
     this.#store = new ScheduleStore(deps.engine, this.#slices)
-    this.#issuer = new Issuer(deps.port, deps.engine, this.#store, deps.durableCheck)
+    this.#producer = new ScheduledJobProducer(deps.port, deps.engine, this.#store, deps.durableCheck)
     this.#clock = new ScheduleClock(deps.port.clock)
   }
 
@@ -93,73 +99,73 @@ export class Scheduler {
   /** Checks the arguments of `Dispatcher.schedule`, and defines the schedule. */
   add(name: string, times: unknown, value: unknown, options: ScheduleOptions): Promise<void> {
     const { engine } = this.#deps
-    nameBytes('name', name, 'ERR_KEY')
-    need(engine, 'records', 'a schedule')
-    return this.define(name, times, value, scheduleSettings(options, engine.priorityMax))
+    encodeName('name', name, 'ERR_KEY')
+    requireCapability(engine, 'records', 'a schedule')
+    return this.define(name, times, value, scheduleSettings(options, engine.maxPriority))
   }
 
   /** Stores a schedule, unless there is an equal one. */
   async define(name: string, times: unknown, value: unknown, settings: Settings): Promise<void> {
     const { id = name, timeZone, ...rules } = settings
-    const form = formOf(value)
-    const input = new Uint8Array(encodePayload(value, form, scheduledInputBytesMax))
-    const when = await whenOf(times, timeZone, this.#deps.port.clock.wall())
-    const timetable = await timetableOf(when)
+    const form = getPayloadForm(value)
+    const input = new Uint8Array(encodePayload(value, form, maxScheduledInputBytes))
+    const when = await parseSchedule(times, timeZone, this.#deps.port.clock.wall())
+    const timetable = await createTimetable(when)
     const definition = encodeDefinition({ ...rules, when, form, input })
     await this.#change(id, (known, { nowMs }) => {
       if (known !== undefined && known.name !== name) {
-        throw refuse(
+        throw invalidArgument(
           'id',
           id,
-          `unique in the queue (choose another, or unschedule the one for ${describe(known.name)})`,
+          `unique in the queue (choose another, or unschedule the one for ${describeValue(known.name)})`,
         )
       }
       if (known !== undefined && Buffer.compare(known.definition, definition) === 0) return undefined
       const { isPaused = false, token, issuedAt = 0 } = known ?? {}
-      const progress = firstProgress(known, when, timetable, nowMs)
+      const progress = initialProgress(known, when, timetable, nowMs)
       return { record: { ...progress, service: id === name ? undefined : name, definition, isPaused, token, issuedAt } }
     })
     const schedule = this.#store.known.get(id)
-    if (schedule !== undefined) this.#own.set(id, schedule)
+    if (schedule !== undefined) this.#localSchedules.set(id, schedule)
   }
 
   /** Resolves to false if there is no such schedule. */
   async remove(id: string): Promise<boolean> {
-    this.#own.delete(id)
-    return isId(id) && this.#store.remove(id)
+    this.#localSchedules.delete(id)
+    return isValidId(id) && this.#store.remove(id)
   }
 
   /** Pauses or resumes a schedule. Resolves to false if there is none. */
   async set(id: string, { isPaused }: { readonly isPaused: boolean }): Promise<boolean> {
     return (
-      isId(id) &&
+      isValidId(id) &&
       this.#change(id, (known, { nowMs }) => {
         if (known === undefined || known.isPaused === isPaused) return undefined
         // Times that passed during the pause do not count as missed, so they get no jobs.
-        return { record: { ...known, ...(!isPaused && passedOver(known, nowMs)), isPaused } }
+        return { record: { ...known, ...(!isPaused && skipUntilNow(known, nowMs)), isPaused } }
       })
     )
   }
 
   /** Issues a job now, unless it would overlap. Resolves to the token; to undefined if there is no such schedule. */
   async trigger(id: string): Promise<string | undefined> {
-    if (!isId(id)) return undefined
+    if (!isValidId(id)) return undefined
     const own = newToken(this.#deps.port.clock.wall(), this.#deps.engine.random)
     let token: string | undefined
     await this.#change(id, async (known, { nowMs }) => {
-      token = known && ((await this.#issuer.overlapping(known)) ?? own)
+      token = known && ((await this.#producer.findOverlappingJob(known)) ?? own)
       if (known === undefined || token !== own) return undefined
-      return { record: { ...known, token, issuedAt: nowMs }, jobs: [this.#issuer.job(known, own, undefined, nowMs)] }
+      return { record: { ...known, token, issuedAt: nowMs }, jobs: [this.#producer.job(known, own, undefined, nowMs)] }
     })
     return token
   }
 
   async list(): Promise<ScheduleInfo[]> {
     const schedules = (await this.#store.all()).toSorted((a, b) => (a.id < b.id ? -1 : 1))
-    return this.#slices.map(schedules, (schedule) => this.#infoOf(schedule))
+    return this.#slices.map(schedules, (schedule) => this.#toScheduleInfo(schedule))
   }
 
-  async #infoOf(schedule: Schedule): Promise<ScheduleInfo> {
+  async #toScheduleInfo(schedule: Schedule): Promise<ScheduleInfo> {
     const {
       port: { clock },
       engine,
@@ -177,7 +183,7 @@ export class Scheduler {
     return {
       id,
       name,
-      when: textOf(when),
+      when: formatWhen(when),
       timeZone: 'cron' in when ? when.timeZone : undefined,
       missed,
       overlap,
@@ -199,21 +205,21 @@ export class Scheduler {
    */
   async #change(
     id: string,
-    change: (known: Schedule | undefined, moment: Moment) => Promise<Change | undefined> | Change | undefined,
+    change: (known: Schedule | undefined, reading: ClockReading) => Promise<Change | undefined> | Change | undefined,
   ): Promise<boolean> {
     for (;;) {
       const known = await this.#store.read(id)
       if (!this.#isRunning) this.#clock.interrupt()
-      const moment = this.#clock.read({ isTrusted: true })
+      const reading = this.#clock.read({ isTrusted: true })
       // a new definition must not lose a job that is due under the old one
-      if (known !== undefined && (await this.#issuer.issueDue(known, moment))) continue
-      const changed = await change(known, moment)
+      if (known !== undefined && (await this.#producer.enqueueDue(known, reading))) continue
+      const changed = await change(known, reading)
       if (changed && !(await this.#store.write(id, known?.revision ?? 0, changed.record, changed.jobs))) continue
       const stored = this.#store.known.get(id)
       if (stored !== undefined) {
-        if (this.#own.has(id)) this.#own.set(id, stored)
+        if (this.#localSchedules.has(id)) this.#localSchedules.set(id, stored)
         // A scheduled time in the past is handled immediately.
-        const next = stored.timetable.next(Math.min(stored.lastMs, moment.nowMs)) ?? Infinity
+        const next = stored.timetable.next(Math.min(stored.lastMs, reading.nowMs)) ?? Infinity
         this.#wakeIn(next - this.#deps.port.clock.wall())
       }
       return known !== undefined
@@ -225,11 +231,11 @@ export class Scheduler {
   /** Schedules a round to start within `ms`, plus jitter. */
   #wakeIn(ms: number): void {
     const { clock, random } = this.#deps.port
-    const waitMs = Math.max(0, Math.min(ms, lookMs))
+    const waitMs = Math.max(0, Math.min(ms, pollIntervalMs))
     if (!this.#isRunning || clock.now() + waitMs >= this.#wakeAt) return
     this.#wakeAt = clock.now() + waitMs
     this.#cancelTimer?.()
-    this.#cancelTimer = clock.after(waitMs + random.unit() * spreadMs, () => this.#wake())
+    this.#cancelTimer = clock.after(waitMs + random.unit() * jitterMs, () => this.#wake())
   }
 
   #wake(): void {
@@ -241,38 +247,38 @@ export class Scheduler {
   async #run(): Promise<void> {
     const { clock } = this.#deps.port
     if (this.#isRunning && clock.now() >= this.#updateAt) {
-      this.#updateAt = clock.now() + lookMs
+      this.#updateAt = clock.now() + pollIntervalMs
       await this.#update().catch((error: unknown) => log('schedules: %O', error))
     }
     if (!this.#isRunning) return
-    const beganAt = clock.now()
+    const startedAt = clock.now()
     const { nowMs } = this.#clock.read()
     let nextMs = Infinity
     const due: string[] = []
     for (const schedule of this.#store.known.values()) {
-      const rest = this.#rests.get(schedule)
-      if (rest !== undefined && rest.fromMs <= nowMs && nowMs < rest.untilMs) nextMs = Math.min(nextMs, rest.untilMs)
+      const idle = this.#idlePeriods.get(schedule)
+      if (idle !== undefined && idle.fromMs <= nowMs && nowMs < idle.untilMs) nextMs = Math.min(nextMs, idle.untilMs)
       else due.push(schedule.id)
     }
-    for (const atMs of await this.#slices.map(due, (id) => this.#issue(id))) nextMs = Math.min(nextMs, atMs)
-    this.#wakeIn(Math.min(beganAt + nextMs - nowMs, this.#updateAt) - clock.now())
+    for (const atMs of await this.#slices.map(due, (id) => this.#enqueueDue(id))) nextMs = Math.min(nextMs, atMs)
+    this.#wakeIn(Math.min(startedAt + nextMs - nowMs, this.#updateAt) - clock.now())
   }
 
   /** Issues a schedule's due jobs. Resolves to the time at which more may be due. Never rejects. */
-  async #issue(id: string): Promise<number> {
+  async #enqueueDue(id: string): Promise<number> {
     try {
       const schedule = this.#isRunning ? await this.#store.read(id) : undefined
       if (schedule === undefined) return Infinity
-      const moment = this.#clock.read()
-      const { nowMs } = moment
-      if (await this.#issuer.issueDue(schedule, moment)) return nowMs
-      if (this.#own.has(id)) this.#own.set(id, schedule)
+      const reading = this.#clock.read()
+      const { nowMs } = reading
+      if (await this.#producer.enqueueDue(schedule, reading)) return nowMs
+      if (this.#localSchedules.has(id)) this.#localSchedules.set(id, schedule)
       const untilMs = schedule.isPaused ? Infinity : (schedule.timetable.next(nowMs) ?? Infinity)
-      this.#rests.set(schedule, { fromMs: nowMs, untilMs })
+      this.#idlePeriods.set(schedule, { fromMs: nowMs, untilMs })
       return untilMs
     } catch (error) {
       log('schedule %s: %O', id, error)
-      return this.#clock.read().nowMs + againMs
+      return this.#clock.read().nowMs + retryDelayMs
     }
   }
 
@@ -280,35 +286,40 @@ export class Scheduler {
     const { identity } = this.#deps
     const { ids, records } = await this.#store.update()
     if (identity === undefined) return
-    const found = identityIn(records)
-    if (this.#ownIdentity !== undefined && found !== this.#ownIdentity) await this.#restore()
-    else this.#followOwn(ids ?? this.#own.keys(), new Set(records.map(({ name }) => name)))
-    this.#ownIdentity = await identity.update(found)
+    const found = findIdentity(records)
+    if (this.#knownQueueIdentity !== undefined && found !== this.#knownQueueIdentity) await this.#restore()
+    else this.#refreshLocalSchedules(ids ?? this.#localSchedules.keys(), new Set(records.map(({ name }) => name)))
+    this.#knownQueueIdentity = await identity.update(found)
   }
 
   /** @param stored IDs from a listing in which the queue's identity was intact, so any missing ID was unscheduled */
-  #followOwn(ids: Iterable<string>, stored: ReadonlySet<string>): void {
+  #refreshLocalSchedules(ids: Iterable<string>, stored: ReadonlySet<string>): void {
     for (const id of ids) {
-      if (!this.#own.has(id)) continue
+      if (!this.#localSchedules.has(id)) continue
       const schedule = this.#store.known.get(id)
-      if (schedule !== undefined) this.#own.set(id, schedule)
-      else if (!stored.has(id)) this.#own.delete(id)
+      if (schedule !== undefined) this.#localSchedules.set(id, schedule)
+      else if (!stored.has(id)) this.#localSchedules.delete(id)
     }
   }
 
   /** The queue has lost its records: stores the schedules of this process again. */
   async #restore(): Promise<void> {
-    this.#store.forgetMark()
+    this.#store.resetChangeCursor()
     const cause =
-      `the queue has lost its data. This process is redefining its ${this.#own.size} schedules; jobs, pauses, ` +
+      `the queue has lost its data. This process is redefining its ${this.#localSchedules.size} schedules; jobs, pauses, ` +
       'limits and the schedules of processes that have exited are lost'
     const remedy = 'keep the queue on storage that survives a restart'
-    this.#deps.port.reporter.report({ code: 'ERR_QUEUE', subject: `lost queue ${this.#ownIdentity}`, cause, remedy })
+    this.#deps.port.reporter.report({
+      code: 'ERR_QUEUE',
+      subject: `lost queue ${this.#knownQueueIdentity}`,
+      cause,
+      remedy,
+    })
     const { nowMs } = this.#clock.read()
-    await this.#slices.map([...this.#own.values()], (schedule) => {
+    await this.#slices.map([...this.#localSchedules.values()], (schedule) => {
       // Past times are skipped, because another peer may have issued them. A schedule's final time is kept: repeating
       // it is better than losing it.
-      const progress = schedule.timetable.next(nowMs) === undefined ? {} : passedOver(schedule, nowMs)
+      const progress = schedule.timetable.next(nowMs) === undefined ? {} : skipUntilNow(schedule, nowMs)
       return this.#store.write(schedule.id, 0, { ...schedule, ...progress })
     })
   }
@@ -317,19 +328,24 @@ export class Scheduler {
 type Settings = ReturnType<typeof scheduleSettings>
 
 /** A new definition starts now, or just before its final time if that has passed, so that `missed` applies once. */
-function firstProgress(known: Schedule | undefined, when: When, timetable: Timetable, nowMs: number): Progress {
-  if (known !== undefined && textOf(known.parts.when) === textOf(when)) return passedOver(known, nowMs)
+function initialProgress(
+  known: Schedule | undefined,
+  when: ScheduleSpec,
+  timetable: Timetable,
+  nowMs: number,
+): ScheduleProgress {
+  if (known !== undefined && formatWhen(known.parts.when) === formatWhen(when)) return skipUntilNow(known, nowMs)
   const last = timetable.next(nowMs) === undefined ? timetable.previous(nowMs + 1) : undefined
   if (last !== undefined) return { lastMs: last - 1, gaps: [] }
-  return passedOver('atMs' in when ? undefined : known, nowMs)
+  return skipUntilNow('atMs' in when ? undefined : known, nowMs)
 }
 
 /** The times of a schedule as its user gave them. */
-function textOf(when: When): string | number {
-  return 'cron' in when ? (when.written ?? when.cron) : 'everyMs' in when ? when.everyMs : timeText(when.atMs)
+function formatWhen(when: ScheduleSpec): string | number {
+  return 'cron' in when ? (when.written ?? when.cron) : 'everyMs' in when ? when.everyMs : toISOTime(when.atMs)
 }
 
 /** Whether a schedule can have this id. Engines limit the size of a name. */
-function isId(id: unknown): boolean {
-  return typeof id === 'string' && id !== '' && Buffer.byteLength(id) <= nameBytesMax
+function isValidId(id: unknown): boolean {
+  return typeof id === 'string' && id !== '' && Buffer.byteLength(id) <= maxNameBytes
 }

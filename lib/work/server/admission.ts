@@ -2,7 +2,7 @@
 export type Admission = 'run' | 'wait' | 'full'
 
 /** Weight of the latest duration in the moving average. */
-const newWeight = 0.1
+const smoothingFactor = 0.1
 
 /**
  * Admits the calls of a service. `concurrency` calls run at a time, each in a slot. `queueMax` more wait in the order
@@ -12,7 +12,7 @@ const newWeight = 0.1
  */
 export class AdmissionQueue<T> {
   readonly concurrency: number
-  readonly queueMax: number
+  readonly maxQueue: number
   running = 0
   readonly #queue = new Set<T>()
   /** Items of the queue that go before the others. */
@@ -20,9 +20,9 @@ export class AdmissionQueue<T> {
   #wasUrgent = false
   #meanMs = 0
 
-  constructor(concurrency: number, queueMax: number) {
+  constructor(concurrency: number, maxQueue: number) {
     this.concurrency = concurrency
-    this.queueMax = queueMax
+    this.maxQueue = maxQueue
   }
 
   get waiting(): number {
@@ -43,7 +43,7 @@ export class AdmissionQueue<T> {
   }
 
   hasRoom(mayWait: boolean): boolean {
-    return this.running < this.concurrency || (mayWait && this.#queue.size < this.queueMax)
+    return this.running < this.concurrency || (mayWait && this.#queue.size < this.maxQueue)
   }
 
   /**
@@ -67,7 +67,7 @@ export class AdmissionQueue<T> {
    * @param tookMs how long the item ran; undefined leaves the average as it is
    */
   release(tookMs: number | undefined): T | undefined {
-    if (tookMs !== undefined) this.#meanMs += (tookMs - this.#meanMs) * newWeight
+    if (tookMs !== undefined) this.#meanMs += (tookMs - this.#meanMs) * smoothingFactor
     this.#wasUrgent = this.#urgent.size > 0 && !this.#wasUrgent
     if (this.#queue.size === 0) return void this.running--
     const [next] = this.#wasUrgent ? this.#urgent : this.#queue

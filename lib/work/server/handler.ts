@@ -1,7 +1,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { TelepathineError } from '../../common/errors.js'
 import { CallError } from '../errors.js'
-import { Refusal } from '../wire/frame.js'
+import { RejectionReason } from '../wire/frame.js'
 
 /** The call or job that a handler serves. Calls that the handler makes are nested in it. */
 export interface HandlerContext {
@@ -37,13 +37,13 @@ export function outsideHandler<R>(run: () => R): R {
  * The refusal that a handler throws as a `TelepathineError`: this caller is denied, another worker may take the call,
  * or the call is lost as if with its worker. Undefined for other errors, also those of calls that the handler made.
  */
-export function refusalOf(thrown: unknown): Refusal | undefined {
+export function toRejection(thrown: unknown): RejectionReason | undefined {
   try {
     if (!(thrown instanceof TelepathineError) || thrown instanceof CallError) return undefined
     const { code } = thrown
-    if (code === 'ERR_DENIED') return Refusal.denied
-    if (code === 'ERR_DRAINING') return Refusal.draining
-    return code === 'ERR_PEER_LOST' ? Refusal.lost : undefined
+    if (code === 'ERR_DENIED') return RejectionReason.denied
+    if (code === 'ERR_DRAINING') return RejectionReason.draining
+    return code === 'ERR_PEER_LOST' ? RejectionReason.lost : undefined
   } catch {
     // a proxy or a getter may throw when it is read
     return undefined

@@ -1,16 +1,16 @@
-import { Form } from '../wire/payload.js'
+import { PayloadForm } from '../wire/payload.js'
 
 /** Bounds of the cache: calls, bytes of results, and their age. */
-const callsMax = 10_000
-const bytesMax = 64 << 20
-const ageMsMax = 10 * 60_000
+const maxCalls = 10_000
+const maxBytes = 64 << 20
+const maxAgeMs = 10 * 60_000
 
 interface CachedCall<C> {
   readonly inputHash: string
   /** Undefined once the call has finished. */
   running: C | undefined
   result: Uint8Array | undefined
-  form: Form
+  form: PayloadForm
   expiresAt: number
 }
 
@@ -19,7 +19,7 @@ export type CacheEntry<C> =
   | { readonly kind: 'new' }
   | { readonly kind: 'other' }
   | { readonly kind: 'running'; readonly call: C }
-  | { readonly kind: 'done'; readonly result: Uint8Array; readonly form: Form }
+  | { readonly kind: 'done'; readonly result: Uint8Array; readonly form: PayloadForm }
 
 /**
  * Calls of one service by idempotency key. A repeated call joins the first while that runs, and gets its result
@@ -41,19 +41,25 @@ export class IdempotencyCache<C> {
     return cached.result === undefined ? { kind: 'new' } : { kind: 'done', result: cached.result, form: cached.form }
   }
 
-  begin(key: string, inputHash: string, call: C): void {
-    this.#calls.set(key, { inputHash, running: call, result: undefined, form: Form.encoded, expiresAt: Infinity })
-    this.#trim()
+  start(key: string, inputHash: string, call: C): void {
+    this.#calls.set(key, {
+      inputHash,
+      running: call,
+      result: undefined,
+      form: PayloadForm.encoded,
+      expiresAt: Infinity,
+    })
+    this.#evict()
   }
 
-  succeeded(key: string, call: C, result: Uint8Array, form: Form, now: number): void {
+  succeeded(key: string, call: C, result: Uint8Array, form: PayloadForm, now: number): void {
     const cached = this.#calls.get(key)
     if (cached?.running !== call) return
     this.#calls.delete(key)
     const { inputHash } = cached
-    this.#calls.set(key, { inputHash, running: undefined, result, form, expiresAt: now + ageMsMax })
+    this.#calls.set(key, { inputHash, running: undefined, result, form, expiresAt: now + maxAgeMs })
     this.#bytes += result.length
-    this.#trim()
+    this.#evict()
   }
 
   failed(key: string, call: C): void {
@@ -61,9 +67,9 @@ export class IdempotencyCache<C> {
   }
 
   /** Removes the oldest results. Running calls stay; the slots of the service bound them. */
-  #trim(): void {
+  #evict(): void {
     for (const [key, cached] of this.#calls) {
-      if (this.#calls.size <= callsMax && this.#bytes <= bytesMax) return
+      if (this.#calls.size <= maxCalls && this.#bytes <= maxBytes) return
       if (cached.running === undefined) this.#remove(key, cached)
     }
   }

@@ -1,25 +1,25 @@
 import { outsideRequest } from '../../common/async/context.js'
 import { TelepathineError } from '../../common/errors.js'
-import { CallFlag, type CallHead, defaultBudget } from '../wire/call-message.js'
+import { CallFlag, type CallHead, defaultTimeoutMarker } from '../wire/call-message.js'
 import type { Timed } from '../../common/time/deadlines.js'
 import type { HandlerContext } from './handler.js'
-import { type Form, formOf } from '../wire/payload.js'
-import { PieceReceiver } from '../wire/pieces.js'
+import { type PayloadForm, getPayloadForm } from '../wire/payload.js'
+import { FragmentReceiver } from '../wire/pieces.js'
 import type { Indexed } from './unordered-list.js'
 import type { Gate } from './start-queue.js'
 import type { Service } from './service.js'
 import type { PeerSession } from '../wire/session.js'
 import type { ServeTrace } from '../tracing.js'
 import type { Call } from '../types.js'
-import type { Numbered } from '../wire/serials.js'
+import type { HasSerial } from '../wire/serials.js'
 
 /** Flow control window: bytes of chunks that may be in flight or unread by the caller, including per-chunk overhead. */
 export const creditBytes = 256 * 1024
 const chunkOverheadBytes = 512
 /** Bytes of chunks that may wait here for a slow caller. */
-const queuedBytesMax = 16 << 20
+const maxQueuedBytes = 16 << 20
 /** After this many values without a reader, other work gets a turn. An endless source would block its own deadline. */
-export const unreadMax = 4_096
+export const maxUnreadValues = 4_096
 
 /** The credit that a chunk takes. */
 export function chunkCost(bytes: number): number {
@@ -30,27 +30,27 @@ export function chunkCost(bytes: number): number {
 export type LocalService = Service<IncomingCall>
 
 /** A session as the worker sees it. */
-export type CallerSession = PeerSession<Numbered, IncomingCall>
+export type CallerSession = PeerSession<HasSerial, IncomingCall>
 
 /** What an incoming call needs of the server. */
 export interface IncomingDeps {
   /** Sends a chunk; calls `sent` once it has left, for a large one when all of it has arrived. */
-  sendChunk(call: IncomingCall, chunk: Uint8Array, form: Form, sent: () => void): void
+  sendChunk(call: IncomingCall, chunk: Uint8Array, form: PayloadForm, sent: () => void): void
   /** Encodes a value into memory of its own. */
-  encode(value: unknown, form: Form): Uint8Array
+  encode(value: unknown, form: PayloadForm): Uint8Array
   /** Converts a time on the peer's clock to Unix time. */
-  wall(at: number): number
+  toUnixTime(at: number): number
   /** A handler has emitted a value that no caller waits for. */
-  unread(call: IncomingCall): void
+  onUnreadValue(call: IncomingCall): void
   /** Resolves in a later turn of the event loop. */
-  nextTurn(): Promise<void>
+  nextIteration(): Promise<void>
   /** Yields if handlers have blocked the event loop, so that values can be sent and cancellations received. */
-  pause(): Promise<void> | undefined
+  yieldIfBlocked(): Promise<void> | undefined
 }
 
 interface QueuedChunk {
   readonly bytes: Uint8Array
-  readonly form: Form
+  readonly form: PayloadForm
   /** Resolves the promise of `emit`. */
   readonly sent: () => void
 }
@@ -79,7 +79,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
   inputAt = 0
   inputBytes = 0
   /** Collects an input that arrives in pieces. */
-  pieces: PieceReceiver | undefined
+  fragments: FragmentReceiver | undefined
   /** The call's share of `ServerCounts.heldBytes`. */
   heldBytes = 0
   /** `starting`: has a slot. `joined`: gets the result of another call with the same idempotency key. */
@@ -89,15 +89,15 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
   /** Whether the caller waits for messages about this call. */
   isAwaited = true
   /** Whether the call has ended. Its handler may still run. */
-  isOver = false
+  hasEnded = false
   /** Whether the call's handler has begun, has returned a source of values, and has finished. */
-  hasBegun = false
+  hasStarted = false
   hasSource = false
   isFinished = false
   /** The number of values sent to the caller or, for a non-streaming call, the number emitted. */
   chunks = 0
   /** When the handler began, on the peer's clock, and how long it ran. */
-  beganAt = 0
+  startedAt = 0
   tookMs = 0
   /** The calls that share this call's result, and the call whose result this call shares. */
   followers: Set<IncomingCall> | undefined
@@ -132,10 +132,10 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
     this.key = head.key
     this.traceBytes = head.trace
     this.arrivedAt = now
-    this.hasDefaultDeadline = head.budgetMs === defaultBudget && this.isPush
+    this.hasDefaultDeadline = head.budgetMs === defaultTimeoutMarker && this.isPush
     this.dueAt = head.budgetMs === 0 || this.hasDefaultDeadline ? Infinity : now + head.budgetMs
     this.#deps = deps
-    if ((head.flags & CallFlag.pieces) !== 0) this.pieces = new PieceReceiver()
+    if ((head.flags & CallFlag.fragmented) !== 0) this.fragments = new FragmentReceiver()
   }
 
   get isQueued(): boolean {
@@ -156,7 +156,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
 
   /** The deadline as Unix time. */
   get deadlineWall(): number | undefined {
-    return this.dueAt === Infinity ? undefined : Math.round(this.#deps.wall(this.dueAt))
+    return this.dueAt === Infinity ? undefined : Math.round(this.#deps.toUnixTime(this.dueAt))
   }
 
   /** Created when the handler asks for it. */
@@ -190,28 +190,28 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
   async emit(chunk: unknown): Promise<void> {
     if (this.#abortReason !== undefined) throw this.#abortReason as Error
     if (this.isFinished) throw new TelepathineError('ERR_ABORTED', 'the call has already finished')
-    if (!this.isAwaited) this.#deps.unread(this)
+    if (!this.isAwaited) this.#deps.onUnreadValue(this)
     if (!this.isStream) {
       this.lastChunk = chunk
-      return ++this.chunks % unreadMax === 0 ? this.#deps.nextTurn() : this.#deps.pause()
+      return ++this.chunks % maxUnreadValues === 0 ? this.#deps.nextIteration() : this.#deps.yieldIfBlocked()
     }
     if (!this.isAwaited) {
       // A handler may finish without its caller, but an endless handler must not keep its slot.
-      if (++this.#unread <= unreadMax) return
+      if (++this.#unread <= maxUnreadValues) return
       throw new TelepathineError('ERR_PEER_LOST', `the caller ${this.session.name} was lost`)
     }
-    const form = formOf(chunk)
+    const form = getPayloadForm(chunk)
     const bytes = this.#deps.encode(chunk, form)
-    if (this.#queuedBytes + bytes.length > queuedBytesMax) {
+    if (this.#queuedBytes + bytes.length > maxQueuedBytes) {
       const waiting = `${this.#queuedBytes} bytes are waiting for a slow caller`
       throw new TelepathineError('ERR_OVERLOAD', `${waiting}; await the promise of emit()`)
     }
     await new Promise<void>((sent) => {
       this.#queue.push({ bytes, form, sent })
       this.#queuedBytes += bytes.length
-      this.#pump()
+      this.#sendQueuedChunks()
     })
-    const pause = this.#deps.pause()
+    const pause = this.#deps.yieldIfBlocked()
     if (pause !== undefined) await pause
     if (this.#abortReason !== undefined) throw this.#abortReason as Error
   }
@@ -219,7 +219,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
   /** The caller has read chunks and has room for `bytes` more bytes. */
   addCredit(bytes: number): void {
     this.#credit = Math.min(this.#credit + bytes, creditBytes)
-    this.#pump()
+    this.#sendQueuedChunks()
   }
 
   /** Calls `run` once all chunks have left; never when the call is aborted first. */
@@ -228,7 +228,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
     else this.#onFlushed = run
   }
 
-  #pump(): void {
+  #sendQueuedChunks(): void {
     while (this.#sending === undefined && this.#credit > 0) {
       const next = this.#queue.shift()
       if (next === undefined) break
@@ -240,7 +240,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
         this.#sending = undefined
         next.sent()
         // A small chunk is sent synchronously, in which case the loop is still running.
-        if (!isSynchronous) this.#pump()
+        if (!isSynchronous) this.#sendQueuedChunks()
       })
       isSynchronous = false
     }

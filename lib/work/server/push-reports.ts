@@ -1,12 +1,12 @@
 import type { TelepathineError } from '../../common/errors.js'
-import { shortMessageOf } from '../../peer/health/problems.js'
+import { shortErrorMessage } from '../../peer/health/problems.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { IncomingCall } from './incoming.js'
 import { isInvalidInput } from './validation.js'
-import { remedyOfStop } from '../../peer/health/aborted.js'
+import { shutdownRemedy } from '../../peer/health/aborted.js'
 
 /** Reports accepted pushes that did not succeed. Their callers cannot learn of the failure. */
-export class PushReports {
+export class PushFailureReporter {
   readonly #port: PeerPort
   readonly #counts: { dropped: number }
 
@@ -16,14 +16,14 @@ export class PushReports {
   }
 
   /** A deadline or a stop has ended a push, before its handler began or while it ran. */
-  lost({ service, session, hasBegun }: IncomingCall, { code, message }: TelepathineError): void {
-    if (!hasBegun) this.#counts.dropped++
-    const fate = hasBegun ? 'aborted in its handler' : 'dropped before it ran'
-    const cause = `a push of ${JSON.stringify(service.name)} from ${session.name} was ${fate}: ${message}`
-    const mend = code === 'ERR_TIMEOUT' ? 'raise its timeout' : remedyOfStop(this.#port)
-    const remedy = `${mend}, or use enqueue()`
-    const subject = `${service.name} ${hasBegun ? 'aborted' : 'dropped'}`
-    this.#port.reporter.report({ code, subject, cause, remedy, lost: 'pushes' })
+  lost({ service, session, hasStarted }: IncomingCall, { code, message }: TelepathineError): void {
+    if (!hasStarted) this.#counts.dropped++
+    const outcome = hasStarted ? 'aborted in its handler' : 'dropped before it ran'
+    const cause = `a push of ${JSON.stringify(service.name)} from ${session.name} was ${outcome}: ${message}`
+    const fix = code === 'ERR_TIMEOUT' ? 'raise its timeout' : shutdownRemedy(this.#port)
+    const remedy = `${fix}, or use enqueue()`
+    const subject = `${service.name} ${hasStarted ? 'aborted' : 'dropped'}`
+    this.#port.reporter.report({ code, subject, cause, remedy, reportLostMessages: 'pushes' })
   }
 
   threw({ service, session, signal }: IncomingCall, thrown: unknown): void {
@@ -31,18 +31,18 @@ export class PushReports {
     if (signal.aborted) return
     const name = JSON.stringify(service.name)
     const isInvalid = isInvalidInput(thrown)
-    const mend = isInvalid ? 'fix the sender' : 'catch errors in the handler'
+    const fix = isInvalid ? 'fix the sender' : 'catch errors in the handler'
     this.#port.reporter.report({
       code: isInvalid ? 'ERR_VALUE' : 'ERR_HANDLER',
-      lost: 'pushes',
+      reportLostMessages: 'pushes',
       // the handler is the program's own code
-      isHeard: true,
+      isHandled: true,
       subject: service.name,
       cause: isInvalid
         ? `${name} rejected the input of a push from ${session.name}`
         : `the handler of ${name} threw for a push from ${session.name}`,
-      detail: shortMessageOf(thrown),
-      remedy: `a push is not repeated: ${mend}, or use request() or enqueue()`,
+      detail: shortErrorMessage(thrown),
+      remedy: `a push is not repeated: ${fix}, or use request() or enqueue()`,
     })
   }
 }

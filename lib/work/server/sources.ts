@@ -1,18 +1,18 @@
 /** Sends the values of a generator, stream or other iterable that a handler has returned. */
 import type { Readable } from 'node:stream'
 import type { Timers } from '../../common/async/timers.js'
-import { within } from '../../common/async/wait.js'
+import { raceTimeout } from '../../common/async/wait.js'
 import { warnOnce } from '../../common/warnings.js'
 
 /** How long a closing source keeps its slot: `closeMs` for its clean-up, and `readMs` for a pending read. */
-const closeMs = 1_000
-const readMs = 50
+const closeTimeoutMs = 1_000
+const pendingReadTimeoutMs = 50
 
 /** The values of a handler. */
 export interface Source {
   /** Whether the source is a stream of Node.js or of the web, whose chunks are parts of one result. */
   readonly isReadable: boolean
-  next(): Step | Promise<Step>
+  next(): ReadResult | Promise<ReadResult>
   close(): unknown
 }
 
@@ -24,28 +24,28 @@ export interface SourceSink {
   seal?(value: unknown): unknown
 }
 
-interface Step {
+interface ReadResult {
   readonly done?: boolean | undefined
   readonly value?: unknown
 }
 
 /** The source that a handler returned; undefined for a plain value. */
-export function sourceOf(value: unknown): Source | undefined {
+export function toSource(value: unknown): Source | undefined {
   if (typeof value !== 'object' || value === null) return undefined
   // Uses a reader, because `return` on a stream's iterator waits for the pending read, which may never end.
   if (Symbol.asyncIterator in value && value instanceof ReadableStream) {
     const reader = value.getReader()
     return { isReadable: true, next: () => reader.read(), close: () => reader.cancel() }
   }
-  const iterator = iteratorOf(value)
+  const iterator = getIterator(value)
   if (iterator === undefined) return undefined
-  const next = (): Step | Promise<Step> => iterator.next()
+  const next = (): ReadResult | Promise<ReadResult> => iterator.next()
   if (!isReadable(value)) return { isReadable: false, next, close: () => iterator.return?.() }
   // A stream that was never read has no error listener, so an error in `destroy` would end the process.
   return { isReadable: true, next, close: () => value.on('error', ignore).destroy() }
 }
 
-function iteratorOf(value: object): Iterator<unknown> | AsyncIterator<unknown> | undefined {
+function getIterator(value: object): Iterator<unknown> | AsyncIterator<unknown> | undefined {
   if (Symbol.asyncIterator in value) return (value as AsyncIterable<unknown>)[Symbol.asyncIterator]()
   return Object.prototype.toString.call(value) === '[object Generator]' ? (value as Iterator<unknown>) : undefined
 }
@@ -57,13 +57,13 @@ function isReadable(value: Partial<Readable>): value is Readable {
 /** Emits the values of a source, and resolves to its return value. Rejects when the call ends, even amid a read. */
 export async function emitSource(call: SourceSink, source: Source, timers: Timers): Promise<unknown> {
   const { signal } = call
-  let read: Promise<Step> | undefined
+  let read: Promise<ReadResult> | undefined
   let endRead: ((reason: unknown) => void) | undefined
   signal.addEventListener('abort', () => endRead?.(signal.reason))
   try {
     for (;;) {
       signal.throwIfAborted()
-      const { done, value } = await new Promise<Step>((resolve, reject) => {
+      const { done, value } = await new Promise<ReadResult>((resolve, reject) => {
         endRead = reject
         read = Promise.resolve(source.next())
         read.then(resolve, reject)
@@ -76,13 +76,14 @@ export async function emitSource(call: SourceSink, source: Source, timers: Timer
     const closed = new Promise((resolve) => resolve(source.close()))
     closed.catch(ignore)
     // a generator does not begin to close before its pending read has ended
-    const isClosing = read === undefined || source.isReadable || (await within(timers, readMs, read)) !== undefined
-    if (isClosing) await within(timers, closeMs, closed)
+    const isClosing =
+      read === undefined || source.isReadable || (await raceTimeout(timers, pendingReadTimeoutMs, read)) !== undefined
+    if (isClosing) await raceTimeout(timers, closeTimeoutMs, closed)
     throw error
   }
 }
 
-export function warnOfLastChunk(service: string): void {
+export function warnAboutDroppedChunks(service: string): void {
   const what = `${JSON.stringify(service)} returned a stream, and request() or gather() gets only its last chunk`
   warnOnce(`last chunk of ${service}`, `${what}: read it with stream(), or return one Buffer`, 'ERR_VALUE')
 }

@@ -1,24 +1,24 @@
 import { types } from 'node:util'
 
 /** Weight of the latest step in the moving average of steps. */
-const weight = 0.2
+const smoothingFactor = 0.2
 
 /**
  * Measures how much a worker's status has changed. A status has no scale, so each step counts as a multiple of the
  * average step: any change of a constant status is large, and the noise of a fluctuating status is small.
  */
-export class Surprise {
+export class StatusChangeDetector {
   /** The largest step since the last advert, in usual steps. */
-  largest = 0
+  largestChange = 0
   #last: unknown
-  #usualStep: number | undefined
+  #averageChange: number | undefined
 
   /** Records a status. Call it at regular intervals, and do not mutate the status afterwards. */
-  see(status: unknown): void {
-    const step = this.#usualStep === undefined ? 0 : distance(status, this.#last)
-    const usual = this.#usualStep ?? 0
-    if (step > 0) this.largest = Math.max(this.largest, step / usual)
-    this.#usualStep = usual + weight * (step - usual)
+  record(status: unknown): void {
+    const change = this.#averageChange === undefined ? 0 : distance(status, this.#last)
+    const average = this.#averageChange ?? 0
+    if (change > 0) this.largestChange = Math.max(this.largestChange, change / average)
+    this.#averageChange = average + smoothingFactor * (change - average)
     this.#last = status
   }
 }
@@ -30,12 +30,12 @@ function distance(a: unknown, b: unknown): number {
     return a === b ? 0 : Math.abs(a - b) / Math.max(Math.abs(a), Math.abs(b)) || 1
   }
   if (typeof a !== 'object' || typeof b !== 'object' || a === null || b === null) return 1
-  const [parts, others] = [partsOf(a), partsOf(b)]
+  const [parts, others] = [getComponents(a), getComponents(b)]
   const extra = Math.abs(parts.length - others.length)
   return parts.slice(0, others.length).reduce<number>((sum, part, i) => sum + distance(part, others[i]), extra)
 }
 
-function partsOf(value: object): unknown[] {
+function getComponents(value: object): unknown[] {
   if (types.isDate(value)) return [value.getTime()]
   return value instanceof Map || value instanceof Set ? [...value] : Object.values(value)
 }

@@ -11,17 +11,17 @@ import { messageHeadBytes, MessageKind, newMessage, readU32, writeU32 } from './
  */
 
 /** Flags of a call. The bits above them hold the `Form` of its input. */
-export const CallFlag = { push: 1, stream: 2, keyed: 4, pieces: 8, traced: 16 } as const
+export const CallFlag = { push: 1, stream: 2, keyed: 4, fragmented: 8, traced: 16 } as const
 export const callFormShift = 5
 
 /** Largest encoded trace context; see `encodeTrace`. */
-export const traceBytesMax = 537
+export const maxTraceBytes = 537
 
 const fixedBytes = 7
 /** Some 49 days. A longer budget is sent as no limit, and the caller cancels the call at its deadline. */
-const budgetMsMax = 2 ** 32 - 2
+const maxBudgetMs = 2 ** 32 - 2
 /** The budget of a push without a timeout. Earlier releases read it as 49 days, so they do not drop the push either. */
-export const defaultBudget = budgetMsMax + 1
+export const defaultTimeoutMarker = maxBudgetMs + 1
 
 /** A call message without its input. */
 export interface CallHead {
@@ -69,11 +69,16 @@ export function callMessage(
 }
 
 /** Writes into a call message what differs between attempts. `budgetMs` is Infinity for no limit. */
-export function addressAttempt(message: Buffer, serial: number, attempt: number, budgetMs: number | 'default'): void {
+export function writeAttemptFields(
+  message: Buffer,
+  serial: number,
+  attempt: number,
+  budgetMs: number | 'default',
+): void {
   writeU32(message, 4, serial)
   message[messageHeadBytes + 1] = Math.min(attempt, 255)
-  if (budgetMs === 'default') writeU32(message, messageHeadBytes + 2, defaultBudget)
-  else writeU32(message, messageHeadBytes + 2, budgetMs > budgetMsMax ? 0 : Math.max(1, budgetMs))
+  if (budgetMs === 'default') writeU32(message, messageHeadBytes + 2, defaultTimeoutMarker)
+  else writeU32(message, messageHeadBytes + 2, budgetMs > maxBudgetMs ? 0 : Math.max(1, budgetMs))
 }
 
 /** Reads a call message that lies between `at` and `end`; undefined when it is malformed. */
@@ -102,7 +107,7 @@ export function readCall(frame: Buffer, at: number, end: number): CallHead | und
     if (inputAt + 2 > end) return undefined
     const traceAt = inputAt + 2
     inputAt = traceAt + frame.readUInt16BE(inputAt)
-    if (inputAt > end || inputAt - traceAt > traceBytesMax) return undefined
+    if (inputAt > end || inputAt - traceAt > maxTraceBytes) return undefined
     trace = Uint8Array.from(frame.subarray(traceAt, inputAt))
   }
   return { flags, attempt, budgetMs, service, key, trace, inputAt }

@@ -1,4 +1,4 @@
-import { inspected, withoutStacks } from './without-stacks.js'
+import { inspectValue, withoutStacks } from './without-stacks.js'
 
 /** The serialized form of an error, as it is sent to peers and stored. */
 export interface ErrorRecord {
@@ -26,51 +26,57 @@ export function hasInvalidInputMark(decoded: unknown): boolean {
 }
 
 /** Longest texts of an error and of its causes, in characters. */
-const textMax = 8_192
-const causeTextMax = 1_024
+const maxStringLength = 8_192
+const maxCauseStringLength = 1_024
 /** Most errors in one record, itself included. */
-const errorsMax = 16
+const maxErrors = 16
 
 /** Records any thrown value. Without `withStack`, it leaves out each `stack`, but changes no text. Never throws. */
-export function recordOf(thrown: unknown, withStack = false): ErrorRecord {
+export function toErrorRecord(thrown: unknown, withStack = false): ErrorRecord {
   // the errors above the current one, as causes may form a circle
   const path = new Set<unknown>()
-  let left = errorsMax
-  const textOf = (value: unknown, charsMax: number): string => describe(value, withStack).slice(0, charsMax)
-  const dataOf = (data: unknown): unknown => (withStack ? data : withoutStacks(data))
-  const record = (error: unknown, charsMax: number): ErrorRecord => {
-    left--
+  let remaining = maxErrors
+  const toLimitedString = (value: unknown, maxChars: number): string => describe(value, withStack).slice(0, maxChars)
+  const sanitizeData = (data: unknown): unknown => (withStack ? data : withoutStacks(data))
+  const record = (error: unknown, maxChars: number): ErrorRecord => {
+    remaining--
     try {
-      if (isErrorLike(error)) return recordError(error, charsMax)
+      if (isErrorLike(error)) return recordError(error, maxChars)
     } catch {
       // a proxy or a getter may throw when it is read
     }
-    return { name: 'Error', message: textOf(error, charsMax), code: undefined, data: dataOf(error), stack: undefined }
+    return {
+      name: 'Error',
+      message: toLimitedString(error, maxChars),
+      code: undefined,
+      data: sanitizeData(error),
+      stack: undefined,
+    }
   }
-  const recordError = (error: Error, charsMax: number): ErrorRecord => {
+  const recordError = (error: Error, maxChars: number): ErrorRecord => {
     const { name, message, code, data, cause, errors, stack } = error as Error & Partial<Record<string, unknown>>
     path.add(error)
-    const causes = causesOf(cause, errors, (each) => {
-      return left === 0 || path.has(each) ? undefined : record(each, causeTextMax)
+    const causes = convertCauses(cause, errors, (each) => {
+      return remaining === 0 || path.has(each) ? undefined : record(each, maxCauseStringLength)
     })
     path.delete(error)
     return {
-      name: name === undefined ? 'Error' : textOf(name, charsMax),
-      message: textOf(message, charsMax),
-      code: typeof code === 'string' ? textOf(code, charsMax) : typeof code === 'number' ? code : undefined,
-      data: dataOf(error instanceof Error ? data : (data ?? error)),
-      stack: withStack ? textOf(stack, charsMax) : undefined,
+      name: name === undefined ? 'Error' : toLimitedString(name, maxChars),
+      message: toLimitedString(message, maxChars),
+      code: typeof code === 'string' ? toLimitedString(code, maxChars) : typeof code === 'number' ? code : undefined,
+      data: sanitizeData(error instanceof Error ? data : (data ?? error)),
+      stack: withStack ? toLimitedString(stack, maxChars) : undefined,
       ...causes,
     }
   }
-  return record(thrown, textMax)
+  return record(thrown, maxStringLength)
 }
 
 /** Reads a decoded record. Missing or malformed fields get defaults. */
-export function readRecord(decoded: unknown): ErrorRecord {
-  let left = errorsMax
+export function readErrorRecord(decoded: unknown): ErrorRecord {
+  let remaining = maxErrors
   const read = (value: unknown): ErrorRecord | undefined => {
-    if (left-- <= 0) return undefined
+    if (remaining-- <= 0) return undefined
     const { name, message, code, data, stack, cause, errors } = (value ?? {}) as Partial<Record<string, unknown>>
     return {
       name: typeof name === 'string' ? name : 'Error',
@@ -78,14 +84,14 @@ export function readRecord(decoded: unknown): ErrorRecord {
       code: typeof code === 'string' || typeof code === 'number' ? code : undefined,
       data,
       stack: typeof stack === 'string' ? stack : undefined,
-      ...causesOf(cause, errors, read),
+      ...convertCauses(cause, errors, read),
     }
   }
   return read(decoded) as ErrorRecord
 }
 
 /** The causes of an error, converted. Leaves out those for which `convert` returns undefined. */
-function causesOf(
+function convertCauses(
   cause: unknown,
   errors: unknown,
   convert: (cause: unknown) => ErrorRecord | undefined,
@@ -93,7 +99,7 @@ function causesOf(
   const converted = cause === undefined ? undefined : convert(cause)
   return {
     ...(converted !== undefined && { cause: converted }),
-    ...(Array.isArray(errors) && { errors: errors.slice(0, errorsMax).flatMap((error) => convert(error) ?? []) }),
+    ...(Array.isArray(errors) && { errors: errors.slice(0, maxErrors).flatMap((error) => convert(error) ?? []) }),
   }
 }
 
@@ -101,7 +107,7 @@ function causesOf(
  * Encodes a record, reduced until `encode` accepts it: first without the data of its errors, then without causes, and
  * last with a short name and message only.
  */
-export function encodeRecord<B>(record: ErrorRecord, encode: (record: ErrorRecord) => B): B {
+export function encodeErrorRecord<B>(record: ErrorRecord, encode: (record: ErrorRecord) => B): B {
   for (const reduced of [record, withoutData(record), withoutCauses(withoutData(record))]) {
     try {
       return encode(reduced)
@@ -121,7 +127,7 @@ export function encodeRecord<B>(record: ErrorRecord, encode: (record: ErrorRecor
 
 function withoutData(record: ErrorRecord): ErrorRecord {
   const { cause, errors } = record
-  return { ...record, data: undefined, ...causesOf(cause, errors, (each) => withoutData(each as ErrorRecord)) }
+  return { ...record, data: undefined, ...convertCauses(cause, errors, (each) => withoutData(each as ErrorRecord)) }
 }
 
 /** The fields that peers of the first release can read. */
@@ -139,7 +145,7 @@ function describe(value: unknown, withStack: boolean): string {
   try {
     const text = String(value)
     const isUninformative = typeof value === 'object' && text.startsWith('[object ')
-    return isUninformative ? inspected(value, withStack) : text
+    return isUninformative ? inspectValue(value, withStack) : text
   } catch {
     return 'a value that cannot be converted to text'
   }

@@ -20,10 +20,10 @@ export const frameHeadBytes = 10
 export const messageHeadBytes = 8
 
 /** Largest frame. A connection takes it as one unit, so frames stay in order. */
-export const frameBytesMax = 64 * 1024
+export const maxFrameBytes = 64 * 1024
 
 /** Largest value within its own message. A larger one follows in pieces of this size. */
-export const pieceBytesMax = 48 * 1024
+export const maxFragmentBytes = 48 * 1024
 
 /** Kinds of messages; the numbers are on the wire. Those below {@link firstFromWorker} come from the caller. */
 export const MessageKind = {
@@ -31,7 +31,7 @@ export const MessageKind = {
   cancel: 2,
   /** The caller has room for this many more bytes of chunks. */
   credit: 3,
-  inputPiece: 4,
+  inputFragment: 4,
   /** This many bytes of output pieces have arrived. */
   outputAck: 5,
   /** After a lost connection: does the worker still have these calls? */
@@ -41,7 +41,7 @@ export const MessageKind = {
   /** The worker has taken a push. Final. */
   accept: 16,
   /** The worker has not begun the call and will not, for a {@link Refusal}. */
-  refuse: 17,
+  reject: 17,
   /** Final. */
   result: 18,
   /** The handler threw. Final. */
@@ -49,7 +49,7 @@ export const MessageKind = {
   /** One of several values. */
   chunk: 20,
   /** A piece of a result, a failure or a chunk. */
-  outputPiece: 21,
+  outputFragment: 21,
   /** This many bytes of input pieces have arrived. */
   inputAck: 22,
   /** After a lost connection: does the caller still wait for these calls? */
@@ -64,14 +64,14 @@ export const MessageKind = {
 
 export type MessageKind = (typeof MessageKind)[keyof typeof MessageKind]
 
-const firstFromWorker = 16
+const firstWorkerMessageKind = 16
 
 export function isFromWorker(kind: number): boolean {
-  return kind >= firstFromWorker
+  return kind >= firstWorkerMessageKind
 }
 
 /** Why a call is refused. The numbers are on the wire, the names in `telepathine:serve:refused`. */
-export const Refusal = {
+export const RejectionReason = {
   /** All slots are taken, and the queue is full. */
   busy: 1,
   /** The service is being withdrawn. */
@@ -91,7 +91,7 @@ export const Refusal = {
   lost: 9,
 } as const
 
-export type Refusal = (typeof Refusal)[keyof typeof Refusal]
+export type RejectionReason = (typeof RejectionReason)[keyof typeof RejectionReason]
 
 /** A worker's load, as each reply reports it. */
 export interface LoadReport {
@@ -102,18 +102,18 @@ export interface LoadReport {
 }
 
 /** Flag of a reply: its value follows in pieces. The bits above it hold the value's `Form`. */
-export const replyPieces = 1
+export const replyFragmentedFlag = 1
 export const replyFormShift = 1
 
 /** A reply begins with flags and the load. */
 export const replyHeadBytes = 9
-export const refusalBytes = 13
+export const rejectionBytes = 13
 
-const u32Max = 2 ** 32 - 1
+const maxU32 = 2 ** 32 - 1
 
 /** An incarnation reduced to 32 bits; never 0. */
 export function incarnation32(incarnation: number): number {
-  return (incarnation % u32Max) + 1
+  return (incarnation % maxU32) + 1
 }
 
 /** @param receiver 0 while its incarnation is unknown */
@@ -152,9 +152,9 @@ export function replyMessage(
   return message
 }
 
-export function refusalMessage(serial: number, load: LoadReport, why: Refusal, retryAfterMs: number): Buffer {
-  const message = replyMessage(MessageKind.refuse, serial, load, why, refusalBytes - replyHeadBytes)
-  writeU32(message, messageHeadBytes + replyHeadBytes, Math.min(Math.round(retryAfterMs), u32Max))
+export function rejectionMessage(serial: number, load: LoadReport, why: RejectionReason, retryAfterMs: number): Buffer {
+  const message = replyMessage(MessageKind.reject, serial, load, why, rejectionBytes - replyHeadBytes)
+  writeU32(message, messageHeadBytes + replyHeadBytes, Math.min(Math.round(retryAfterMs), maxU32))
   return message
 }
 
@@ -168,10 +168,10 @@ export function countMessage(kind: MessageKind, serial: number, count: number): 
 /** Messages that list the serials of these calls, as many as it takes. */
 export function serialsMessages(kind: MessageKind, calls: readonly { readonly serial: number }[]): Buffer[] {
   const messages: Buffer[] = []
-  const { listedSerialsMax } = thresholds
-  for (let first = 0; first < calls.length; first += listedSerialsMax) {
-    if (first > 0) crossings.listedSerialsMax++
-    const listed = calls.slice(first, first + listedSerialsMax)
+  const { maxListedSerials } = thresholds
+  for (let first = 0; first < calls.length; first += maxListedSerials) {
+    if (first > 0) crossings.maxListedSerials++
+    const listed = calls.slice(first, first + maxListedSerials)
     const message = newMessage(kind, 0, listed.length * 4)
     listed.forEach(({ serial }, i) => writeU32(message, messageHeadBytes + i * 4, serial))
     messages.push(message)
@@ -186,7 +186,13 @@ export function readSerials(frame: Uint8Array, at: number, end: number): number[
 }
 
 /** The head of a piece of a value; `bytes` bytes of the piece follow it. `offset` counts the bytes before them. */
-export function pieceHead(kind: MessageKind, serial: number, offset: number, isLast: boolean, bytes: number): Buffer {
+export function fragmentHead(
+  kind: MessageKind,
+  serial: number,
+  offset: number,
+  isLast: boolean,
+  bytes: number,
+): Buffer {
   const message = newMessage(kind, serial, 5)
   const length = 5 + bytes
   message[1] = length >>> 16
@@ -229,13 +235,14 @@ export interface Message {
  * Calls `take` for each message of a frame. Returns false when the rest is malformed or `take` returns false; earlier
  * messages have taken effect.
  */
-export function readMessages(frame: Buffer, take: (message: Message) => boolean): boolean {
+export function readMessages(frame: Buffer, handle: (message: Message) => boolean): boolean {
   let at = frameHeadBytes
   while (at < frame.length) {
     if (frame.length - at < messageHeadBytes) return false
     const end = at + messageHeadBytes + ((frame[at + 1]! << 16) | (frame[at + 2]! << 8) | frame[at + 3]!)
     if (end > frame.length) return false
-    if (!take({ frame, kind: frame[at]!, serial: readU32(frame, at + 4), at: at + messageHeadBytes, end })) return false
+    if (!handle({ frame, kind: frame[at]!, serial: readU32(frame, at + 4), at: at + messageHeadBytes, end }))
+      return false
     at = end
   }
   return true

@@ -1,31 +1,31 @@
 import type { LinkDown } from '../../net/transport.js'
-import type { Client, WorkerLoss } from '../client/client.js'
+import type { RPCClient, WorkerLoss } from '../client/client.js'
 import type { IncomingCall } from '../server/incoming.js'
 import { incarnation32, MessageKind, serialsMessages } from './frame.js'
 import type { OutgoingCall } from '../client/outgoing.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { PeerSession, PeerSessions } from './session.js'
 import type { ServiceRegistry } from '../routing/service-registry.js'
-import type { Server } from '../server/server.js'
-import { Silence } from './silence.js'
+import type { RPCServer } from '../server/server.js'
+import { UnresponsivePeerMonitor } from './silence.js'
 
 /** A peer that has left closes its connections within this time. */
-const partingMs = 1_000
+const leaveTimeoutMs = 1_000
 
 /** A session with the calls of both directions. */
 export type Session = PeerSession<OutgoingCall, IncomingCall>
 
 /** Notices lost connections, lost peers and restarts, and has the client and the server end the calls concerned. */
-export class Losses {
+export class ConnectionLossHandler {
   readonly #port: PeerPort
   readonly #sessions: PeerSessions<OutgoingCall, IncomingCall>
   readonly #registry: ServiceRegistry
-  readonly #client: Client
-  readonly #server: Server
+  readonly #client: RPCClient
+  readonly #server: RPCServer
   /** Sessions with peers that have left, while results may still arrive, and functions that cancel their timers. */
-  readonly #parting = new Map<Session, () => void>()
+  readonly #leaving = new Map<Session, () => void>()
   /** Dead or unreachable peers that may still run, by name. Bounded by the sessions. */
-  readonly #silences = new Map<string, Silence>()
+  readonly #monitors = new Map<string, UnresponsivePeerMonitor>()
   /** The incarnation of each member that stopped last, which outlives its session. Bounded by the members. */
   readonly #endedIncarnations = new Map<string, number>()
   /** The own incarnation in which the calls of the sessions were last verified. */
@@ -34,8 +34,8 @@ export class Losses {
   constructor(
     sessions: PeerSessions<OutgoingCall, IncomingCall>,
     registry: ServiceRegistry,
-    client: Client,
-    server: Server,
+    client: RPCClient,
+    server: RPCServer,
   ) {
     this.#port = sessions.port
     this.#sessions = sessions
@@ -49,9 +49,9 @@ export class Losses {
   }
 
   stop(): void {
-    for (const cancelTimer of this.#parting.values()) cancelTimer()
-    this.#parting.clear()
-    for (const peer of this.#silences.keys()) this.#endSilence(peer)
+    for (const cancelTimer of this.#leaving.values()) cancelTimer()
+    this.#leaving.clear()
+    for (const peer of this.#monitors.keys()) this.#stopMonitoring(peer)
     this.#endedIncarnations.clear()
   }
 
@@ -60,8 +60,8 @@ export class Losses {
   }
 
   /** The watch over a peer that is silent. */
-  silenceOf(peer: string): Silence | undefined {
-    return this.#silences.size === 0 ? undefined : this.#silences.get(peer)
+  getMonitor(peer: string): UnresponsivePeerMonitor | undefined {
+    return this.#monitors.size === 0 ? undefined : this.#monitors.get(peer)
   }
 
   /** Keeps the connection to a dead peer that may have calls with this one, for as long as its process may run. */
@@ -69,37 +69,37 @@ export class Losses {
     const port = this.#port
     const mayHaveCalls = this.#sessions.find(peer) !== undefined || this.#server.services.size > 0
     if (!mayHaveCalls || port.state.view.peer(peer)?.state === 'left') return false
-    this.#watch(this.#sessions.open(peer))
+    this.#startMonitoring(this.#sessions.open(peer))
     return true
   }
 
   /** Lets the calls of a session wait for as long as the other process may run. */
-  #watch(session: Session): void {
+  #startMonitoring(session: Session): void {
     const port = this.#port
     const peer = session.name
-    if (this.#silences.has(peer)) return
-    const silence = new Silence(port, peer, {
+    if (this.#monitors.has(peer)) return
+    const monitor = new UnresponsivePeerMonitor(port, peer, {
       // An idle session sends no greeting, because the other peer may have no dispatcher and would reject the frame.
-      greet: () => !session.isIdle && session.greet(),
+      ping: () => !session.isIdle && session.scheduleFrame(),
       hasCalls: () => !session.isIdle || port.backlog(peer) > 0,
       lost: () => {
-        this.#endSilence(peer)
+        this.#stopMonitoring(peer)
         if (port.isConnected(peer)) return
-        if (!this.#isLive(peer)) return this.#ended(session)
+        if (!this.#isLive(peer)) return this.#endSession(session)
         // Only sent calls are lost. Unsent calls wait for a dial, and go to another worker if the dial fails.
         this.#server.callerLost(session)
         this.#client.workerLost(session, 'sent')
       },
     })
-    this.#silences.set(peer, silence)
+    this.#monitors.set(peer, monitor)
   }
 
   /** Ends the watch over a peer, and closes its connection unless it is alive again. */
-  #endSilence(peer: string): void {
-    const silence = this.#silences.get(peer)
-    if (silence === undefined) return
-    this.#silences.delete(peer)
-    silence.end()
+  #stopMonitoring(peer: string): void {
+    const monitor = this.#monitors.get(peer)
+    if (monitor === undefined) return
+    this.#monitors.delete(peer)
+    monitor.end()
     if (!this.#isLive(peer)) this.#port.drop(peer)
   }
 
@@ -109,11 +109,11 @@ export class Losses {
   }
 
   linkUp(peer: string): void {
-    if (this.#isLive(peer)) this.#endSilence(peer)
-    else this.silenceOf(peer)?.release()
+    if (this.#isLive(peer)) this.#stopMonitoring(peer)
+    else this.getMonitor(peer)?.releaseFrames()
     const session = this.#sessions.find(peer)
     if (session === undefined) return
-    for (const call of session.outgoing.values()) call.mayHaveLeft = true
+    for (const call of session.outgoing.values()) call.mayHaveBeenSent = true
     const wasConnected = session.isConnected
     session.isConnected = true
     if (wasConnected) this.#connectionLost(session)
@@ -122,42 +122,43 @@ export class Losses {
   }
 
   linkDown(peer: string, how: LinkDown): void {
-    this.silenceOf(peer)?.release()
+    this.getMonitor(peer)?.releaseFrames()
     const session = this.#sessions.find(peer)
     if (session === undefined) return
     session.isConnected = false
-    if (this.#parted(session)) return
+    if (this.#endIfLeaving(session)) return
     if (how === 'refused') this.#peerLost(session, 'unreached')
-    else if (how === 'unreachable') this.#unreached(session)
+    else if (how === 'unreachable') this.#handleUnreachable(session)
     else {
       this.#connectionLost(session)
-      if (!session.isIdle) session.greet()
+      if (!session.isIdle) session.scheduleFrame()
     }
-    if (session.isIdle) this.#endSilence(peer)
-    this.#sessions.endIdle(session)
+    if (session.isIdle) this.#stopMonitoring(peer)
+    this.#sessions.removeIfIdle(session)
   }
 
   /** Handles an unanswered dial. Unsent calls go to other workers. Sent calls wait, as the peer may only be blocked. */
-  #unreached(session: Session): void {
+  #handleUnreachable(session: Session): void {
     session.discard()
-    const hasBegunCalls = session.outgoing.values().some(({ mayHaveLeft }) => mayHaveLeft) || session.incoming.size > 0
-    if (hasBegunCalls || session.answers?.isEmpty === false) this.#watch(session)
+    const hasStartedCalls =
+      session.outgoing.values().some(({ mayHaveBeenSent }) => mayHaveBeenSent) || session.incoming.size > 0
+    if (hasStartedCalls || session.replayBuffer?.isEmpty === false) this.#startMonitoring(session)
     this.#client.workerLost(session, 'unsent')
     this.#connectionLost(session)
   }
 
   peerUp(peer: string): void {
-    const wasSilent = this.#silences.has(peer)
-    this.#endSilence(peer)
+    const wasUnresponsive = this.#monitors.has(peer)
+    this.#stopMonitoring(peer)
     const session = this.#sessions.find(peer)
     if (session === undefined) return
-    this.#parting.get(session)?.()
-    this.#parting.delete(session)
+    this.#leaving.get(session)?.()
+    this.#leaving.delete(session)
     const incarnation = this.#memberIncarnation(peer)
     // a frame can bring a new incarnation before the membership does
-    if (incarnation !== undefined && incarnation !== session.formerIncarnation) this.isCurrent(session, incarnation)
+    if (incarnation !== undefined && incarnation !== session.previousIncarnation) this.isCurrent(session, incarnation)
     // The other peer may have declared this peer dead too, and ended the calls between them.
-    if (wasSilent) this.#verify(session)
+    if (wasUnresponsive) this.#verify(session)
   }
 
   peerDown(peer: string, hasLeft: boolean): void {
@@ -167,33 +168,33 @@ export class Losses {
     if (!hasLeft && !session.isConnected) {
       // Once the dial is given up, the calls that waited for it can safely go elsewhere.
       this.#port.drop(peer)
-      this.#unreached(session)
+      this.#handleUnreachable(session)
     }
-    if (!hasLeft && this.#silences.has(peer)) return this.#client.workerSilent(session)
-    if (!hasLeft || !session.isConnected || session.isIdle) return this.#ended(session)
+    if (!hasLeft && this.#monitors.has(peer)) return this.#client.workerUnresponsive(session)
+    if (!hasLeft || !session.isConnected || session.isIdle) return this.#endSession(session)
     // The session stays open for a moment, because a peer's leave message can overtake its last results.
-    this.#parting.set(
+    this.#leaving.set(
       session,
-      this.#port.clock.after(partingMs, () => this.#parted(session)),
+      this.#port.clock.after(leaveTimeoutMs, () => this.#endIfLeaving(session)),
     )
   }
 
   /**
    * Ends the session of a peer that has left, once its connection closes or times out. Returns false for other peers.
    */
-  #parted(session: Session): boolean {
-    const cancelTimer = this.#parting.get(session)
+  #endIfLeaving(session: Session): boolean {
+    const cancelTimer = this.#leaving.get(session)
     if (cancelTimer === undefined) return false
     cancelTimer()
-    this.#parting.delete(session)
-    this.#ended(session)
+    this.#leaving.delete(session)
+    this.#endSession(session)
     return true
   }
 
-  #ended(session: Session): void {
-    this.#endSilence(session.name)
+  #endSession(session: Session): void {
+    this.#stopMonitoring(session.name)
     this.#peerLost(session, 'gone')
-    this.#sessions.endIdle(session)
+    this.#sessions.removeIfIdle(session)
   }
 
   /** The connection was lost or replaced, and messages with it. */
@@ -232,9 +233,9 @@ export class Losses {
   isCurrent(session: Session, incarnation: number): boolean {
     const known = session.incarnation
     if (incarnation === known) return true
-    const former = session.formerIncarnation || this.#endedIncarnations.get(session.name)
+    const former = session.previousIncarnation || this.#endedIncarnations.get(session.name)
     if (incarnation === former && incarnation !== this.#memberIncarnation(session.name)) return false
-    session.formerIncarnation = known
+    session.previousIncarnation = known
     session.incarnation = incarnation
     if (known === 0) return true
     this.#registry.load(session.name).reset()
@@ -243,15 +244,15 @@ export class Losses {
   }
 
   #memberIncarnation(peer: string): number | undefined {
-    const standing = this.#port.state.view.peer(peer)
-    return standing && incarnation32(standing.incarnation)
+    const member = this.#port.state.view.peer(peer)
+    return member && incarnation32(member.incarnation)
   }
 
   /**
    * Verifies all calls after this peer has begun a new incarnation while running. Other peers take the new incarnation
    * for a restart, and drop their calls with this peer.
    */
-  followOwnIncarnation(): void {
+  checkOwnIncarnation(): void {
     if (this.#incarnation === this.#port.incarnation) return
     this.#incarnation = this.#port.incarnation
     for (const session of this.#sessions.values()) {

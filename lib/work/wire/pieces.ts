@@ -1,16 +1,22 @@
 /** Sends and collects the pieces of values that are too large for one message. */
 import type { Clock } from '../../common/time/clock.js'
-import { type MessageKind, pieceBytesMax } from './frame.js'
-import { Window } from './window.js'
+import { type MessageKind, maxFragmentBytes } from './frame.js'
+import { SendWindow } from './window.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
 /** Bytes of a value that a receiver acknowledges at the latest. Earlier releases wait for so many. */
-const ackBytesMax = 4 * pieceBytesMax
+const maxAckBytes = 4 * maxFragmentBytes
 /** Bytes per acknowledgement: few enough that the window never runs dry. */
-const ackBytes = 2 * pieceBytesMax
+const ackBytes = 2 * maxFragmentBytes
 
 /** Sends one piece of a large value. */
-export type SendPiece = (kind: MessageKind, serial: number, offset: number, isLast: boolean, bytes: Uint8Array) => void
+export type SendFragment = (
+  kind: MessageKind,
+  serial: number,
+  offset: number,
+  isLast: boolean,
+  bytes: Uint8Array,
+) => void
 
 interface Transfer {
   readonly kind: MessageKind
@@ -26,14 +32,14 @@ interface Transfer {
  * Sends large values to one peer in pieces, one piece of each value in turn. Holds no more values than there are calls
  * between the peers.
  */
-export class PieceSender {
-  readonly #send: SendPiece
-  readonly #window: Window
+export class FragmentSender {
+  readonly #send: SendFragment
+  readonly #window: SendWindow
   #transfers: Transfer[] = []
-  #turn = 0
+  #roundRobinIndex = 0
 
-  constructor(clock: Pick<Clock, 'now'>, send: SendPiece) {
-    this.#window = new Window(clock)
+  constructor(clock: Pick<Clock, 'now'>, send: SendFragment) {
+    this.#window = new SendWindow(clock)
     this.#send = send
   }
 
@@ -45,7 +51,7 @@ export class PieceSender {
   add(kind: MessageKind, serial: number, value: Uint8Array, onSent: () => void, announce?: () => void): void {
     this.#transfers.push({ kind, serial, value, onSent, announce, sentBytes: 0, ackedBytes: 0 })
     announce?.()
-    this.#pump()
+    this.#sendPending()
   }
 
   /** The receiver has acknowledged `bytes` more bytes. */
@@ -55,13 +61,13 @@ export class PieceSender {
     const count = Math.min(bytes, transfer.sentBytes - transfer.ackedBytes)
     transfer.ackedBytes += count
     const isComplete = transfer.ackedBytes === transfer.value.length
-    if (isComplete) this.#window.forget(count)
+    if (isComplete) this.#window.discard(count)
     else this.#window.acked(count)
     if (isComplete) {
       this.#remove(transfer)
       transfer.onSent()
     }
-    this.#pump()
+    this.#sendPending()
   }
 
   /** Stops sending a value. */
@@ -69,7 +75,7 @@ export class PieceSender {
     const transfer = this.#find(kind, serial)
     if (transfer === undefined) return
     this.#remove(transfer)
-    this.#pump()
+    this.#sendPending()
   }
 
   /** Stops sending all values of a kind, as pieces may be lost with their connection. Returns the calls' serials. */
@@ -83,15 +89,15 @@ export class PieceSender {
   restartAll(kind: MessageKind): void {
     for (const transfer of this.#transfers) {
       if (transfer.kind !== kind) continue
-      if (transfer.sentBytes > transfer.ackedBytes) this.#window.forget(transfer.sentBytes - transfer.ackedBytes)
+      if (transfer.sentBytes > transfer.ackedBytes) this.#window.discard(transfer.sentBytes - transfer.ackedBytes)
       transfer.sentBytes = transfer.ackedBytes = 0
       transfer.announce?.()
     }
-    this.#pump()
+    this.#sendPending()
   }
 
   /** The values of a kind that are on their way, and whether all their pieces were posted. */
-  underWay(kind: MessageKind): { serial: number; isPosted: boolean }[] {
+  inFlight(kind: MessageKind): { serial: number; isPosted: boolean }[] {
     const transfers = this.#transfers.filter((transfer) => transfer.kind === kind)
     return transfers.map(({ serial, sentBytes, value }) => ({ serial, isPosted: sentBytes === value.length }))
   }
@@ -101,48 +107,48 @@ export class PieceSender {
   }
 
   #remove(transfer: Transfer): void {
-    if (transfer.sentBytes > transfer.ackedBytes) this.#window.forget(transfer.sentBytes - transfer.ackedBytes)
+    if (transfer.sentBytes > transfer.ackedBytes) this.#window.discard(transfer.sentBytes - transfer.ackedBytes)
     this.#transfers = this.#transfers.filter((each) => each !== transfer)
   }
 
-  #pump(): void {
+  #sendPending(): void {
     for (;;) {
       const { isOpen } = this.#window
       // Sending stops only if an acknowledgement is due. A few pieces of many values could otherwise fill the window,
       // and no receiver would ever acknowledge them.
       if (!isOpen && this.#transfers.some(isAckDue)) return
       const unsent = this.#transfers.filter(({ sentBytes, value }) => sentBytes < value.length)
-      const transfer = unsent[isOpen ? this.#turn++ % Math.max(1, unsent.length) : 0]
+      const transfer = unsent[isOpen ? this.#roundRobinIndex++ % Math.max(1, unsent.length) : 0]
       if (transfer === undefined) return
       const offset = transfer.sentBytes
-      const piece = transfer.value.subarray(offset, offset + pieceBytesMax)
-      transfer.sentBytes += piece.length
-      this.#window.sent(piece.length)
-      this.#send(transfer.kind, transfer.serial, offset, transfer.sentBytes === transfer.value.length, piece)
+      const fragment = transfer.value.subarray(offset, offset + maxFragmentBytes)
+      transfer.sentBytes += fragment.length
+      this.#window.sent(fragment.length)
+      this.#send(transfer.kind, transfer.serial, offset, transfer.sentBytes === transfer.value.length, fragment)
     }
   }
 }
 
 /** Whether the receiver acknowledges more of a value once it has what was sent. */
 function isAckDue({ sentBytes, ackedBytes, value }: Transfer): boolean {
-  return sentBytes === value.length || sentBytes - ackedBytes >= ackBytesMax
+  return sentBytes === value.length || sentBytes - ackedBytes >= maxAckBytes
 }
 
 /** Collects the pieces of one large value. */
-export class PieceReceiver {
+export class FragmentReceiver {
   /** Bytes that have arrived. */
   bytes = 0
   isComplete = false
-  readonly #pieces: Uint8Array[] = []
+  readonly #fragments: Uint8Array[] = []
   #unackedBytes = 0
 
   /** Takes a piece. Returns false when it does not continue the value, as an earlier piece was lost. */
-  take(offset: number, isLast: boolean, piece: Uint8Array): boolean {
+  append(offset: number, isLast: boolean, fragment: Uint8Array): boolean {
     if (offset !== this.bytes || this.isComplete) return false
     this.isComplete = isLast
-    this.#pieces.push(piece)
-    this.bytes += piece.length
-    this.#unackedBytes += piece.length
+    this.#fragments.push(fragment)
+    this.bytes += fragment.length
+    this.#unackedBytes += fragment.length
     return true
   }
 
@@ -164,13 +170,13 @@ export class PieceReceiver {
     let at = 0
     let next = 0
     const copy = (): void => {
-      for (const end = at + thresholds.assembledBytesMax; at < end && next < this.#pieces.length; next++) {
-        const piece = this.#pieces[next] as Uint8Array
-        value.set(piece, at)
-        at += piece.length
+      for (const end = at + thresholds.maxAssembledBytes; at < end && next < this.#fragments.length; next++) {
+        const fragment = this.#fragments[next] as Uint8Array
+        value.set(fragment, at)
+        at += fragment.length
       }
-      if (next === this.#pieces.length) return done(value)
-      crossings.assembledBytesMax++
+      if (next === this.#fragments.length) return done(value)
+      crossings.maxAssembledBytes++
       clock.soon(copy)
     }
     copy()

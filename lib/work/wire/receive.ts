@@ -1,16 +1,16 @@
 import type { PeerPort } from '../../peer/port.js'
-import type { Client } from '../client/client.js'
+import type { RPCClient } from '../client/client.js'
 import { isFromWorker, type Message, MessageKind, readMessages, readSerials, readU32 } from './frame.js'
 import { readAdvert } from '../routing/adverts.js'
 import type { ServiceRegistry } from '../routing/service-registry.js'
-import type { Server } from '../server/server.js'
+import type { RPCServer } from '../server/server.js'
 import type { Session } from './losses.js'
 
 /** The parts of a peer that take messages. */
 export interface MessageReceivers {
   readonly port: PeerPort
-  readonly client: Client
-  readonly server: Server
+  readonly client: RPCClient
+  readonly server: RPCServer
   readonly registry: ServiceRegistry
 }
 
@@ -18,12 +18,12 @@ export interface MessageReceivers {
 export function receiveMessages(receivers: MessageReceivers, session: Session, frame: Buffer): boolean {
   return readMessages(frame, (message) =>
     isFromWorker(message.kind)
-      ? takeFromWorker(receivers, session, message)
-      : takeFromCaller(receivers, session, message),
+      ? handleWorkerMessage(receivers, session, message)
+      : handleCallerMessage(receivers, session, message),
   )
 }
 
-function takeFromCaller({ port, server }: MessageReceivers, session: Session, message: Message): boolean {
+function handleCallerMessage({ port, server }: MessageReceivers, session: Session, message: Message): boolean {
   const { frame, kind, serial, at, end } = message
   switch (kind) {
     case MessageKind.call:
@@ -31,19 +31,19 @@ function takeFromCaller({ port, server }: MessageReceivers, session: Session, me
     case MessageKind.cancel:
       server.cancel(session, serial)
       return at === end
-    case MessageKind.inputPiece:
-      return server.inputPiece(session, message)
+    case MessageKind.inputFragment:
+      return server.inputFragment(session, message)
     case MessageKind.credit:
       if (end - at === 4) session.incoming.get(serial)?.addCredit(readU32(frame, at))
       return end - at === 4
     case MessageKind.outputAck:
-      if (end - at === 4) session.pieces.acked(MessageKind.outputPiece, serial, readU32(frame, at))
+      if (end - at === 4) session.fragments.acked(MessageKind.outputFragment, serial, readU32(frame, at))
       return end - at === 4
     case MessageKind.verifyRunning:
       server.verifyRunning(session, readSerials(frame, at, end))
       return true
     case MessageKind.probe:
-      server.replies.answerProbe(session)
+      server.replies.respondToProbe(session)
       return at === end
     default:
       // An unknown kind comes from a later release, so it is skipped and the frame stays valid.
@@ -52,21 +52,25 @@ function takeFromCaller({ port, server }: MessageReceivers, session: Session, me
   }
 }
 
-function takeFromWorker({ port, client, registry }: MessageReceivers, session: Session, message: Message): boolean {
+function handleWorkerMessage(
+  { port, client, registry }: MessageReceivers,
+  session: Session,
+  message: Message,
+): boolean {
   const { frame, kind, serial, at, end } = message
   switch (kind) {
     case MessageKind.accept:
       return client.accepted(session, message)
-    case MessageKind.refuse:
-      return client.refused(session, message)
+    case MessageKind.reject:
+      return client.rejected(session, message)
     case MessageKind.result:
     case MessageKind.failure:
     case MessageKind.chunk:
       return client.output(session, message)
-    case MessageKind.outputPiece:
-      return client.outputPiece(session, message)
+    case MessageKind.outputFragment:
+      return client.outputFragment(session, message)
     case MessageKind.inputAck:
-      if (end - at === 4) session.pieces.acked(MessageKind.inputPiece, serial, readU32(frame, at))
+      if (end - at === 4) session.fragments.acked(MessageKind.inputFragment, serial, readU32(frame, at))
       return end - at === 4
     case MessageKind.verifyAwaited:
       client.verifyAwaited(session, readSerials(frame, at, end))

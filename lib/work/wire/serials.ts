@@ -1,13 +1,13 @@
-import { assert, changed } from '../../common/pure/checks.js'
+import { assert, checkAfterChange } from '../../common/pure/checks.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
 /** An item that a {@link SerialTable} finds by its serial. */
-export interface Numbered {
+export interface HasSerial {
   readonly serial: number
 }
 
 /** The table does not grow beyond this for an item whose slot is taken. */
-const slotsMax = 1 << 20
+const maxSlots = 1 << 20
 
 /**
  * A table of calls by serial, 32 bits wide. The low bits of a serial are the index of its slot, so {@link next} skips
@@ -16,10 +16,10 @@ const slotsMax = 1 << 20
  * A Map would cost more. Under churn it replaces its tables. An old table keeps the next one, and all the calls that
  * were in it, from being collected early.
  */
-export class SerialTable<T extends Numbered> {
+export class SerialTable<T extends HasSerial> {
   size = 0
   changesUntilCheck = 0
-  #slots: (T | undefined)[] = emptySlots(thresholds.serialSlotsMin)
+  #slots: (T | undefined)[] = emptySlots(thresholds.minSerialSlots)
 
   get(serial: number): T | undefined {
     const item = this.#slots[serial & (this.#slots.length - 1)]
@@ -40,12 +40,12 @@ export class SerialTable<T extends Numbered> {
     let { length } = this.#slots
     while (this.#slots[item.serial & (length - 1)] !== undefined) {
       length *= 2
-      if (length > slotsMax || this.get(item.serial) !== undefined) return false
+      if (length > maxSlots || this.get(item.serial) !== undefined) return false
       this.#resize(length)
     }
     this.#slots[item.serial & (length - 1)] = item
     this.size++
-    changed(this)
+    checkAfterChange(this)
     return true
   }
 
@@ -53,9 +53,9 @@ export class SerialTable<T extends Numbered> {
     if (this.get(item.serial) !== item) return
     this.#slots[item.serial & (this.#slots.length - 1)] = undefined
     this.size--
-    const { serialSlotsMin } = thresholds
-    if (this.size === 0 && this.#slots.length > 64 * serialSlotsMin) this.#slots = emptySlots(serialSlotsMin)
-    changed(this)
+    const { minSerialSlots } = thresholds
+    if (this.size === 0 && this.#slots.length > 64 * minSerialSlots) this.#slots = emptySlots(minSerialSlots)
+    checkAfterChange(this)
   }
 
   /** A copy of the items. */
@@ -78,7 +78,7 @@ export class SerialTable<T extends Numbered> {
 
   /** Items with different slots keep different slots in a larger table. */
   #resize(length: number): void {
-    crossings.serialSlotsMin++
+    crossings.minSerialSlots++
     const slots = emptySlots<T>(length)
     for (const item of this.#slots) if (item !== undefined) slots[item.serial & (length - 1)] = item
     this.#slots = slots

@@ -7,14 +7,14 @@ import { crossings, thresholds } from '../../common/pure/thresholds.js'
  * Twice what arrives within the shortest round trip is enough to keep a connection busy; more would only wait in
  * buffers. BBR sizes its window in the same way. The round trip is measured anew whenever nothing is on its way.
  */
-export class Window {
-  bytes = thresholds.windowBytesMin
+export class SendWindow {
+  bytes = thresholds.minWindowBytes
   unackedBytes = 0
   readonly #clock: Pick<Clock, 'now'>
   #ackedBytes = 0
-  #shortestMs = Infinity
+  #minRoundTripMs = Infinity
   /** A piece whose round trip is being measured: it has arrived once `end` bytes are acknowledged. */
-  #timed: { readonly sentAt: number; readonly ackedBefore: number; readonly end: number } | undefined
+  #sample: { readonly sentAt: number; readonly ackedBefore: number; readonly end: number } | undefined
 
   constructor(clock: Pick<Clock, 'now'>) {
     this.#clock = clock
@@ -26,32 +26,32 @@ export class Window {
 
   sent(bytes: number): void {
     if (this.unackedBytes === 0) {
-      this.#timed = undefined
-      this.#shortestMs = Infinity
+      this.#sample = undefined
+      this.#minRoundTripMs = Infinity
     }
     this.unackedBytes += bytes
     const end = this.#ackedBytes + this.unackedBytes
-    this.#timed ??= { sentAt: this.#clock.now(), ackedBefore: this.#ackedBytes, end }
+    this.#sample ??= { sentAt: this.#clock.now(), ackedBefore: this.#ackedBytes, end }
   }
 
   acked(bytes: number): void {
     this.unackedBytes -= bytes
     this.#ackedBytes += bytes
-    const timed = this.#timed
-    if (timed === undefined || this.#ackedBytes < timed.end) return
-    this.#timed = undefined
-    const tookMs = Math.max(0.01, this.#clock.now() - timed.sentAt)
-    this.#shortestMs = Math.min(this.#shortestMs, tookMs)
-    const arrived = ((this.#ackedBytes - timed.ackedBefore) / tookMs) * this.#shortestMs
-    const { windowBytesMin, windowBytesMax } = thresholds
-    if (2 * arrived > windowBytesMin) crossings.windowBytesMin++
-    if (2 * arrived > windowBytesMax) crossings.windowBytesMax++
-    this.bytes = Math.min(Math.max(windowBytesMin, 2 * arrived), windowBytesMax)
+    const sample = this.#sample
+    if (sample === undefined || this.#ackedBytes < sample.end) return
+    this.#sample = undefined
+    const tookMs = Math.max(0.01, this.#clock.now() - sample.sentAt)
+    this.#minRoundTripMs = Math.min(this.#minRoundTripMs, tookMs)
+    const arrived = ((this.#ackedBytes - sample.ackedBefore) / tookMs) * this.#minRoundTripMs
+    const { minWindowBytes, maxWindowBytes } = thresholds
+    if (2 * arrived > minWindowBytes) crossings.minWindowBytes++
+    if (2 * arrived > maxWindowBytes) crossings.maxWindowBytes++
+    this.bytes = Math.min(Math.max(minWindowBytes, 2 * arrived), maxWindowBytes)
   }
 
   /** These bytes will not be acknowledged, or long after their arrival. */
-  forget(bytes: number): void {
-    this.#timed = undefined
+  discard(bytes: number): void {
+    this.#sample = undefined
     this.unackedBytes -= bytes
   }
 }

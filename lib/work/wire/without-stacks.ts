@@ -1,13 +1,14 @@
 /** Removes the `stack` of each error, or copy of one, from a thrown value. Other texts stay as they are. */
 import { inspect, types } from 'node:util'
-import { decodeValue, encodeValue, ownBytes } from '../../common/codec/values.js'
+import { decodeValue, encodeValue, toOwnedBytes } from '../../common/codec/values.js'
 
 /** The highest `maxPayloadBytes`. The sender of an error applies its own limit. */
-const dataBytesMax = 2 ** 30
+const maxDataBytes = 2 ** 30
 
-const frame = /\n {4,}at (?:<anonymous>(?![ :])|(?!\d).*?(?::\d+:\d|:0x[\da-f]|\((?:<anonymous>|native|index \d+)\)))/
+const stackFramePattern =
+  /\n {4,}at (?:<anonymous>(?![ :])|(?!\d).*?(?::\d+:\d|:0x[\da-f]|\((?:<anonymous>|native|index \d+)\)))/
 
-const inspection = {
+const inspectOptions = {
   depth: 2,
   maxArrayLength: 10,
   maxStringLength: 200,
@@ -21,58 +22,60 @@ export function withoutStacks(data: unknown): unknown {
   if (typeof data !== 'object' || data === null) return data
   let bytes: Uint8Array
   try {
-    bytes = ownBytes(encodeValue(data, dataBytesMax))
+    bytes = toOwnedBytes(encodeValue(data, maxDataBytes))
   } catch {
     // such data cannot be sent at all
     return data
   }
   const hasFrames = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).includes('    at ')
   try {
-    return hasFrames ? cleaned(decodeValue(bytes)) : data
+    return hasFrames ? removeStacks(decodeValue(bytes)) : data
   } catch {
     return undefined
   }
 }
 
 /** A decoded value is a tree of built-in types. */
-function cleaned(value: unknown): unknown {
+function removeStacks(value: unknown): unknown {
   if (typeof value !== 'object' || value === null) return value
-  if (Array.isArray(value)) return value.map(cleaned)
-  if (value instanceof Set) return new Set([...value].map(cleaned))
-  if (value instanceof Map) return new Map(cleanedEntries([...value]))
-  if (value instanceof Error) return Object.assign(value, { cause: cleaned(value.cause) })
+  if (Array.isArray(value)) return value.map(removeStacks)
+  if (value instanceof Set) return new Set([...value].map(removeStacks))
+  if (value instanceof Map) return new Map(removeStackEntries([...value]))
+  if (value instanceof Error) return Object.assign(value, { cause: removeStacks(value.cause) })
   const isPlain = Object.prototype.toString.call(value) === '[object Object]'
-  return isPlain ? Object.fromEntries(cleanedEntries(Object.entries(value))) : value
+  return isPlain ? Object.fromEntries(removeStackEntries(Object.entries(value))) : value
 }
 
-function cleanedEntries(entries: [unknown, unknown][]): [unknown, unknown][] {
-  return entries.filter(([key, item]) => !isStack(key, item)).map(([key, item]) => [cleaned(key), cleaned(item)])
+function removeStackEntries(entries: [unknown, unknown][]): [unknown, unknown][] {
+  return entries
+    .filter(([key, item]) => !isStack(key, item))
+    .map(([key, item]) => [removeStacks(key), removeStacks(item)])
 }
 
 /** A program's own field may be called `stack` too. */
 function isStack(key: unknown, item: unknown): boolean {
-  return key === 'stack' && typeof item === 'string' && frame.test(item)
+  return key === 'stack' && typeof item === 'string' && stackFramePattern.test(item)
 }
 
 /** Describes an object by its content. */
-export function inspected(value: unknown, withStack: boolean): string {
-  return inspect(withStack ? value : printable(value, 0), inspection)
+export function inspectValue(value: unknown, withStack: boolean): string {
+  return inspect(withStack ? value : toPrintable(value, 0), inspectOptions)
 }
 
 /** The value, or a copy of the part that `inspect` shows, in which that finds no stack to print. */
-function printable(value: unknown, depth: number): unknown {
+function toPrintable(value: unknown, depth: number): unknown {
   if (!isObject(value) || ArrayBuffer.isView(value)) return value
   const isError = value instanceof Error || types.isNativeError(value)
-  if (depth > inspection.depth) return isError ? bareError(value) : value
-  const { maxArrayLength } = inspection
-  const inner = (item: unknown, at = 0): unknown => (at < maxArrayLength ? printable(item, depth + 1) : item)
+  if (depth > inspectOptions.depth) return isError ? toStacklessError(value) : value
+  const { maxArrayLength } = inspectOptions
+  const inner = (item: unknown, at = 0): unknown => (at < maxArrayLength ? toPrintable(item, depth + 1) : item)
   if (Array.isArray(value)) return Object.assign(value.slice(0, maxArrayLength).map(inner), { length: value.length })
   if (types.isSet(value)) return new Set([...value].map(inner))
   if (types.isMap(value)) {
     const entries = [...value].filter(([key, item]) => !isStack(key, item))
     return new Map(entries.map(([key, item], at) => [inner(key, at), inner(item, at)]))
   }
-  const copy = isError ? bareError(value) : (Object.create(Reflect.getPrototypeOf(value)) as object)
+  const copy = isError ? toStacklessError(value) : (Object.create(Reflect.getPrototypeOf(value)) as object)
   // Other objects stay if they can, as the copy of a date or a URL would be empty.
   let needsCopy = isError || hasHiddenContent(value)
   for (const key of Reflect.ownKeys(value)) {
@@ -88,7 +91,7 @@ function printable(value: unknown, depth: number): unknown {
   return needsCopy ? copy : value
 }
 
-function bareError({ name, message }: Error): Error {
+function toStacklessError({ name, message }: Error): Error {
   const error = Object.defineProperty(new Error(message), 'name', { value: name })
   return Object.assign(error, { stack: String(error) })
 }

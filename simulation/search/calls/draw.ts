@@ -1,21 +1,21 @@
-import { happens, pick, shuffle, type Random } from '../../../lib/common/pure/random.js'
+import { randomChance, pick, shuffle, type Random } from '../../../lib/common/pure/random.js'
 import type { Payload } from '../values.js'
 import type { CallCommand, CallKind, CallLimits } from './plan.js'
 
-export function drawCallLimits(random: Random): CallLimits {
+export function generateCallLimits(random: Random): CallLimits {
   const oneOf = (...items: number[]): number => pick(random, items) as number
   return { concurrency: oneOf(256, 4, 1), queue: oneOf(1_024, 1_024, 4, 0), maxPending: oneOf(10_000, 10_000, 40) }
 }
 
-type Habit = 'fail' | 'select' | 'pieces' | 'burst' | 'block' | 'abort' | 'hang' | 'wait'
+type CallTrait = 'fail' | 'select' | 'pieces' | 'burst' | 'block' | 'abort' | 'hang' | 'wait'
 
 /** Bytes that the calls of one command carry at most, unless it is a single call. */
-const bytesMax = 4 << 20
+const maxCommandBytes = 4 << 20
 
 /** Draws the calls of a run. */
-export class CallCommands {
+export class CallGenerator {
   readonly #random: Random
-  readonly #chances: Record<Habit, number>
+  readonly #chances: Record<CallTrait, number>
   readonly #kinds: readonly CallKind[]
 
   constructor(random: Random) {
@@ -41,13 +41,13 @@ export class CallCommands {
     const kind = this.#oneOf(...this.#kinds)
     const large: Payload = { shape: this.#oneOf('bytes', 'text'), size: this.#oneOf(49_153, 65_536, 400_000) }
     const payload = this.#happens('pieces') ? large : given
-    const affordable = Math.ceil(bytesMax / (payload.size + 2_000) / (kind === 'gather' ? 20 : 1))
-    const isBacklog = kind === 'push' && happens(this.#random, 0.4)
+    const affordable = Math.ceil(maxCommandBytes / (payload.size + 2_000) / (kind === 'gather' ? 20 : 1))
+    const isBacklog = kind === 'push' && randomChance(this.#random, 0.4)
     const count = Math.min(isBacklog || this.#happens('burst') ? this.#oneOf(10, 60) : wanted, 300, affordable)
-    const hasSource = happens(this.#random, kind === 'stream' ? 0.9 : 0.1)
+    const hasSource = randomChance(this.#random, kind === 'stream' ? 0.9 : 0.1)
     // a hanging push holds its slot until its deadline, and a queue of them would outlast the run
     const hangs = hasSource && kind !== 'push' && this.#happens('hang')
-    const timeout = this.#oneOf(undefined, undefined, this.#moment() + 1, 2_000, 30_000)
+    const timeout = this.#oneOf(undefined, undefined, this.#randomDelayMs() + 1, 2_000, 30_000)
     const isEndless = hangs && timeout === undefined
     return {
       op: 'call',
@@ -56,12 +56,12 @@ export class CallCommands {
       count,
       takesMs: isBacklog ? 8_000 : this.#oneOf(0, 0, 20, 8_000),
       fails: this.#happens('fail'),
-      idempotent: kind !== 'gather' && happens(this.#random, 0.3),
+      idempotent: kind !== 'gather' && randomChance(this.#random, 0.3),
       ...(timeout !== undefined && { timeout }),
       ...(kind !== 'gather' && this.#happens('select') && { key: this.#oneOf('a', 'b') }),
       ...((kind === 'request' || kind === 'push') && this.#happens('wait') && { waits: true }),
       ...(count <= 3 && this.#happens('block') && { blocksMs: this.#oneOf(500, 3_000, 10_000) }),
-      ...((isEndless || this.#happens('abort')) && { abortMs: this.#moment() }),
+      ...((isEndless || this.#happens('abort')) && { abortMs: this.#randomDelayMs() }),
       ...(hasSource && {
         source: this.#oneOf('generator', 'readable', 'iterator', 'emit' as const),
         chunks: Math.min(this.#oneOf(0, 1, 5, 20, 700), Math.ceil(affordable / count)),
@@ -75,12 +75,12 @@ export class CallCommands {
   }
 
   /** A time in the course of a call: on its way, between its pieces, in the queue or in the handler. */
-  #moment(): number {
+  #randomDelayMs(): number {
     return this.#random.below(this.#oneOf(3, 10, 100, 12_000))
   }
 
-  #happens(what: Habit): boolean {
-    return happens(this.#random, this.#chances[what])
+  #happens(what: CallTrait): boolean {
+    return randomChance(this.#random, this.#chances[what])
   }
 
   #oneOf<T>(...items: T[]): T {

@@ -1,7 +1,7 @@
 import type { CallKind } from './plan.js'
 
 /** What a program reports about its calls and handlers. */
-export type CallHappening =
+export type CallFactData =
   | {
       readonly is: 'called'
       readonly id: number

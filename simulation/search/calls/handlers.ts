@@ -2,9 +2,9 @@ import { once } from 'node:events'
 import { Readable } from 'node:stream'
 import type { Call } from '../../../lib/work/index.js'
 import type { CallHost } from './host.js'
-import type { Behaviour } from './plan.js'
+import type { HandlerBehavior } from './plan.js'
 
-export type Input = readonly [id: number, behaviour: Behaviour, value: unknown]
+export type CallInput = readonly [id: number, behaviour: HandlerBehavior, value: unknown]
 
 /** A value of a source. */
 export interface Chunk {
@@ -13,7 +13,7 @@ export interface Chunk {
 }
 
 /** The handlers of a program. Each does what its input says, and returns the value in it. */
-export class Handlers {
+export class CallHandlers {
   /** Handlers that wait for a timer. */
   sleeping = 0
   /** Sources that have neither ended nor been told to. */
@@ -26,7 +26,7 @@ export class Handlers {
     this.#host = host
   }
 
-  readonly echo = async ([id, behaviour, value]: Input, call: Call): Promise<unknown> => {
+  readonly echo = async ([id, behaviour, value]: CallInput, call: Call): Promise<unknown> => {
     const { takesMs, fails, blocksMs, source } = behaviour
     const host = this.#host
     host.handle({ is: 'executed', id, input: host.keep(value) })
@@ -42,7 +42,7 @@ export class Handlers {
     return value
   }
 
-  async #send(behaviour: Behaviour, value: unknown, call: Call): Promise<unknown> {
+  async #send(behaviour: HandlerBehavior, value: unknown, call: Call): Promise<unknown> {
     const { source, hangs } = behaviour
     if (source === 'emit') {
       for await (const chunk of generate({ ...behaviour, hangs: false }, value)) await call.emit(chunk)
@@ -51,7 +51,7 @@ export class Handlers {
     }
     const chunks = generate(behaviour, value)
     if (source === 'generator') return chunks
-    const close = this.#open()
+    const close = this.#trackSource()
     const next = async (): Promise<IteratorResult<Chunk>> => {
       const step = await chunks.next().catch((error: unknown) => {
         close()
@@ -72,7 +72,7 @@ export class Handlers {
   }
 
   /** Counts a source, and returns a function that closes it. */
-  #open(): () => void {
+  #trackSource(): () => void {
     let isOpen = true
     this.openSources++
     return () => {
@@ -88,7 +88,7 @@ export class Handlers {
   }
 }
 
-async function* generate({ chunks = 0, hangs, fails }: Behaviour, value: unknown): AsyncGenerator<Chunk> {
+async function* generate({ chunks = 0, hangs, fails }: HandlerBehavior, value: unknown): AsyncGenerator<Chunk> {
   for (let place = 0; place < chunks; place++) yield { place, value }
   if (hangs === true) await new Promise(() => undefined)
   if (fails) throw new Error('failed on purpose')

@@ -1,13 +1,13 @@
 import type { Fact, FactOf } from '../facts.js'
-import type { Check } from '../model/rules.js'
-import type { Part, Process, Truth } from '../model/truth.js'
+import type { RuleChecker } from '../model/rules.js'
+import type { SubModel, ProcessState, RunGroundTruth } from '../model/truth.js'
 import { defaultTimeoutMs } from './plan.js'
 
 /** Calls wait for a silent peer for five minutes. */
-const silenceMs = 290_000
+const maxSilenceMs = 290_000
 /** Deadlines are kept in spans of time, and can be late by one. */
-const lateMs = 300
-const codes = new Set([
+const deadlineToleranceMs = 300
+const expectedErrorCodes = new Set([
   'ERR_OVERLOAD',
   'ERR_NO_WORKER',
   'ERR_BUSY',
@@ -21,44 +21,44 @@ const codes = new Set([
   'ERR_ABORTED',
 ])
 
-interface Call extends FactOf<'called'> {
-  readonly caller: Process
+interface CallRecord extends FactOf<'called'> {
+  readonly caller: ProcessState
   /** The process of each execution. */
-  readonly workers: Process[]
+  readonly workers: ProcessState[]
   /** The code of an error which says that the call was not executed. */
-  notExecuted: string | undefined
+  notExecutedCode: string | undefined
 }
 
 /** Calls: how often each runs, where, how it ends, and what it leaves behind. */
-export class Calls implements Part {
-  readonly #truth: Truth
-  readonly #check: Check
-  readonly #calls = new Map<number, Call>()
-  readonly #open = new Set<Call>()
-  #round = new Round()
+export class CallModel implements SubModel {
+  readonly #truth: RunGroundTruth
+  readonly #check: RuleChecker
+  readonly #calls = new Map<number, CallRecord>()
+  readonly #pending = new Set<CallRecord>()
+  #round = new RoundState()
 
-  constructor(truth: Truth, check: Check) {
+  constructor(truth: RunGroundTruth, check: RuleChecker) {
     this.#truth = truth
     this.#check = check
   }
 
   /** The network has a fault until the cluster settles. */
-  disturbed(): void {
-    this.#round.isNetworkSound = false
+  onNetworkFault(): void {
+    this.#round.isNetworkHealthy = false
   }
 
-  take(fact: Fact, process: Process): void {
-    this.#round.take(fact, process)
+  onFact(fact: Fact, process: ProcessState): void {
+    this.#round.onFact(fact, process)
     switch (fact.is) {
       case 'called': {
-        const call = { ...fact, caller: process, workers: [], notExecuted: undefined }
+        const call = { ...fact, caller: process, workers: [], notExecutedCode: undefined }
         this.#calls.set(fact.id, call)
-        return void this.#open.add(call)
+        return void this.#pending.add(call)
       }
       case 'executed':
       case 'answered':
       case 'failed':
-        return this.#follow(fact, process)
+        return this.#trackCall(fact, process)
       case 'streamed': {
         const { id, places, expected = places.length } = fact
         const isWhole = places.length === expected && places.every((place, i) => place === i)
@@ -76,7 +76,7 @@ export class Calls implements Part {
     }
   }
 
-  #follow(fact: FactOf<'executed' | 'answered' | 'failed'>, process: Process): void {
+  #trackCall(fact: FactOf<'executed' | 'answered' | 'failed'>, process: ProcessState): void {
     const call = this.#calls.get(fact.id)
     const value = fact.is === 'executed' ? fact.input : fact.is === 'answered' ? fact.result : fact.id
     this.#check(
@@ -85,41 +85,41 @@ export class Calls implements Part {
       () => `${process.label} gets ${value} in call ${fact.id}`,
     )
     if (call === undefined) return
-    if (fact.is === 'executed') this.#executed(call, process)
-    else this.#ended(call, fact.is === 'failed' ? fact : undefined)
+    if (fact.is === 'executed') this.#checkExecution(call, process)
+    else this.#checkOutcome(call, fact.is === 'failed' ? fact : undefined)
     this.#check(
       'callOnce',
-      call.workers.length === 0 || call.notExecuted === undefined,
-      () => `call ${call.id} was executed, but failed with ${call.notExecuted} and without maybeExecuted`,
+      call.workers.length === 0 || call.notExecutedCode === undefined,
+      () => `call ${call.id} was executed, but failed with ${call.notExecutedCode} and without maybeExecuted`,
     )
   }
 
-  #executed(call: Call, worker: Process): void {
+  #checkExecution(call: CallRecord, worker: ProcessState): void {
     const { id, key, caller, workers } = call
     const round = this.#round
     const isFirst = call.kind === 'gather' ? !workers.includes(worker) : workers.length === 0
     workers.push(worker)
     this.#check('callOnce', isFirst || call.idempotent, () => `${worker.label} begins call ${id} again`)
     if (key === undefined) return
-    if (round.hasOtherMembers(caller)) return this.#check.excuse('callKey')
-    const former = round.workers.get(key) ?? worker
+    if (round.mayHaveMembershipChanged(caller)) return this.#check.excuse('callKey')
+    const previous = round.workers.get(key) ?? worker
     round.workers.set(key, worker)
     this.#check(
       'callKey',
-      former === worker,
-      () => `key ${key} moves from ${former.label} to ${worker.label} with call ${id}`,
+      previous === worker,
+      () => `key ${key} moves from ${previous.label} to ${worker.label} with call ${id}`,
     )
-    if (call.waits || (call.idempotent && !this.#truth.isSteady)) return this.#check.excuse('callOrder')
+    if (call.waits || (call.idempotent && !this.#truth.isMembershipStable)) return this.#check.excuse('callOrder')
     const lane = `${caller.number} ${key}`
-    const last = round.lastBegun.get(lane) ?? id
-    round.lastBegun.set(lane, id)
+    const last = round.lastStarted.get(lane) ?? id
+    round.lastStarted.set(lane, id)
     this.#check('callOrder', last <= id, () => `${worker.label} begins call ${id} of key ${key} after call ${last}`)
   }
 
-  #ended(call: Call, failure: FactOf<'failed'> | undefined): void {
+  #checkOutcome(call: CallRecord, failure: FactOf<'failed'> | undefined): void {
     const { id, caller } = call
     const fails = (): string => `call ${id} of ${caller.label} fails with ${failure?.code}`
-    this.#open.delete(call)
+    this.#pending.delete(call)
     this.#check('callEnds', !this.#isOverdue(call), () => `call ${id} of ${caller.label} ends after its deadline`)
     if (call.isProbe) this.#check('callSucceeds', failure === undefined || failure.code === 'ERR_OVERLOAD', fails)
     else if (call.workers.length > 0) {
@@ -128,26 +128,26 @@ export class Calls implements Part {
     }
     if (failure === undefined && call.kind === 'push') this.#round.accepted.push(call)
     if (failure === undefined) return
-    this.#check('callEnds', codes.has(failure.code), fails)
-    if (!failure.maybeExecuted && failure.code !== 'ERR_HANDLER') call.notExecuted = failure.code
+    this.#check('callEnds', expectedErrorCodes.has(failure.code), fails)
+    if (!failure.maybeExecuted && failure.code !== 'ERR_HANDLER') call.notExecutedCode = failure.code
   }
 
-  #mayBeLost({ at, caller, workers }: Call): boolean {
+  #mayBeLost({ at, caller, workers }: CallRecord): boolean {
     const truth = this.#truth
     const round = this.#round
-    if (!round.isNetworkSound || truth.delaySince(at) > silenceMs) return true
+    if (!round.isNetworkHealthy || truth.delaySince(at) > maxSilenceMs) return true
     // A process that starts with a wrong clock may begin another incarnation while it runs.
-    const hasChanged = (process: Process): boolean =>
-      !process.isRunning || process.startedAt > at || (truth.areClocksWrong && !truth.isSettled(process))
+    const hasChanged = (process: ProcessState): boolean =>
+      !process.isRunning || process.startedAt > at || (truth.hasClockSkew && !truth.startedBeforeRound(process))
     return hasChanged(caller) || workers.some(hasChanged)
   }
 
-  settled(): void {
+  onSettled(): void {
     this.#checkPushes()
-    this.#round = new Round()
-    for (const call of this.#open) {
+    this.#round = new RoundState()
+    for (const call of this.#pending) {
       const { id, caller } = call
-      if (caller.end !== undefined) this.#open.delete(call)
+      if (caller.end !== undefined) this.#pending.delete(call)
       else this.#check('callEnds', !this.#isOverdue(call), () => `call ${id} of ${caller.label} has no outcome`)
     }
   }
@@ -167,27 +167,27 @@ export class Calls implements Part {
     }
   }
 
-  #isOverdue({ at, kind, timeoutMs, abortMs = Infinity, pausesMs }: Call): boolean {
+  #isOverdue({ at, kind, timeoutMs, abortMs = Infinity, pausesMs }: CallRecord): boolean {
     const limitMs = Math.min(abortMs, timeoutMs ?? (kind === 'stream' ? Infinity : defaultTimeoutMs))
-    return this.#truth.now > at + limitMs + pausesMs + lateMs + this.#truth.delaySince(at)
+    return this.#truth.now > at + limitMs + pausesMs + deadlineToleranceMs + this.#truth.delaySince(at)
   }
 }
 
 /** What has happened since the cluster last settled. */
-class Round {
+class RoundState {
   /** The worker of each key. */
-  readonly workers = new Map<string, Process>()
+  readonly workers = new Map<string, ProcessState>()
   /** The last call that was begun, by caller and key. */
-  readonly lastBegun = new Map<string, number>()
-  readonly accepted: Call[] = []
+  readonly lastStarted = new Map<string, number>()
+  readonly accepted: CallRecord[] = []
   dropped = 0
   killedAt = -Infinity
   stoppedAt = -Infinity
-  isNetworkSound = true
+  isNetworkHealthy = true
   #haveProcessesChanged = false
-  readonly #sawDeath = new Set<Process>()
+  readonly #sawDeath = new Set<ProcessState>()
 
-  take(fact: Fact, process: Process): void {
+  onFact(fact: Fact, process: ProcessState): void {
     if (fact.is === 'dropped') this.dropped += fact.count
     if (fact.is === 'killed') this.killedAt = fact.at
     if (fact.is === 'stopped') this.stoppedAt = fact.at
@@ -196,7 +196,7 @@ class Round {
   }
 
   /** Whether a caller may see other workers than when the cluster settled. */
-  hasOtherMembers(caller: Process): boolean {
+  mayHaveMembershipChanged(caller: ProcessState): boolean {
     return this.#haveProcessesChanged || this.#sawDeath.has(caller)
   }
 }

@@ -10,7 +10,7 @@ export interface CallLimits {
 export const defaultCallLimits: CallLimits = { concurrency: 256, queue: 1_024, maxPending: 10_000 }
 
 /** What a handler does. */
-export interface Behaviour {
+export interface HandlerBehavior {
   readonly takesMs: number
   readonly fails: boolean
   /** For how long it blocks its process. */
@@ -22,7 +22,7 @@ export interface Behaviour {
   readonly hangs?: boolean
 }
 
-export interface CallCommand extends Payload, Behaviour {
+export interface CallCommand extends Payload, HandlerBehavior {
   readonly op: 'call'
   /** Default: a request. */
   readonly kind?: CallKind

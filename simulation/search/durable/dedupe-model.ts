@@ -1,50 +1,50 @@
 /** Checks the history of jobs with `dedupe`. Each `enqueue` has its own input, and several can share a token. */
-import type { Call, History, Work } from './history.js'
+import type { CommandCall, DurableHistory, Execution } from './history.js'
 import type { JobStep, World } from './plan.js'
 import type { Check } from './rules.js'
 
-export function checkDedupes(world: World, history: History, check: Check): void {
-  const byId = new Map<string, Call<JobStep>[]>()
+export function checkDedupes(world: World, history: DurableHistory, check: Check): void {
+  const byId = new Map<string, CommandCall<JobStep>[]>()
   for (const call of history.callsOf('enqueue')) {
     const { name, dedupe } = call.command
     if (dedupe !== undefined) byId.set(`${dedupe.id} ${name}`, [...(byId.get(`${dedupe.id} ${name}`) ?? []), call])
   }
-  for (const calls of byId.values()) new IdModel(world, history, check, calls).check()
+  for (const calls of byId.values()) new DedupeIdModel(world, history, check, calls).check()
 }
 
 /** The jobs of one name and id. */
-class IdModel {
+class DedupeIdModel {
   readonly #world: World
-  readonly #history: History
+  readonly #history: DurableHistory
   readonly #check: Check
   /** By the number in their input. */
-  readonly #calls: Map<unknown, Call<JobStep>>
-  readonly #runs: readonly Work[]
+  readonly #calls: Map<unknown, CommandCall<JobStep>>
+  readonly #runs: readonly Execution[]
   /** Of any handler. */
-  readonly #longestMs: number
+  readonly #longestHandlerMs: number
 
-  constructor(world: World, history: History, check: Check, calls: readonly Call<JobStep>[]) {
+  constructor(world: World, history: DurableHistory, check: Check, calls: readonly CommandCall<JobStep>[]) {
     this.#world = world
     this.#history = history
     this.#check = check
     this.#calls = new Map(calls.map((call) => [call.command.job, call]))
-    this.#longestMs = Math.max(...history.callsOf('enqueue').map(({ command }) => command.takesMs))
+    this.#longestHandlerMs = Math.max(...history.callsOf('enqueue').map(({ command }) => command.takesMs))
     this.#runs = history.handlers.filter(({ subject }) => this.#calls.has(subject))
   }
 
   check(): void {
-    this.#runs.forEach((run, at) => this.#checkBegin(run, this.#runs[at - 1]))
-    const answered = [...this.#calls.values()].filter(({ answer }) => answer !== undefined)
-    for (const call of answered) {
+    this.#runs.forEach((run, at) => this.#checkStart(run, this.#runs[at - 1]))
+    const responded = [...this.#calls.values()].filter(({ response }) => response !== undefined)
+    for (const call of responded) {
       this.#checkOutcome(call)
-      const before = answered.findLast((other) => other.to < call.from)
+      const before = responded.findLast((other) => other.to < call.from)
       if (before !== undefined) this.#checkToken(before, call)
     }
   }
 
-  #checkBegin({ subject, from }: Work, before: Work | undefined): void {
-    const call = this.#calls.get(subject) as Call<JobStep>
-    if (!this.#history.had(['jump'], call.from, from)) {
+  #checkStart({ subject, from }: Execution, before: Execution | undefined): void {
+    const call = this.#calls.get(subject) as CommandCall<JobStep>
+    if (!this.#history.hadFault(['jump'], call.from, from)) {
       const isDue = from >= call.from + call.command.delay - 1
       this.#check('early', isDue, from, () => `job ${subject} began before its delay had ended`)
     }
@@ -54,11 +54,11 @@ class IdModel {
   }
 
   /** The run that gives a call its outcome has begun after the call, with the input that counts. */
-  #checkOutcome(call: Call<JobStep>): void {
+  #checkOutcome(call: CommandCall<JobStep>): void {
     const history = this.#history
     const { job, dedupe } = call.command
-    const seen = history.sightings.filter((each) => each.job === job)
-    if (call.to - call.from < this.#world.keepMs && !history.had(['jump'], 0, Infinity)) {
+    const seen = history.outcomes.filter((each) => each.job === job)
+    if (call.to - call.from < this.#world.keepMs && !history.hadFault(['jump'], 0, Infinity)) {
       this.#check('stored', seen.length > 0, history.endedAt, () => `job ${job} has no outcome`)
     }
     const done = seen.find(({ code }) => code === undefined)
@@ -72,34 +72,36 @@ class IdModel {
       const isLater = Math.min(source.to, source.by.to) >= call.from
       this.#check('replace', isLater, at, () => `job ${job} did not replace the input of job ${source.command.job}`)
     }
-    if (source.command.dedupe?.replace !== true && !this.#mayBeSpent(source.to)) {
+    if (source.command.dedupe?.replace !== true && !this.#mayHaveEndedUnrun(source.to)) {
       this.#check('replace', source.from <= call.to, at, () => `job ${source.command.job} has replaced job ${job}`)
     }
   }
 
   /** A new token shows that a worker had taken the job before, or that it had ended. */
-  #checkToken(before: Call<JobStep>, call: Call<JobStep>): void {
-    const [token, until] = [before.answer?.value, call.to + 1 + 4 * this.#world.latencyMs[1]]
+  #checkToken(before: CommandCall<JobStep>, call: CommandCall<JobStep>): void {
+    const [token, until] = [before.response?.value, call.to + 1 + 4 * this.#world.latencyMs[1]]
     // a taken job may wait for a process, or for the slot of a cancelled handler
-    const isTroubled =
-      this.#history.had(['stall', 'cut', 'away', 'fail'], 0, until) ||
-      this.#history.lives.some(({ leavesAt }) => leavesAt <= until) ||
+    const hadFault =
+      this.#history.hadFault(['stall', 'cut', 'away', 'fail'], 0, until) ||
+      this.#history.processes.some(({ leavesAt }) => leavesAt <= until) ||
       this.#wasCalled(['cancel', 'retry'], until) ||
-      this.#history.callsOf('cancel').some(({ from, to }) => from <= until && to >= before.from - this.#longestMs)
-    if (token === call.answer?.value || isTroubled || this.#mayBeSpent(until)) return
-    const hasBegun = this.#runs.some((run) => run.from <= until && this.#tokenOf(run.subject) === token)
+      this.#history
+        .callsOf('cancel')
+        .some(({ from, to }) => from <= until && to >= before.from - this.#longestHandlerMs)
+    if (token === call.response?.value || hadFault || this.#mayHaveEndedUnrun(until)) return
+    const hasStarted = this.#runs.some((run) => run.from <= until && this.#tokenOf(run.subject) === token)
     this.#check(
       'dedupe',
-      hasBegun,
+      hasStarted,
       call.to,
       () => `job ${call.command.job} was added while ${before.command.job} waited`,
     )
   }
 
   /** Whether a waiting job may have expired by then, or have lost its last attempt with a worker. */
-  #mayBeSpent(at: number): boolean {
+  #mayHaveEndedUnrun(at: number): boolean {
     return (
-      this.#history.lives.some(({ wasKilled, to }) => wasKilled && to <= at) ||
+      this.#history.processes.some(({ wasKilled, to }) => wasKilled && to <= at) ||
       [...this.#calls.values()].some(({ command, from }) => command.expiresInMs !== undefined && from <= at)
     )
   }
@@ -109,16 +111,16 @@ class IdModel {
     return this.#wasCalled(['cancel'], at, (named) => token === undefined || this.#tokenOf(named) === token)
   }
 
-  #wasCalled(ops: ('cancel' | 'retry')[], at: number, isIt: (job: number) => boolean = () => true): boolean {
+  #wasCalled(ops: ('cancel' | 'retry')[], at: number, matches: (job: number) => boolean = () => true): boolean {
     return this.#history
       .callsOf(...ops)
       .some(
-        ({ command: { job }, from, answer }) =>
-          from <= at && answer?.value !== false && this.#calls.has(job) && isIt(job),
+        ({ command: { job }, from, response }) =>
+          from <= at && response?.value !== false && this.#calls.has(job) && matches(job),
       )
   }
 
   #tokenOf(job: unknown): unknown {
-    return this.#calls.get(job)?.answer?.value
+    return this.#calls.get(job)?.response?.value
   }
 }

@@ -1,24 +1,24 @@
 /** Checks the history of jobs. */
-import type { Call, History, Work } from './history.js'
+import type { CommandCall, DurableHistory, Execution } from './history.js'
 import type { JobStep, World } from './plan.js'
 import type { Check } from './rules.js'
 
 /** Starts that a limit lets catch up at once, as a time. */
 const burstMs = 100
 /** After so many lost workers a job is quarantined. */
-const lossesMax = 2
+const maxWorkerLosses = 2
 /** The longest time for which a quarantined job keeps the next one from beginning. */
-const turnMs = 60_000
+const quarantineSlotMs = 60_000
 
 export class JobModel {
   readonly #world: World
-  readonly #history: History
+  readonly #history: DurableHistory
   readonly #check: Check
-  readonly #enqueues: Map<number, Call<JobStep>>
+  readonly #enqueues: Map<number, CommandCall<JobStep>>
   /** Longest time from a decision of the engine to the begin of a handler, without faults. */
   readonly #slackMs: number
 
-  constructor(world: World, history: History, check: Check) {
+  constructor(world: World, history: DurableHistory, check: Check) {
     this.#world = world
     this.#history = history
     this.#check = check
@@ -33,8 +33,8 @@ export class JobModel {
       this.#checkOutcomes(enqueue, runs)
       this.#checkCancellations(enqueue, runs)
       this.#checkAttempts(enqueue, runs)
-      for (const run of runs) this.#checkBegin(enqueue, run)
-      if (!this.#mayBeTwo(enqueue)) checkRepeats(runs, this.#check)
+      for (const run of runs) this.#checkStart(enqueue, run)
+      if (!this.#mayBeDuplicated(enqueue)) checkRetries(runs, this.#check)
     }
     this.#checkQuarantine()
     this.#checkBystanders()
@@ -48,22 +48,22 @@ export class JobModel {
   }
 
   /** Whether a second `enqueue` with the same key may have come after the first job was forgotten. */
-  #mayBeTwo({ command, from, to, by }: Call<JobStep>): boolean {
-    const isLate = to - from >= this.#world.keepMs || this.#history.had(['jump'], from, to)
-    return command.isKeyed && isLate && this.#history.had(['fail', 'away'], from, to, by.machine)
+  #mayBeDuplicated({ command, from, to, by }: CommandCall<JobStep>): boolean {
+    const isLate = to - from >= this.#world.keepMs || this.#history.hadFault(['jump'], from, to)
+    return command.isKeyed && isLate && this.#history.hadFault(['fail', 'away'], from, to, by.machine)
   }
 
-  #checkOutcomes(enqueue: Call<JobStep>, runs: readonly Work[]): void {
+  #checkOutcomes(enqueue: CommandCall<JobStep>, runs: readonly Execution[]): void {
     const {
       command: { job, throws },
-      answer,
+      response,
       from,
     } = enqueue
     const history = this.#history
-    if (answer === undefined || this.#mayBeTwo(enqueue)) return
-    const seen = history.sightings.filter((each) => each.job === job)
+    if (response === undefined || this.#mayBeDuplicated(enqueue)) return
+    const seen = history.outcomes.filter((each) => each.job === job)
     // the outcome can be gone before the token is known
-    const mayBeMissed = enqueue.to - from >= this.#world.keepMs || this.#mayHaveWrongTimes(enqueue)
+    const mayBeMissed = enqueue.to - from >= this.#world.keepMs || this.#mayBeAffectedByClockJump(enqueue)
     if (!mayBeMissed) this.#check('stored', seen.length > 0, history.endedAt, () => `job ${job} has no outcome`)
     const changes = this.#callsAbout(job, 'retry', 'discard', 'cancel')
     seen.forEach(({ at, code, value }, i) => {
@@ -75,64 +75,66 @@ export class JobModel {
       const before = seen[i - 1]
       if (before === undefined) return
       // each failure can be that of a dead letter
-      const isChanged = changes.some((call) => call.from <= at && call.answer?.value !== false)
+      const isChanged = changes.some((call) => call.from <= at && call.response?.value !== false)
       const mayChange = before.code !== undefined && isChanged
       this.#check('outcome', mayChange, at, () => `the outcome of job ${job} went from ${before.code} to ${code}`)
     })
   }
 
   /** Whether a wrong clock may have set the delay of a job or of one that it waits for, or the end of its outcome. */
-  #mayHaveWrongTimes({ command: { after }, from }: Call<JobStep>): boolean {
-    const isUnfinished = (job: number): boolean => !this.#history.sightings.some((each) => each.job === job)
+  #mayBeAffectedByClockJump({ command: { after }, from }: CommandCall<JobStep>): boolean {
+    const isUnfinished = (job: number): boolean => !this.#history.outcomes.some((each) => each.job === job)
     return (
-      this.#history.had(['jump'], from, Infinity) ||
-      after.some((job) => isUnfinished(job) && this.#mayHaveWrongTimes(this.#enqueues.get(job) as Call<JobStep>))
+      this.#history.hadFault(['jump'], from, Infinity) ||
+      after.some(
+        (job) => isUnfinished(job) && this.#mayBeAffectedByClockJump(this.#enqueues.get(job) as CommandCall<JobStep>),
+      )
     )
   }
 
-  #checkCancellations(enqueue: Call<JobStep>, runs: readonly Work[]): void {
+  #checkCancellations(enqueue: CommandCall<JobStep>, runs: readonly Execution[]): void {
     const { job } = enqueue.command
-    if (this.#mayBeTwo(enqueue)) return
-    for (const { answer, to } of this.#callsAbout(job, 'cancel', 'discard')) {
-      if (answer?.value !== true) continue
-      const wrong = this.#history.sightings.find(
+    if (this.#mayBeDuplicated(enqueue)) return
+    for (const { response, to } of this.#callsAbout(job, 'cancel', 'discard')) {
+      if (response?.value !== true) continue
+      const wrong = this.#history.outcomes.find(
         (each) => each.job === job && (each.code === undefined || (each.at > to && each.code !== 'ERR_ABORTED')),
       )
       this.#check('cancel', wrong === undefined, to, () => `job ${job} has the outcome ${wrong?.code ?? 'done'}`)
-      const late = runs.find((run) => this.#decidedAfter(run, to))
+      const late = runs.find((run) => this.#wasDispatchedAfter(run, to))
       this.#check('cancel', late === undefined, late?.from ?? to, () => `job ${job} was begun after it was cancelled`)
     }
   }
 
-  #checkAttempts(enqueue: Call<JobStep>, runs: readonly Work[]): void {
+  #checkAttempts(enqueue: CommandCall<JobStep>, runs: readonly Execution[]): void {
     const {
       command: { job, attempts },
       from,
     } = enqueue
     const history = this.#history
-    if (this.#mayBeTwo(enqueue)) return
-    const retries = this.#callsAbout(job, 'retry').filter(({ answer }) => answer?.value !== false).length
+    if (this.#mayBeDuplicated(enqueue)) return
+    const retries = this.#callsAbout(job, 'retry').filter(({ response }) => response?.value !== false).length
     // an attempt that an orderly stop has aborted does not count
     const counted = runs.filter(({ end, by, to }) => end !== 'aborted' && !(to >= by.leavesAt && !by.wasKilled))
     const isWithin = counted.length <= attempts * (retries + 1) && runs.every(({ count }) => count <= attempts)
-    if (!history.had(['fail', 'away'], from, Infinity)) {
+    if (!history.hadFault(['fail', 'away'], from, Infinity)) {
       this.#check('attempts', isWithin, from, () => `job ${job} was begun ${counted.length} times, of ${attempts}`)
     }
     // otherwise a crash can come between a delivery and its begin
-    if (this.#world.latencyMs[1] > 0 || history.had(['stall', 'fail', 'away'], from, Infinity)) return
+    if (this.#world.latencyMs[1] > 0 || history.hadFault(['stall', 'fail', 'away'], from, Infinity)) return
     // a job can kill its process before the others of that delivery begin, but not once they are quarantined
-    const kills = history.lives.filter(({ killer, to }) => killer !== undefined && to >= from).length
-    const unbegun = Math.min(kills, lossesMax * (retries + 1))
+    const kills = history.processes.filter(({ killedByJob, to }) => killedByJob !== undefined && to >= from).length
+    const unstarted = Math.min(kills, maxWorkerLosses * (retries + 1))
     runs.forEach(({ count, from: at }, earlier) => {
       this.#check(
         'attempts',
-        count <= earlier + 1 + unbegun,
+        count <= earlier + 1 + unstarted,
         at,
         () => `job ${job} has attempt ${count} after ${earlier} begins`,
       )
     })
-    const lost = history.sightings.find((each) => each.job === job && each.code === 'ERR_PEER_LOST')
-    const isEarned = lost === undefined || runs.length + unbegun >= attempts
+    const lost = history.outcomes.find((each) => each.job === job && each.code === 'ERR_PEER_LOST')
+    const isEarned = lost === undefined || runs.length + unstarted >= attempts
     this.#check('attempts', isEarned, from, () => `job ${job} was given up after ${runs.length} begins`)
   }
 
@@ -140,45 +142,45 @@ export class JobModel {
     const { handlers } = this.#history
     const quarantined = handlers.filter(({ subject, from }) => {
       const enqueue = this.#enqueues.get(subject as number)
-      if (enqueue === undefined || enqueue.command.dedupe !== undefined || this.#mayBeTwo(enqueue)) return false
+      if (enqueue === undefined || enqueue.command.dedupe !== undefined || this.#mayBeDuplicated(enqueue)) return false
       if (this.#callsAbout(enqueue.command.job, 'retry').some((call) => call.from <= from)) return false
       const lost = handlers.filter((run) => run.subject === subject && run.end === undefined && run.by.to < from)
-      return lost.filter(({ by }) => by.wasKilled).length >= lossesMax
+      return lost.filter(({ by }) => by.wasKilled).length >= maxWorkerLosses
     })
     for (const [at, run] of quarantined.entries()) {
       const other = quarantined.slice(0, at).findLast(({ by }) => by === run.by)
       if (other === undefined) continue
-      const holds = other.to <= run.from || other.from + turnMs <= run.from + 1
+      const holds = other.to <= run.from || other.from + quarantineSlotMs <= run.from + 1
       this.#check('quarantine', holds, run.from, () => `job ${run.subject} began beside job ${other.subject}`)
     }
   }
 
   #checkBystanders(): void {
-    const { lives, sightings, endedAt } = this.#history
-    const [killer, ...others] = new Set(lives.flatMap((life) => (life.wasKilled ? [life.killer] : [])))
+    const { processes, outcomes, endedAt } = this.#history
+    const [killer, ...others] = new Set(processes.flatMap((life) => (life.wasKilled ? [life.killedByJob] : [])))
     if (killer === undefined || others.length > 0 || this.#callsAbout(killer, 'retry').length > 0) return
     // a queue that fails may not take back the jobs of a process that stops
-    if (this.#history.had(['fail', 'away'], 0, Infinity)) return
+    if (this.#history.hadFault(['fail', 'away'], 0, Infinity)) return
     for (const [job, { command }] of this.#enqueues) {
       if (job === killer || command.attempts < 5 || command.throws > 0 || command.dedupe !== undefined) continue
-      const lost = sightings.find((each) => each.job === job && each.code === 'ERR_PEER_LOST')
+      const lost = outcomes.find((each) => each.job === job && each.code === 'ERR_PEER_LOST')
       this.#check('bystander', lost === undefined, lost?.at ?? endedAt, () => `job ${job} died with job ${killer}`)
     }
   }
 
-  #checkBegin({ command: { job, delay, after }, from, to }: Call<JobStep>, run: Work): void {
+  #checkStart({ command: { job, delay, after }, from, to }: CommandCall<JobStep>, run: Execution): void {
     const history = this.#history
-    if (!history.had(['jump'], from, run.from)) {
+    if (!history.hadFault(['jump'], from, run.from)) {
       this.#check('early', run.from >= from + delay - 1, run.from, () => `job ${job} began before its delay had ended`)
     }
     for (const first of after) {
-      const enqueue = this.#enqueues.get(first) as Call<JobStep>
-      const seen = history.sightings.filter((each) => each.job === first)
+      const enqueue = this.#enqueues.get(first) as CommandCall<JobStep>
+      const seen = history.outcomes.filter((each) => each.job === first)
       // an unknown token counts as done
       const endedAt = seen.length === 0 ? enqueue.from : Math.max(enqueue.from, (seen[0]?.at ?? 0) - 500)
       const storedAt = Math.min(to, run.from)
       if (storedAt >= endedAt + this.#world.keepMs - this.#slackMs) continue
-      if (history.had(['jump'], enqueue.from, storedAt)) continue
+      if (history.hadFault(['jump'], enqueue.from, storedAt)) continue
       const isDone = history.handlers.some(
         (each) => each.subject === first && each.end === 'returned' && each.to <= run.from,
       )
@@ -187,16 +189,21 @@ export class JobModel {
     }
   }
 
-  #checkPauses(name: string, runs: readonly Work[]): void {
+  #checkPauses(name: string, runs: readonly Execution[]): void {
     const calls = this.#history.callsOf('pause', 'resume').filter(({ command }) => command.name === name)
-    for (const { call, until } of inForce(calls, ({ op }) => op)) {
+    for (const { call, until } of settingsInEffect(calls, ({ op }) => op)) {
       if (call.command.op !== 'pause') continue
-      const begun = runs.find((run) => run.from < until && this.#decidedAfter(run, call.to))
-      this.#check('pause', begun === undefined, begun?.from ?? 0, () => `job ${begun?.subject} began during a pause`)
+      const started = runs.find((run) => run.from < until && this.#wasDispatchedAfter(run, call.to))
+      this.#check(
+        'pause',
+        started === undefined,
+        started?.from ?? 0,
+        () => `job ${started?.subject} began during a pause`,
+      )
     }
   }
 
-  #checkLimits(name: string, runs: readonly Work[]): void {
+  #checkLimits(name: string, runs: readonly Execution[]): void {
     const history = this.#history
     const calls = history.callsOf('limit').filter(({ command }) => command.name === name)
     for (const {
@@ -205,13 +212,13 @@ export class JobModel {
         to,
       },
       until,
-    } of inForce(calls, (command) => command.perSecond)) {
+    } of settingsInEffect(calls, (command) => command.perSecond)) {
       if (perSecond === 0) continue
-      const begun = runs.filter((run) => run.from < until && this.#decidedAfter(run, to))
-      for (const [i, first] of begun.entries()) {
-        for (const [later, last] of begun.slice(i + 1, i + 40).entries()) {
+      const started = runs.filter((run) => run.from < until && this.#wasDispatchedAfter(run, to))
+      for (const [i, first] of started.entries()) {
+        for (const [later, last] of started.slice(i + 1, i + 40).entries()) {
           // a process that stood still begins at once what it got meanwhile
-          if (history.had(['stall', 'jump'], first.from - this.#slackMs - 1_000, last.from)) continue
+          if (history.hadFault(['stall', 'jump'], first.from - this.#slackMs - 1_000, last.from)) continue
           const ms = last.from - first.from
           const holds = later + 2 <= 1 + Math.ceil((perSecond * (ms + this.#slackMs + burstMs)) / 1_000)
           this.#check('limit', holds, last.from, () => `${later + 2} jobs began in ${ms} ms, at ${perSecond} a second`)
@@ -221,17 +228,17 @@ export class JobModel {
   }
 
   /** Whether the engine must have known at `at` what it decided about this begin. */
-  #decidedAfter({ from, by }: Work, at: number): boolean {
-    return from > at + this.#slackMs && !this.#history.had(['stall'], at - this.#slackMs, from, by.machine)
+  #wasDispatchedAfter({ from, by }: Execution, at: number): boolean {
+    return from > at + this.#slackMs && !this.#history.hadFault(['stall'], at - this.#slackMs, from, by.machine)
   }
 
-  #callsAbout(job: number, ...ops: ('cancel' | 'retry' | 'discard')[]): Call[] {
+  #callsAbout(job: number, ...ops: ('cancel' | 'retry' | 'discard')[]): CommandCall[] {
     return this.#history.callsOf(...ops).filter(({ command }) => command.job === job)
   }
 }
 
 /** Checks the begins of one job against each other. */
-export function checkRepeats(runs: readonly Work[], check: Check): void {
+export function checkRetries(runs: readonly Execution[], check: Check): void {
   for (const [i, run] of runs.entries()) {
     const before = runs[i - 1]
     if (before === undefined) continue
@@ -242,9 +249,9 @@ export function checkRepeats(runs: readonly Work[], check: Check): void {
 }
 
 /** The settings that certainly held from their answer on, and until when. */
-function inForce<C extends Call>(calls: readonly C[], settingOf: (command: C['command']) => unknown) {
+function settingsInEffect<C extends CommandCall>(calls: readonly C[], settingOf: (command: C['command']) => unknown) {
   return calls
-    .filter(({ answer }) => answer !== undefined)
+    .filter(({ response }) => response !== undefined)
     .map((call) => {
       // a call of a killed process can have its effect until that is killed
       const others = calls.filter(

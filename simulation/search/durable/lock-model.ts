@@ -1,11 +1,11 @@
 /** Checks the history of locks and leaders. */
-import type { History, Work } from './history.js'
-import { calmMs } from './operator.js'
+import type { DurableHistory, Execution } from './history.js'
+import { faultFreeMs } from './operator.js'
 import type { World } from './plan.js'
 import type { Check } from './rules.js'
 
-export function checkLocks({ leads }: World, history: History, check: Check): void {
-  const latest = new Map<Work['subject'], Work>()
+export function checkLocks({ leads }: World, history: DurableHistory, check: Check): void {
+  const latest = new Map<Execution['subject'], Execution>()
   for (const hold of history.holds) {
     const { subject: name, from, count: token } = hold
     const before = latest.get(name)
@@ -15,6 +15,6 @@ export function checkLocks({ leads }: World, history: History, check: Check): vo
     check('lock', before.count < token, from, () => `the token of ${name} went from ${before.count} to ${token}`)
   }
   if (!leads) return
-  const isLed = (latest.get('leader')?.from ?? 0) > history.endedAt - calmMs
-  check('leader', isLed, history.endedAt, () => `no leader has begun in the last ${calmMs} ms`)
+  const hasLeader = (latest.get('leader')?.from ?? 0) > history.endedAt - faultFreeMs
+  check('leader', hasLeader, history.endedAt, () => `no leader has begun in the last ${faultFreeMs} ms`)
 }

@@ -1,5 +1,5 @@
 /** A run of durable work as plain data. A step for a machine without a process is left out. */
-import type { Stop } from '../stops.js'
+import type { StopStep } from '../stops.js'
 
 export interface World {
   readonly seed: number
@@ -63,7 +63,7 @@ export type Command =
 export type Fault =
   | { readonly op: 'start' }
   | { readonly op: 'crash' }
-  | Stop
+  | StopStep
   | { readonly op: 'stall' | 'cut' | 'away'; readonly ms: number }
   | { readonly op: 'fail'; readonly ms: number; readonly failures: number }
   /** Its clock is wrong for `ms`. */

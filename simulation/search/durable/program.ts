@@ -1,48 +1,48 @@
 import type { Clock } from '../../../lib/common/time/clock.js'
 import { TelepathineError } from '../../../lib/common/errors.js'
-import { portOf } from '../../../lib/peer/port.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
 import type { Telepathine } from '../../../lib/telepathine.js'
 import { Dispatcher, type Call as JobCall, type LockHold, type MemoryQueue } from '../../../lib/work/index.js'
-import type { Call, History, Life, Work } from './history.js'
+import type { CommandCall, DurableHistory, ProcessLifetime, Execution } from './history.js'
 import { scheduleIds, type Command, type JobStep, type ScheduleStep, type World } from './plan.js'
-import { runStop, type Stop } from '../stops.js'
+import { runStop, type StopStep } from '../stops.js'
 
 /** Errors that a command may get while the queue fails, or its process stops. */
 const expectedCodes = new Set(['ERR_QUEUE', 'ERR_STOPPED', 'ERR_BUSY', 'ERR_ABORTED'])
 
 /** What the programs of a run have in common. */
-export interface Setting {
+export interface DurableContext {
   readonly world: World
   readonly queue: MemoryQueue
-  readonly history: History
+  readonly history: DurableHistory
   /** Of the jobs whose `enqueue` has resolved, by number. */
   readonly tokens: Map<number, string>
   now(): number
-  stored(job: number, token: string): void
+  onEnqueued(job: number, token: string): void
   /** Kills a process, and starts another soon. */
   crash(machine: number): void
 }
 
 /** One process. It serves all names, runs commands, and writes both into the history. */
-export class Program {
-  readonly life: Life
+export class DurableProgram {
+  readonly life: ProcessLifetime
   readonly queue: MemoryQueue
-  readonly #setting: Setting
+  readonly #context: DurableContext
   readonly #peer: Telepathine
   readonly #work: Dispatcher
   /** Its timers outlast a stop of the peer. */
   readonly #clock: Clock
 
-  constructor(setting: Setting, machine: number, peer: Telepathine) {
-    const { world, history, queue } = setting
-    this.life = { machine, from: setting.now(), to: Infinity, leavesAt: Infinity, wasKilled: false }
-    history.lives.push(this.life)
-    this.#setting = setting
+  constructor(context: DurableContext, machine: number, peer: Telepathine) {
+    const { world, history, queue } = context
+    this.life = { machine, from: context.now(), to: Infinity, leavesAt: Infinity, wasKilled: false }
+    history.processes.push(this.life)
+    this.#context = context
     this.#peer = peer
-    this.#clock = portOf(peer).clock.simulated?.clock as Clock
+    this.#clock = getPeerPort(peer).clock.simulated?.clock as Clock
     this.queue = queue.of(peer)
     this.#work = new Dispatcher(peer, { queue })
-    peer.on('error', (error: unknown) => this.#unexpected(error))
+    peer.on('error', (error: unknown) => this.#recordUnexpectedError(error))
     for (const [name, concurrency] of Object.entries(world.names)) {
       this.#work.serve(name, (step: JobStep, call) => this.#handle(step, call), { durable: true, concurrency })
     }
@@ -50,7 +50,7 @@ export class Program {
       this.#work.serve(
         `${id} job`,
         async ({ takesMs }: ScheduleStep, call) => {
-          await this.#spend(history.handlers, call.key as string, call.attempt, call.signal, takesMs, true)
+          await this.#simulateWork(history.handlers, call.key as string, call.attempt, call.signal, takesMs, true)
         },
         { durable: true },
       )
@@ -63,22 +63,22 @@ export class Program {
   }
 
   run(command: Command): void {
-    const { history, tokens } = this.#setting
+    const { history, tokens } = this.#context
     if (command.op !== 'enqueue' && 'job' in command && !tokens.has(command.job)) return
     // the history has only the predecessors that the job really names
     const given = command.op === 'enqueue' ? { ...command, after: command.after.filter((n) => tokens.has(n)) } : command
-    const call: Call = { command: given, by: this.life, from: this.#setting.now(), to: Infinity }
+    const call: CommandCall = { command: given, by: this.life, from: this.#context.now(), to: Infinity }
     history.calls.push(call)
     this.#perform(given).then(
       (value) => {
         if (!this.#isAlive) return
-        call.to = this.#setting.now()
-        call.answer = { value }
-        if (given.op === 'enqueue') this.#setting.stored(given.job, value as string)
+        call.to = this.#context.now()
+        call.response = { value }
+        if (given.op === 'enqueue') this.#context.onEnqueued(given.job, value as string)
       },
       (error: unknown) => {
-        if (this.#isAlive) call.to = this.#setting.now()
-        if (!(error instanceof TelepathineError && expectedCodes.has(error.code))) this.#unexpected(error)
+        if (this.#isAlive) call.to = this.#context.now()
+        if (!(error instanceof TelepathineError && expectedCodes.has(error.code))) this.#recordUnexpectedError(error)
       },
     )
   }
@@ -91,7 +91,7 @@ export class Program {
       case 'cancel':
       case 'retry':
       case 'discard':
-        return work[command.op](this.#setting.tokens.get(command.job) as string)
+        return work[command.op](this.#context.tokens.get(command.job) as string)
       case 'pause':
       case 'resume':
         return work[command.op](command.name)
@@ -117,7 +117,7 @@ export class Program {
       backoff: 100,
       ...(isKeyed && { key: `job ${job}` }),
       ...(step.dedupe && { dedupe: step.dedupe.id, replace: step.dedupe.replace }),
-      ...(step.after.length > 0 && { after: step.after.map((each) => this.#setting.tokens.get(each) as string) }),
+      ...(step.after.length > 0 && { after: step.after.map((each) => this.#context.tokens.get(each) as string) }),
       ...(expiresInMs !== undefined && { expiresAt: this.#clock.wall() + expiresInMs }),
     }
     const add = (): Promise<string> => this.#work.enqueue(name, step, options)
@@ -125,7 +125,7 @@ export class Program {
   }
 
   async #handle({ job, takesMs, throws, heeds, killsInMs }: JobStep, { attempt, signal }: JobCall): Promise<number> {
-    const spent = this.#spend(this.#setting.history.handlers, job, attempt, signal, takesMs, heeds)
+    const spent = this.#simulateWork(this.#context.history.handlers, job, attempt, signal, takesMs, heeds)
     if (killsInMs === 0) this.#kill(job)
     else if (killsInMs !== undefined) this.#clock.after(killsInMs, () => this.#kill(job))
     const work = await spent
@@ -137,30 +137,30 @@ export class Program {
 
   #kill(job: number): void {
     if (!this.#isAlive) return
-    this.life.killer = job
+    this.life.killedByJob = job
     this.ended(true)
-    this.#setting.crash(this.life.machine)
+    this.#context.crash(this.life.machine)
   }
 
   async #hold(name: string, { token, signal }: LockHold, takesMs: number): Promise<void> {
-    await this.#spend(this.#setting.history.holds, name, token, signal, takesMs, true)
+    await this.#simulateWork(this.#context.history.holds, name, token, signal, takesMs, true)
   }
 
   /** Takes some time, and records that. `heeds`: it ends early when the signal aborts. */
-  #spend(
-    list: Work[],
-    subject: Work['subject'],
+  #simulateWork(
+    list: Execution[],
+    subject: Execution['subject'],
     count: number,
     signal: AbortSignal,
     ms: number,
     heeds: boolean,
-  ): Promise<Work> {
-    const work: Work = { by: this.life, subject, count, from: this.#setting.now(), to: Infinity }
+  ): Promise<Execution> {
+    const work: Execution = { by: this.life, subject, count, from: this.#context.now(), to: Infinity }
     if (this.#isAlive) list.push(work)
     const end = (how: 'returned' | 'aborted'): void => {
       if (work.end !== undefined || !this.#isAlive) return
       work.end = how
-      work.to = this.#setting.now()
+      work.to = this.#context.now()
     }
     return new Promise((resolve) => {
       const aborted = (): void => {
@@ -180,9 +180,9 @@ export class Program {
   }
 
   /** Stops, and then exits. */
-  async stop(step: Stop): Promise<void> {
+  async stop(step: StopStep): Promise<void> {
     const { life } = this
-    const { now } = this.#setting
+    const { now } = this.#context
     life.leavesAt = now()
     const called = (drainMs: number, graceMs: number): void => {
       life.drainEndsAt = Math.min(life.drainEndsAt ?? Infinity, now() + drainMs)
@@ -193,7 +193,7 @@ export class Program {
       await this.queue.close()
       await this.#peer.stop()
     } catch (error) {
-      if (!(error instanceof TelepathineError && expectedCodes.has(error.code))) this.#unexpected(error)
+      if (!(error instanceof TelepathineError && expectedCodes.has(error.code))) this.#recordUnexpectedError(error)
     }
     this.ended(false)
   }
@@ -201,8 +201,8 @@ export class Program {
   ended(wasKilled: boolean): void {
     if (!this.#isAlive) return
     const { life } = this
-    const { handlers, holds } = this.#setting.history
-    life.to = this.#setting.now()
+    const { handlers, holds } = this.#context.history
+    life.to = this.#context.now()
     life.leavesAt = Math.min(life.leavesAt, life.to)
     life.wasKilled = wasKilled
     for (const work of [...handlers, ...holds]) if (work.by === life) work.to = Math.min(work.to, life.to)
@@ -213,7 +213,7 @@ export class Program {
     return this.life.to === Infinity
   }
 
-  #unexpected(error: unknown): void {
-    if (this.#isAlive) this.#setting.history.errors.push({ at: this.#setting.now(), message: String(error) })
+  #recordUnexpectedError(error: unknown): void {
+    if (this.#isAlive) this.#context.history.errors.push({ at: this.#context.now(), message: String(error) })
   }
 }

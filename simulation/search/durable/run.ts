@@ -1,39 +1,39 @@
-import { Findings, type RuleFinding } from '../findings.js'
+import { FindingCollector, type RuleFinding } from '../findings.js'
 import type { Tally } from '../tally.js'
 import { checkDedupes } from './dedupe-model.js'
-import type { History } from './history.js'
+import type { DurableHistory } from './history.js'
 import { JobModel } from './job-model.js'
 import { checkLocks } from './lock-model.js'
-import { operate } from './operator.js'
+import { executePlan } from './operator.js'
 import type { Plan, World } from './plan.js'
 import type { Rule } from './rules.js'
 import { checkSchedules } from './schedule-model.js'
-import { checkStops } from './stop-model.js'
+import { checkShutdowns } from './stop-model.js'
 
 /** The first finding of each broken rule, the earliest first, and what the run has tested. */
-export interface Outcome {
+export interface DurableOutcome {
   readonly findings: readonly RuleFinding<Rule>[]
   readonly tally: Tally
-  readonly history: History
+  readonly history: DurableHistory
 }
 
-export async function run(plan: Plan): Promise<Outcome> {
-  return judge(plan.world, await operate(plan))
+export async function run(plan: Plan): Promise<DurableOutcome> {
+  return checkHistory(plan.world, await executePlan(plan))
 }
 
 /** Compares a history with the rules. */
-export function judge(world: World, history: History): Outcome {
-  const findings = new Findings<Rule>(history.lives[0]?.from ?? 0)
+export function checkHistory(world: World, history: DurableHistory): DurableOutcome {
+  const findings = new FindingCollector<Rule>(history.processes[0]?.from ?? 0)
   const { tally, check } = findings
   for (const { at, message } of history.errors) check('errors', false, at, () => message)
   new JobModel(world, history, check).check()
   checkDedupes(world, history, check)
   checkSchedules(history, check)
-  checkStops(history, check)
+  checkShutdowns(history, check)
   checkLocks(world, history, check)
   for (const { command } of history.calls) tally.addAll('steps', { [command.op]: 1 })
-  for (const { op } of history.troubles) tally.addAll('faults', { [op]: 1 })
-  for (const { to, wasKilled } of history.lives) {
+  for (const { op } of history.faults) tally.addAll('faults', { [op]: 1 })
+  for (const { to, wasKilled } of history.processes) {
     if (to < Infinity) tally.addAll('faults', { [wasKilled ? 'crash' : 'stop']: 1 })
   }
   return { findings: findings.all(), tally, history }

@@ -1,14 +1,14 @@
-import type { History } from './history.js'
+import type { DurableHistory } from './history.js'
 import type { Check } from './rules.js'
 
 /** A stop looks at its limits this often. */
 const slackMs = 11
 
-export function checkStops(history: History, check: Check): void {
+export function checkShutdowns(history: DurableHistory, check: Check): void {
   for (const { by, subject, from, to, wasWithdrawn } of history.handlers) {
     const { machine, leavesAt, drainEndsAt = Infinity, graceEndsAt = Infinity } = by
     // A stalled process runs its timers late.
-    if (to < leavesAt || by.wasKilled || history.had(['stall'], leavesAt, to, machine)) continue
+    if (to < leavesAt || by.wasKilled || history.hadFault(['stall'], leavesAt, to, machine)) continue
     check('refuses', from <= drainEndsAt + 1, from, () => `${machine} begins ${subject} while it stops`)
     check('grace', to <= graceEndsAt + slackMs, to, () => `${subject} runs ${to - graceEndsAt} ms past the grace`)
     if (wasWithdrawn === true) check('grace', to + 1 >= graceEndsAt, to, () => `${subject} is aborted within the grace`)

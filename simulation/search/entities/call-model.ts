@@ -1,7 +1,7 @@
-import { recoveryMsOf } from './plan.js'
+import { recoveryTimeMs } from './plan.js'
 import type { Allowances } from './allowances.js'
-import { type EntityCall, leftBy, type Run } from './history.js'
-import { deadEndOf, type Operation } from './linearizable.js'
+import { type EntityCall, valueAfter, type MethodRun } from './history.js'
+import { findDeadEnd, type Operation } from './linearizable.js'
 import type { Check } from './rules.js'
 
 const expectedCodes = /^ERR_(TIMEOUT|ABORTED|BUSY|STOPPED|PEER_LOST|QUEUE|HANDLER|NO_WORKER)$/
@@ -9,15 +9,15 @@ const expectedCodes = /^ERR_(TIMEOUT|ABORTED|BUSY|STOPPED|PEER_LOST|QUEUE|HANDLE
 /** Checks the end of each call, and the order of the calls of each key. */
 export function checkCalls(allowances: Allowances, check: Check): void {
   const { world, history, safeFrom } = allowances
-  for (const call of history.calls) checkEnd(allowances, call, check)
+  for (const call of history.calls) checkOutcome(allowances, call, check)
   for (let key = 0; key < world.keys; key++) {
     const calls = history.calls.filter(({ step, from }) => step.key === key && from >= safeFrom)
-    const strict = calls.flatMap((call) => operationOf(allowances, call) ?? [])
+    const strict = calls.flatMap((call) => toOperation(allowances, call) ?? [])
     // the state that has outlasted the faults is unknown
     if (safeFrom > 0) strict.push({ id: 0, from: 0, to: 0, found: 0, left: strict[0]?.found ?? 0 })
-    let end = deadEndOf(strict)
+    let end = findDeadEnd(strict)
     if (end !== undefined) {
-      end = deadEndOf(strict.map((operation) => relaxed(allowances, operation)))
+      end = findDeadEnd(strict.map((operation) => allowStaleRead(allowances, operation)))
       allowances.used.add('stale:refuse')
     }
     check('linearizable', end === undefined, end?.operation.to ?? 0, () => {
@@ -26,41 +26,42 @@ export function checkCalls(allowances: Allowances, check: Check): void {
   }
 }
 
-function checkEnd(allowances: Allowances, call: EntityCall, check: Check): void {
+function checkOutcome(allowances: Allowances, call: EntityCall, check: Check): void {
   const { history } = allowances
-  const { id, step, by, from, runs, error, answer } = call
+  const { id, step, by, from, runs, error, response } = call
   const to = Math.min(call.to, by.to, Number.MAX_VALUE)
-  const text = (): string => `call ${id} of k${step.key} ran ${runs.length} times: ${JSON.stringify(error ?? answer)}`
+  const describe = (): string =>
+    `call ${id} of k${step.key} ran ${runs.length} times: ${JSON.stringify(error ?? response)}`
   const dueAt = from + Math.min(step.timeout, step.abortMs ?? Infinity)
-  const isStalled = history.troublesOf(['stall'], dueAt, dueAt + 100, by.machine).length > 0
-  check('deadline', to <= dueAt + 100 || (isStalled && to < Number.MAX_VALUE), dueAt, text)
-  check('once', runs.length <= (error?.maybeExecuted === false ? 0 : 1), runs.at(-1)?.from ?? to, text)
-  if (answer !== undefined) check('once', step.method !== 'throw' && answer.last === runs[0]?.saw, to, text)
+  const isStalled = history.faultsBetween(['stall'], dueAt, dueAt + 100, by.machine).length > 0
+  check('deadline', to <= dueAt + 100 || (isStalled && to < Number.MAX_VALUE), dueAt, describe)
+  check('once', runs.length <= (error?.maybeExecuted === false ? 0 : 1), runs.at(-1)?.from ?? to, describe)
+  if (response !== undefined) check('once', step.method !== 'throw' && response.last === runs[0]?.saw, to, describe)
   const [run] = runs
-  if (answer !== undefined && run !== undefined && allowances.world.hasQueue) {
-    const isOwner = run.to < allowances.succeededAt(run.instance)
-    check('lease', isOwner || allowances.replacedSince(run.instance, run.to) < run.to, run.to, text)
+  if (response !== undefined && run !== undefined && allowances.world.hasQueue) {
+    const isOwner = run.to < allowances.successorOpenedAt(run.instance)
+    check('lease', isOwner || allowances.replacedSince(run.instance, run.to) < run.to, run.to, describe)
   }
-  if (from >= history.healedAt) check('healed', answer !== undefined, from, text)
+  if (from >= history.healedAt) check('healed', response !== undefined, from, describe)
   if (step.surge !== undefined) {
     const { key, endsAt, slowMs } = step.surge
-    if (from >= endsAt + recoveryMsOf(step)) check('recovers', answer !== undefined, from, text)
-    if (step.key !== key && slowMs > 0) check('apart', answer !== undefined, from, text)
+    if (from >= endsAt + recoveryTimeMs(step)) check('recovers', response !== undefined, from, describe)
+    if (step.key !== key && slowMs > 0) check('apart', response !== undefined, from, describe)
   }
   if (error === undefined) return
   const hasThrown = step.method === 'throw' || step.heeds
   const isExpected = expectedCodes.test(error.code) || (error.code === 'ERR_OVERLOAD' && step.surge !== undefined)
-  check('errors', isExpected && (error.code !== 'ERR_HANDLER' || hasThrown), to, text)
-  if (allowances.isOrderly) check('orderly', hasOwnCause(allowances, call), to, text)
+  check('errors', isExpected && (error.code !== 'ERR_HANDLER' || hasThrown), to, describe)
+  if (allowances.isGraceful) check('orderly', wouldFailAnyway(allowances, call), to, describe)
 }
 
 /** Whether a call would have failed without any move, or met a method that a move cannot wait for. */
-function hasOwnCause({ world, history }: Allowances, { step, by, from, to, error }: EntityCall): boolean {
+function wouldFailAnyway({ world, history }: Allowances, { step, by, from, to, error }: EntityCall): boolean {
   if (by.leavesAt < to || step.abortMs !== undefined || step.timeout < 10_000 || step.surge !== undefined) return true
   if (error?.code === 'ERR_HANDLER' && step.method === 'throw') return true
   if (error?.code === 'ERR_BUSY') return world.maxWaiting < 100
   const runs = history.runs.filter((run) => run.from < to && run.to > from)
-  const takesMs = ({ what }: Run): number =>
+  const takesMs = ({ what }: MethodRun): number =>
     typeof what === 'number' ? (history.calls[what - 1] as EntityCall).step.takesMs : world.hookMs
   if (runs.some((run) => takesMs(run) > 2_000)) return true
   const busyMs = runs.reduce((sum, run) => sum + takesMs(run) + 4 * world.latencyMs[1], 0)
@@ -68,14 +69,14 @@ function hasOwnCause({ world, history }: Allowances, { step, by, from, to, error
 }
 
 /** Undefined for a call that neither changed nor showed the state. */
-function operationOf(allowances: Allowances, call: EntityCall): Operation | undefined {
+function toOperation(allowances: Allowances, call: EntityCall): Operation | undefined {
   const { history } = allowances
-  const { id, step, from, to, answer, error } = call
+  const { id, step, from, to, response, error } = call
   const [run] = call.runs
   if (run === undefined) return undefined
   const found = run.saw
-  const left = leftBy(call)
-  if (answer !== undefined) return { id, from, to, found, left }
+  const left = valueAfter(call)
+  if (response !== undefined) return { id, from, to, found, left }
   if (error?.code === 'ERR_HANDLER')
     return error.message.includes('as planned') ? { id, from, to, found, left } : undefined
   if (found === left) return undefined
@@ -88,7 +89,7 @@ function operationOf(allowances: Allowances, call: EntityCall): Operation | unde
 }
 
 /** A read by an owner whose port refuses may show the state of the moment at which it was replaced. */
-function relaxed(allowances: Allowances, operation: Operation): Operation {
+function allowStaleRead(allowances: Allowances, operation: Operation): Operation {
   const run = allowances.history.calls[operation.id - 1]?.runs[0]
   if (run === undefined || operation.found !== operation.left) return operation
   return { ...operation, from: Math.min(operation.from, allowances.staleSince(run.instance, run.to)) }

@@ -1,7 +1,7 @@
 /** Draws a plan of entities. Each seed first draws which methods and faults it has at all. */
-import { happens, pick, seededRandom, shuffle, type Random } from '../../../lib/common/pure/random.js'
+import { randomChance, pick, seededRandom, shuffle, type Random } from '../../../lib/common/pure/random.js'
 import {
-  recoveryMsOf,
+  recoveryTimeMs,
   type CallStep,
   type Command,
   type Fault,
@@ -10,7 +10,7 @@ import {
   type Step,
   type World,
 } from './plan.js'
-import { varied } from '../stops.js'
+import { varyStop } from '../stops.js'
 
 const features = ['delete', 'throw', 'keep', 'slow', 'abort'] as const
 const faults = ['crash', 'stop', 'outage', 'stall', 'cut', 'refuse', 'away', 'fail', 'slow', 'late', 'jump'] as const
@@ -18,46 +18,46 @@ const faults = ['crash', 'stop', 'outage', 'stall', 'cut', 'refuse', 'away', 'fa
 type Feature = (typeof features)[number]
 type FaultKind = (typeof faults)[number] | 'deploy'
 
-const orderlyStop: Fault = { op: 'stop', grace: 10_000, waits: true }
+const gracefulStop: Fault = { op: 'stop', grace: 10_000, waits: true }
 
-export function draw(seed: number): Plan {
+export function generatePlan(seed: number): Plan {
   const random = seededRandom(seed)
   const oneOf = <T>(...items: T[]): T => pick(random, items) as T
-  const isDuel = happens(random, 0.4)
-  const hasQueue = isDuel || happens(random, 0.7)
-  const isOrderly = happens(random, hasQueue ? 0.15 : 0.6)
-  const machines = isDuel ? oneOf(2, 2, 3) : oneOf(isOrderly ? 2 : 1, 2, 2, 3, 3, 4, 5)
+  const isDuel = randomChance(random, 0.4)
+  const hasQueue = isDuel || randomChance(random, 0.7)
+  const isGraceful = randomChance(random, hasQueue ? 0.15 : 0.6)
+  const machines = isDuel ? oneOf(2, 2, 3) : oneOf(isGraceful ? 2 : 1, 2, 2, 3, 3, 4, 5)
   const world: World = {
     seed,
     machines,
-    hosts: machines > 2 && happens(random, 0.3) ? machines - 1 : machines,
+    hosts: machines > 2 && randomChance(random, 0.3) ? machines - 1 : machines,
     keys: isDuel ? oneOf(1, 2, 4) : oneOf(1, 2, 4, 12),
     hasQueue,
     latencyMs: oneOf([0, 0], [0.1, 1], [0.1, 1], [1, 20], [5, 60]),
     leaseMS: oneOf(2_000, 5_000, 5_000),
-    waitForLease: hasQueue && happens(random, isDuel ? 0.2 : 0.4),
+    waitForLease: hasQueue && randomChance(random, isDuel ? 0.2 : 0.4),
     idleMS: oneOf(20, 500, 4_000, 600_000),
     maxWaiting: oneOf(10_000, 10_000, 10_000, 5),
     hookMs: oneOf(0, 0, 3, 200),
-    hooksWrite: happens(random, 0.3),
-    nests: happens(seededRandom(seed).fork('nests'), 0.3),
+    hooksWrite: randomChance(random, 0.3),
+    nests: randomChance(seededRandom(seed).fork('nests'), 0.3),
     skewMs: oneOf(0, 0, -4_000, 86_400_000),
   }
-  if (happens(seededRandom(seed).fork('surge'), 0.15)) return drawSurges(world, random)
+  if (randomChance(seededRandom(seed).fork('surge'), 0.15)) return generateOverloadPlan(world, random)
   const chosen = shuffle(random, [...features]).slice(0, oneOf(0, 1, 2, 3, features.length))
   const some = shuffle<FaultKind>(random, [...faults, 'deploy']).slice(0, oneOf(1, 1, 2, 2, 3, 4, faults.length + 1))
-  const script = new EntityScript(world, chosen, isOrderly ? ['deploy'] : some, random.fork('steps'))
-  return { world, steps: isDuel ? script.writeDuels(oneOf(2, 5)) : script.write(oneOf(10, 20, 40)) }
+  const script = new EntityStepGenerator(world, chosen, isGraceful ? ['deploy'] : some, random.fork('steps'))
+  return { world, steps: isDuel ? script.generateOwnershipConflicts(oneOf(2, 5)) : script.generate(oneOf(10, 20, 40)) }
 }
 
 /** One key is overloaded, by slow methods or a slow queue, until the cause ends. No other fault hides the recovery. */
-function drawSurges(drawn: World, random: Random): Plan {
+function generateOverloadPlan(baseWorld: World, random: Random): Plan {
   const oneOf = <T>(...items: T[]): T => pick(random, items) as T
-  const world = { ...drawn, keys: 3, nests: false, maxWaiting: 10_000, maxPending: oneOf(30, 10_000) }
+  const world = { ...baseWorld, keys: 3, nests: false, maxWaiting: 10_000, maxPending: oneOf(30, 10_000) }
   // hosts without a queue wait for their seeds
   const steps: Step[] = [{ op: 'wait', ms: 6_000 }]
   for (let left = oneOf(1, 2); left > 0; left--) {
-    const isQueue = world.hasQueue && happens(random, 0.5)
+    const isQueue = world.hasQueue && randomChance(random, 0.5)
     const timeout = isQueue ? Math.max(world.leaseMS, oneOf(2_000, 5_000)) : oneOf(2_000, 5_000, 30_000)
     let ms = timeout * oneOf(1, 2.5)
     if (isQueue) {
@@ -68,13 +68,13 @@ function drawSurges(drawn: World, random: Random): Plan {
     }
     const [slowMs, takesMs] = [isQueue ? 0 : timeout * oneOf(0.15, 0.6, 3), timeout * oneOf(0, 0.05, 0.3)]
     const [machine, key, everyMs] = [random.below(world.machines), random.below(2), timeout / oneOf(10, 40)]
-    steps.push({ op: 'surge', machine, key, ms, slowMs, takesMs, heeds: happens(random, 0.5), timeout, everyMs })
-    steps.push({ op: 'wait', ms: ms + recoveryMsOf({ timeout, takesMs }) + 2 * timeout })
+    steps.push({ op: 'surge', machine, key, ms, slowMs, takesMs, heeds: randomChance(random, 0.5), timeout, everyMs })
+    steps.push({ op: 'wait', ms: ms + recoveryTimeMs({ timeout, takesMs }) + 2 * timeout })
   }
   return { world, steps }
 }
 
-class EntityScript {
+class EntityStepGenerator {
   readonly #world: World
   readonly #features: readonly Feature[]
   readonly #faults: readonly FaultKind[]
@@ -91,43 +91,43 @@ class EntityScript {
     if (chosen.includes('keep')) this.#methods.push('release')
   }
 
-  write(length: number): Step[] {
+  generate(length: number): Step[] {
     for (let n = this.#oneOf(0, 1, 4); n > 0; n--) this.#listen()
     for (let left = length; left > 0; left--) {
       const chance = this.#random.unit()
       if (chance < 0.4) for (let n = this.#oneOf(1, 1, 3, 12); n > 0; n--) this.#add(this.#machine(), this.#call())
-      else if (chance < 0.5) this.#load(this.#machine(), this.#oneOf(300, 3_000))
+      else if (chance < 0.5) this.#addLoad(this.#machine(), this.#oneOf(300, 3_000))
       else if (chance < 0.6) this.#listen()
-      else if (chance < 0.9) this.#fault(this.#machine())
+      else if (chance < 0.9) this.#addFault(this.#machine())
       else this.#add(this.#machine(), { op: 'start' })
       this.#wait(this.#oneOf(0, 0, 1, 10, 40, 200, 1_000, 3_000))
     }
     // no call follows this move, so only `keepOpen` opens an entity again
     if (this.#features.includes('keep')) {
       this.#wait(20_000)
-      this.#add(this.#machine(), this.#faults.includes('crash') ? this.#end('crash') : orderlyStop)
+      this.#add(this.#machine(), this.#faults.includes('crash') ? this.#exitStep('crash') : gracefulStop)
     }
     return this.#steps
   }
 
   /** Two owners at once are rare among random faults. Here an owner loses its lease, while all call its keys. */
-  writeDuels(count: number): Step[] {
+  generateOwnershipConflicts(count: number): Step[] {
     const { leaseMS, waitForLease } = this.#world
     for (let left = count; left > 0; left--) {
       const machine = this.#machine()
       this.#listen()
       for (let n = this.#oneOf(1, 4); n > 0; n--) this.#add(this.#machine(), this.#call())
       this.#wait(this.#oneOf(0, 300) + this.#random.below(1_000))
-      const trouble = this.#oneOf('slow', 'late', undefined)
-      if (trouble !== undefined) this.#add(machine, { op: trouble, ms: 2_000, byMs: this.#oneOf(30, 150, 600) })
+      const queueFault = this.#oneOf('slow', 'late', undefined)
+      if (queueFault !== undefined) this.#add(machine, { op: queueFault, ms: 2_000, byMs: this.#oneOf(30, 150, 600) })
       const op = this.#oneOf<'refuse' | 'stall' | 'cut'>('refuse', 'refuse', 'stall', 'cut')
       const ms = op !== 'refuse' || waitForLease ? leaseMS + 4_000 : this.#oneOf(300, 1_500)
       const fault = op === 'refuse' ? { op, ms, isMutual: true } : { op, ms }
       // a firewall may come first; the second step is then left out
-      if (op === 'refuse' && happens(this.#random, 0.5)) this.#add(machine, fault)
-      for (const caller of this.#machines()) this.#load(caller, op === 'refuse' ? 1_200 : ms + 300, 40)
+      if (op === 'refuse' && randomChance(this.#random, 0.5)) this.#add(machine, fault)
+      for (const caller of this.#machines()) this.#addLoad(caller, op === 'refuse' ? 1_200 : ms + 300, 40)
       this.#wait(this.#random.below(100))
-      if (op === 'stall') this.#beginReads(machine)
+      if (op === 'stall') this.#startReads(machine)
       this.#add(machine, fault)
       if (op === 'cut') {
         this.#wait(this.#oneOf(0, 3_000))
@@ -141,7 +141,7 @@ class EntityScript {
   }
 
   /** Reads that still run when the next step begins, and whose caller outlasts a stall. */
-  #beginReads(machine: number): void {
+  #startReads(machine: number): void {
     for (let key = 0; key < this.#world.keys; key++) {
       this.#add(machine, { op: 'call', key, method: 'read', takesMs: 100, heeds: false, timeout: 20_000 })
     }
@@ -156,13 +156,13 @@ class EntityScript {
       key: this.#random.below(this.#world.keys),
       method: this.#oneOf(...this.#methods),
       takesMs: isSlow ? this.#oneOf(0, 0, 5, 100, 100, 1_500, 1_500, 7_000, 40_000) : this.#oneOf(0, 0, 5),
-      heeds: happens(this.#random, 0.5),
+      heeds: randomChance(this.#random, 0.5),
       timeout: aborts ? this.#oneOf(3, 50, 1_000, 10_000) : this.#oneOf(10_000, 20_000),
-      ...(aborts && happens(this.#random, 0.3) && { abortMs: this.#oneOf(0, 2, 50) }),
+      ...(aborts && randomChance(this.#random, 0.3) && { abortMs: this.#oneOf(0, 2, 50) }),
     }
   }
 
-  #load(machine: number, ms: number, calls = this.#oneOf(10, 30, 60)): void {
+  #addLoad(machine: number, ms: number, calls = this.#oneOf(10, 30, 60)): void {
     // a write ends an instance that has been replaced, so only a load of reads keeps one stale
     const methods = this.#oneOf(this.#methods, this.#methods, ['read' as const])
     const everyMs = Math.max(2, ms / calls)
@@ -171,28 +171,32 @@ class EntityScript {
 
   #listen(): void {
     const key = this.#random.below(this.#world.keys)
-    this.#add(this.#machine(), { op: 'listen', key, ...(happens(this.#random, 0.3) && { ms: this.#oneOf(5, 4_000) }) })
+    this.#add(this.#machine(), {
+      op: 'listen',
+      key,
+      ...(randomChance(this.#random, 0.3) && { ms: this.#oneOf(5, 4_000) }),
+    })
   }
 
-  #fault(machine: number): void {
+  #addFault(machine: number): void {
     const op = this.#oneOf(...this.#faults)
     const { leaseMS } = this.#world
     const ms = this.#oneOf(30, 1_000, Math.round(leaseMS * (0.6 + this.#random.unit())), 2 * leaseMS, 15_000)
     // most races need calls at the moment of the fault, or at its end
     for (const caller of [machine, this.#machine()]) {
-      if (happens(this.#random, 0.6)) this.#load(caller, this.#oneOf(300, ms + 1_000))
+      if (randomChance(this.#random, 0.6)) this.#addLoad(caller, this.#oneOf(300, ms + 1_000))
     }
     this.#wait(this.#oneOf(0, 20, 100))
     if (op === 'deploy') this.#deploy()
-    else if (op === 'outage') this.#outage()
+    else if (op === 'outage') this.#addOutage()
     else if (op === 'crash' || op === 'stop') this.#restart(machine, op, ms)
-    else if (op === 'refuse') this.#add(machine, { op, ms, isMutual: happens(this.#random, 0.7) })
+    else if (op === 'refuse') this.#add(machine, { op, ms, isMutual: randomChance(this.#random, 0.7) })
     else if (op === 'jump') this.#add(machine, { op, ms, byMs: this.#oneOf(-86_400_000, -4_000, 4_000, 86_400_000) })
     else if (op === 'stall' || op === 'cut') this.#add(machine, { op, ms })
-    else this.#queueFault(machine, op, ms)
+    else this.#addQueueFault(machine, op, ms)
   }
 
-  #queueFault(machine: number, op: 'away' | 'fail' | 'slow' | 'late', ms: number): void {
+  #addQueueFault(machine: number, op: 'away' | 'fail' | 'slow' | 'late', ms: number): void {
     const [failures, byMs] = [this.#oneOf(0.05, 0.3, 0.8), this.#oneOf(100, 1_000, 6_000)]
     for (const each of this.#oneOf([machine], [machine], this.#machines())) {
       this.#add(each, op === 'away' ? { op, ms } : op === 'fail' ? { op, ms, failures } : { op, ms, byMs })
@@ -200,38 +204,39 @@ class EntityScript {
   }
 
   #restart(machine: number, how: 'crash' | 'stop', ms: number): void {
-    this.#add(machine, this.#end(how))
+    this.#add(machine, this.#exitStep(how))
     this.#wait(this.#oneOf(0, 100, ms))
-    if (happens(this.#random, 0.8)) this.#add(machine, { op: 'start' })
+    if (randomChance(this.#random, 0.8)) this.#add(machine, { op: 'start' })
   }
 
   #replace(machines: readonly number[]): void {
-    for (const machine of machines) for (const step of [orderlyStop, { op: 'start' } as const]) this.#add(machine, step)
+    for (const machine of machines)
+      for (const step of [gracefulStop, { op: 'start' } as const]) this.#add(machine, step)
     this.#wait(300)
   }
 
   /** Replaces some processes in turn, each after the one before has joined. */
   #deploy(): void {
     for (const machine of shuffle(this.#random, this.#machines()).slice(0, this.#oneOf(1, 2, 5))) {
-      this.#load(this.#machine(), 500)
-      this.#add(machine, orderlyStop)
+      this.#addLoad(this.#machine(), 500)
+      this.#add(machine, gracefulStop)
       this.#wait(this.#oneOf(0, 5, 300))
       this.#add(machine, { op: 'start' })
-      this.#load(this.#oneOf(machine, this.#machine()), 500)
+      this.#addLoad(this.#oneOf(machine, this.#machine()), 500)
       this.#wait(this.#oneOf(60, 300, 2_000))
     }
   }
 
   /** Ends all processes, and starts them again. */
-  #outage(): void {
-    for (const machine of this.#machines()) this.#add(machine, this.#end(this.#oneOf('crash', 'stop')))
+  #addOutage(): void {
+    for (const machine of this.#machines()) this.#add(machine, this.#exitStep(this.#oneOf('crash', 'stop')))
     this.#wait(this.#oneOf(0, 500, 15_000))
     for (const machine of this.#machines()) this.#add(machine, { op: 'start' })
   }
 
-  #end(op: 'crash' | 'stop'): Fault {
-    if (op === 'crash') return { op, isSilent: happens(this.#random, 0.4) }
-    return { op, grace: this.#oneOf(0, 200, 10_000), waits: happens(this.#random, 0.3) }
+  #exitStep(op: 'crash' | 'stop'): Fault {
+    if (op === 'crash') return { op, isSilent: randomChance(this.#random, 0.4) }
+    return { op, grace: this.#oneOf(0, 200, 10_000), waits: randomChance(this.#random, 0.3) }
   }
 
   #machines(): number[] {
@@ -252,7 +257,7 @@ class EntityScript {
 
   #add(machine: number, step: Command | Fault): void {
     this.#steps.push({
-      ...(step.op === 'stop' ? varied(step, this.#steps.length, step !== orderlyStop) : step),
+      ...(step.op === 'stop' ? varyStop(step, this.#steps.length, step !== gracefulStop) : step),
       machine,
     })
   }

@@ -1,5 +1,5 @@
 import type { Allowances } from './allowances.js'
-import { type EntityCall, type EntityHistory, leftBy, type Listener } from './history.js'
+import { type EntityCall, type EntityHistory, valueAfter, type Listener } from './history.js'
 import type { Check } from './rules.js'
 
 /** Checks what each listener heard. `call-model.ts` checks that the change of each event was stored before it. */
@@ -27,27 +27,28 @@ function checkOrder(allowances: Allowances, { key, heard }: Listener, name: stri
     }
     const call = history.calls[id - 1]
     const [saw, before] = [call?.runs[0]?.saw, last]
-    const text = (): string => `${name} hears ${id}, which followed ${saw}, after ${before?.id}`
+    const describe = (): string => `${name} hears ${id}, which followed ${saw}, after ${before?.id}`
     const hasFailed = call?.step.method === 'throw' || call?.error?.code === 'ERR_HANDLER'
-    check('events', saw !== undefined && call?.step.key === key && !hasFailed && !known.has(id), at, text)
+    check('events', saw !== undefined && call?.step.key === key && !hasFailed && !known.has(id), at, describe)
     let isExcused = false
     if (before !== undefined && call !== undefined && before.from >= safeFrom) {
-      check('events', !follows(history, before, call), at, text)
+      check('events', !isKnownToFollow(history, before, call), at, describe)
       if (expected !== undefined) {
         isExcused = saw !== expected && allowances.isEventOfReplacedOwner(call)
-        check('gap', saw === expected || isExcused, at, text)
+        check('gap', saw === expected || isExcused, at, describe)
       }
     }
     known.add(id)
     last = call
     // The report of the gap is still due after an excused event.
-    if (!isExcused) expected = call && leftBy(call)
+    if (!isExcused) expected = call && valueAfter(call)
   }
 }
 
 /** Whether the change of one call is known to be later than that of another. */
-function follows({ calls }: EntityHistory, later: EntityCall, earlier: EntityCall): boolean {
-  if (earlier.answer !== undefined && earlier.to < later.from && leftBy(earlier) !== earlier.runs[0]?.saw) return true
+function isKnownToFollow({ calls }: EntityHistory, later: EntityCall, earlier: EntityCall): boolean {
+  if (earlier.response !== undefined && earlier.to < later.from && valueAfter(earlier) !== earlier.runs[0]?.saw)
+    return true
   for (let id = later.runs[0]?.saw ?? 0; id > 0; id = calls[id - 1]?.runs[0]?.saw ?? 0)
     if (id === earlier.id) return true
   return false
@@ -59,8 +60,13 @@ function checkGaps(allowances: Allowances, listener: Listener, name: string, che
   const { key, readyAt, heard } = listener
   const known = new Set(heard.map(({ id }) => id))
   for (const call of history.calls) {
-    const { id, step, answer, from, to } = call
-    if (step.key !== key || answer === undefined || from < Math.max(readyAt, safeFrom) || leftBy(call) === answer.last)
+    const { id, step, response, from, to } = call
+    if (
+      step.key !== key ||
+      response === undefined ||
+      from < Math.max(readyAt, safeFrom) ||
+      valueAfter(call) === response.last
+    )
       continue
     const reportedAt = known.has(id)
       ? 0

@@ -3,16 +3,16 @@
  * order what happens within one virtual instant.
  */
 import type { Violation } from '../../checks/checker.js'
-import type { Life, Span } from '../durable/history.js'
+import type { ProcessLifetime, Span } from '../durable/history.js'
 import type { CallStep, TimedFault } from './plan.js'
 
-export interface Process extends Life {
+export interface EntityProcess extends ProcessLifetime {
   /** Of its stop; Infinity before that. */
   grace: number
 }
 
 /** What each method returns: the state that it found. */
-export interface Seen {
+export interface ObservedState {
   /** The id of the call that wrote it; 0 for a new or deleted state. */
   readonly last: number
   readonly isKept: boolean
@@ -23,15 +23,15 @@ export interface EntityCall extends Span {
   /** From 1. */
   readonly id: number
   readonly step: CallStep
-  readonly by: Process
+  readonly by: EntityProcess
   /** The runs of its method. */
-  readonly runs: Run[]
-  answer?: Seen
+  readonly runs: MethodRun[]
+  response?: ObservedState
   error?: { readonly code: string; readonly maybeExecuted: boolean; readonly message: string }
 }
 
 /** The value that a call leaves if it takes effect. */
-export function leftBy({ id, step: { method }, runs }: EntityCall): number {
+export function valueAfter({ id, step: { method }, runs }: EntityCall): number {
   if (method === 'read' || method === 'throw') return runs[0]?.saw ?? 0
   return method === 'delete' ? 0 : id
 }
@@ -39,12 +39,12 @@ export function leftBy({ id, step: { method }, runs }: EntityCall): number {
 /** An instance, from its `open` until its signal aborts or its process ends. */
 export interface Instance extends Span {
   readonly key: number
-  readonly by: Process
+  readonly by: EntityProcess
   readonly token: number
 }
 
 /** A method or hook at work. */
-export interface Run extends Span {
+export interface MethodRun extends Span {
   readonly instance: Instance
   readonly what: 'open' | 'close' | number
   /** {@link Seen.last} when it began. */
@@ -54,29 +54,29 @@ export interface Run extends Span {
 }
 
 /** An event names the call that emitted it. */
-export type Heard = { readonly at: number; readonly id: number | 'missed' }
+export type ReceivedEvent = { readonly at: number; readonly id: number | 'missed' }
 
 export interface Listener extends Span {
   readonly key: number
-  readonly by: Process
+  readonly by: EntityProcess
   readyAt: number
-  readonly heard: Heard[]
+  readonly heard: ReceivedEvent[]
 }
 
-export interface EntityTrouble extends Span {
+export interface EntityFaultSpan extends Span {
   readonly op: TimedFault['op']
   readonly machine: number
 }
 
 export class EntityHistory {
-  readonly processes: Process[] = []
+  readonly processes: EntityProcess[] = []
   /** In the order of their ids. */
   readonly calls: EntityCall[] = []
   readonly instances: Instance[] = []
-  readonly runs: Run[] = []
+  readonly runs: MethodRun[] = []
   readonly listeners: Listener[] = []
   /** A firewall is the trouble of each machine whose port it closes. */
-  readonly troubles: EntityTrouble[] = []
+  readonly faults: EntityFaultSpan[] = []
   /** Errors that no program should get. */
   readonly errors: { readonly at: number; readonly message: string }[] = []
   readonly violations: Violation[] = []
@@ -84,8 +84,8 @@ export class EntityHistory {
   healedAt = Infinity
 
   /** The troubles of these kinds that a machine, or any, had between two times. */
-  troublesOf(ops: readonly TimedFault['op'][], from: number, to: number, machine?: number): EntityTrouble[] {
-    const during = this.troubles.filter((each) => each.from <= to && each.to >= from && ops.includes(each.op))
+  faultsBetween(ops: readonly TimedFault['op'][], from: number, to: number, machine?: number): EntityFaultSpan[] {
+    const during = this.faults.filter((each) => each.from <= to && each.to >= from && ops.includes(each.op))
     return machine === undefined ? during : during.filter((each) => each.machine === machine)
   }
 
@@ -99,14 +99,14 @@ export class EntityHistory {
       span(each, each.machine, 'process', '', each.wasKilled ? 'killed' : 'stopped')
       if (!each.wasKilled) lines.push([each.leavesAt, each.machine, `process stops, grace ${each.grace}`])
     }
-    for (const each of this.troubles) span(each, each.machine, each.op)
+    for (const each of this.faults) span(each, each.machine, each.op)
     for (const each of this.instances) span(each, each.by.machine, `k${each.key} instance`, `token ${each.token}`)
     for (const each of this.runs) {
       span(each, each.instance.by.machine, `k${each.instance.key} run ${each.what}`, `saw ${each.saw}`)
     }
-    for (const { id, step, by, answer, error, ...times } of this.calls) {
+    for (const { id, step, by, response, error, ...times } of this.calls) {
       const { op: _, key, ...rest } = step
-      span(times, by.machine, `k${key} call ${id}`, JSON.stringify(rest), JSON.stringify(answer ?? error))
+      span(times, by.machine, `k${key} call ${id}`, JSON.stringify(rest), JSON.stringify(response ?? error))
     }
     this.listeners.forEach(({ key, by, readyAt, heard, ...times }, index) => {
       const name = `k${key} listener ${index}`

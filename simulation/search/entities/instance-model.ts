@@ -1,9 +1,9 @@
-import { leaseTroubles, type Allowances } from './allowances.js'
-import type { Instance, Run } from './history.js'
+import { leaseFaults, type Allowances } from './allowances.js'
+import type { Instance, MethodRun } from './history.js'
 import type { Check } from './rules.js'
 
 /** The moves that a join, a leave or a lost lease causes are over after this time. */
-const movingMs = 60_000
+const maxRebalanceMs = 60_000
 
 /** Checks where and when the instances of each key were open, and what ran in them. */
 export function checkInstances(allowances: Allowances, check: Check): void {
@@ -11,19 +11,19 @@ export function checkInstances(allowances: Allowances, check: Check): void {
   for (let key = 0; key < world.keys; key++) {
     const instances = history.instances.filter((each) => each.key === key)
     instances.forEach((instance, at) => {
-      if (instance.to > safeFrom) checkSuccession(allowances, instances.slice(0, at), instance, check)
+      if (instance.to > safeFrom) checkOwnerChange(allowances, instances.slice(0, at), instance, check)
     })
     const runs = history.runs.filter(({ instance }) => instance.key === key)
     checkRuns(allowances, runs, check)
     const isOpen = instances.some(({ from, to }) => from < history.healedAt && to > history.healedAt)
-    const isKept = history.calls.find(({ from, step }) => from > history.healedAt && step.key === key)?.answer?.isKept
+    const isKept = history.calls.find(({ from, step }) => from > history.healedAt && step.key === key)?.response?.isKept
     if (isKept === true || (isKept === false && world.idleMS < 10_000)) {
       check('open', isOpen === isKept, history.healedAt, () => `k${key} is ${isOpen ? 'open' : 'closed'}`)
     }
   }
 }
 
-function checkSuccession(allowances: Allowances, earlier: readonly Instance[], next: Instance, check: Check): void {
+function checkOwnerChange(allowances: Allowances, earlier: readonly Instance[], next: Instance, check: Check): void {
   const { world, history, safeFrom } = allowances
   const at = Math.max(next.from, safeFrom)
   const text = (old: Instance) => (): string =>
@@ -32,7 +32,7 @@ function checkSuccession(allowances: Allowances, earlier: readonly Instance[], n
   const isReplaced = allowances.replacedSince(next, at) < at
   for (const old of earlier) {
     if (old.to > at)
-      check('single', old.by !== next.by && (allowances.mayBeUnaware(old, at) || isReplaced), at, text(old))
+      check('single', old.by !== next.by && (allowances.mayNotKnowItWasReplaced(old, at) || isReplaced), at, text(old))
   }
   const old = earlier.at(-1)
   if (old === undefined || old.from < safeFrom) return
@@ -41,22 +41,23 @@ function checkSuccession(allowances: Allowances, earlier: readonly Instance[], n
   if (world.hasQueue)
     check('token', isReplaced || (hasMoved ? next.token > old.token : next.token >= old.token), at, text(old))
   if (!hasMoved) return
-  const since = old.from - movingMs
+  const since = old.from - maxRebalanceMs
   const hasChanged = history.processes.some(
     (each, index) =>
       (index >= world.machines && each.from > since && each.from < at) || (each.leavesAt < at && each.to > since),
   )
-  const troubles = history.troublesOf([...leaseTroubles, 'refuse'], since, at)
+  const faults = history.faultsBetween([...leaseFaults, 'refuse'], since, at)
   // a key without an owner opens on the caller's side of a partition, and moves when that heals
   const isFirstOwner = earlier.every(({ by, token }) => by === old.by && token === old.token)
   const firstAt = earlier[0]?.from ?? at
-  const isHealed = isFirstOwner && history.troublesOf(['cut'], firstAt - movingMs, firstAt).some(({ to }) => to <= at)
-  check('stays', hasChanged || troubles.length > 0 || isHealed, at, text(old))
+  const isHealed =
+    isFirstOwner && history.faultsBetween(['cut'], firstAt - maxRebalanceMs, firstAt).some(({ to }) => to <= at)
+  check('stays', hasChanged || faults.length > 0 || isHealed, at, text(old))
 }
 
-function checkRuns(allowances: Allowances, runs: readonly Run[], check: Check): void {
+function checkRuns(allowances: Allowances, runs: readonly MethodRun[], check: Check): void {
   const closed = new Set<Instance>()
-  let running: Run[] = []
+  let running: MethodRun[] = []
   for (const run of runs) {
     const { instance, from, what } = run
     const text = `${what} of k${instance.key} begins on ${instance.by.machine}`
@@ -71,13 +72,15 @@ function checkRuns(allowances: Allowances, runs: readonly Run[], check: Check): 
   }
 }
 
-function mayOverlap(allowances: Allowances, earlier: Run, later: Run): boolean {
+function mayOverlap(allowances: Allowances, earlier: MethodRun, later: MethodRun): boolean {
   const at = later.from
   // `close` still runs in an instance that was given up
-  if (allowances.mayBeGivenUp(earlier, at) || (later.what === 'close' && allowances.mayBeGivenUp(later, at))) {
+  if (allowances.mayBeAbandoned(earlier, at) || (later.what === 'close' && allowances.mayBeAbandoned(later, at))) {
     return earlier.instance !== later.instance || later.what === 'close'
   }
   if (earlier.instance === later.instance) return false
   if (earlier.instance.by !== later.instance.by && at < allowances.safeFrom) return true
-  return allowances.mayBeUnaware(earlier.instance, at) || allowances.mayBeUnaware(later.instance, at)
+  return (
+    allowances.mayNotKnowItWasReplaced(earlier.instance, at) || allowances.mayNotKnowItWasReplaced(later.instance, at)
+  )
 }

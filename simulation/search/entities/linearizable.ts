@@ -27,12 +27,12 @@ interface Prefix {
 }
 
 /** The register begins with 0. Returns undefined if some order explains all operations. */
-export function deadEndOf(operations: readonly Operation[]): DeadEnd | undefined {
+export function findDeadEnd(operations: readonly Operation[]): DeadEnd | undefined {
   const visited = new Set<string>()
   const open: Prefix[] = [{ value: 0, now: 0, rest: operations.toSorted((a, b) => a.to - b.to || 0) }]
   let furthest: DeadEnd | undefined
   for (let prefix = open.pop(); prefix !== undefined; prefix = open.pop()) {
-    const { value, now, rest } = afterReads(prefix)
+    const { value, now, rest } = applyReads(prefix)
     const [first] = rest
     if (first === undefined || first.to === Infinity) return undefined
     if (furthest === undefined || first.to > furthest.operation.to) furthest = { value, operation: first }
@@ -42,29 +42,32 @@ export function deadEndOf(operations: readonly Operation[]): DeadEnd | undefined
     // the one that ends first is tried first
     for (const next of rest.toReversed()) {
       if ((next.found !== value && !Number.isNaN(next.found)) || next.from > first.to) continue
-      open.push(after({ value: next.left, now, rest }, [next]))
+      open.push(applyOperations({ value: next.left, now, rest }, [next]))
     }
   }
   return furthest
 }
 
 /** A read of the present value harms no order, unless another operation would have to come before it. */
-function afterReads(prefix: Prefix): Prefix {
+function applyReads(prefix: Prefix): Prefix {
   const { value, rest } = prefix
   const isRead = ({ found, left }: Operation): boolean => found === value && left === value
-  const limit = rest.reduce((least, each) => (isRead(each) ? least : Math.min(least, lastChanceOf(each))), Infinity)
-  return after(
+  const limit = rest.reduce(
+    (earliest, each) => (isRead(each) ? earliest : Math.min(earliest, latestPossibleTime(each))),
+    Infinity,
+  )
+  return applyOperations(
     prefix,
     rest.filter((each) => isRead(each) && each.from <= limit),
   )
 }
 
-function after({ value, now: before, rest }: Prefix, done: readonly Operation[]): Prefix {
+function applyOperations({ value, now: before, rest }: Prefix, done: readonly Operation[]): Prefix {
   const now = done.reduce((latest, { from }) => Math.max(latest, from), before)
   const isDone = new Set(done)
-  return { value, now, rest: rest.filter((each) => !isDone.has(each) && lastChanceOf(each) >= now) }
+  return { value, now, rest: rest.filter((each) => !isDone.has(each) && latestPossibleTime(each) >= now) }
 }
 
-function lastChanceOf({ to, until = Infinity }: Operation): number {
+function latestPossibleTime({ to, until = Infinity }: Operation): number {
   return to < Infinity ? to : until
 }

@@ -1,24 +1,24 @@
 import { inspect } from 'node:util'
 import { TelepathineError } from '../../../lib/common/errors.js'
-import { happens, seededRandom, type Random } from '../../../lib/common/pure/random.js'
-import { portOf } from '../../../lib/peer/port.js'
-import { need } from '../../../lib/queue/capabilities.js'
+import { randomChance, seededRandom, type Random } from '../../../lib/common/pure/random.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
+import { requireCapability } from '../../../lib/queue/capabilities.js'
 import type { EngineValues } from '../../../lib/queue/engine.js'
 import type { Telepathine } from '../../../lib/telepathine.js'
 import { openQueue, type MemoryQueue, type QueueFaults } from '../../../lib/work/index.js'
 import { Simulation } from '../../simulation.js'
-import { Endings } from '../endings.js'
+import { ActiveFaults } from '../endings.js'
 import { EntityHistory } from './history.js'
 import type { Plan, Step, TimedFault } from './plan.js'
-import { EntityProgram, type EntitySetting } from './program.js'
+import { EntityProgram, type EntityContext } from './program.js'
 
 /** After the last fault and the last call, the cluster has this long to recover. */
 const recoveryMs = 15_000
 
 /** Runs a plan. Then ends all faults, waits, and calls each key from each process. */
-export async function operate(plan: Plan): Promise<EntityHistory> {
+export async function executePlan(plan: Plan): Promise<EntityHistory> {
   const operator = new EntityOperator(plan, plan.world.hasQueue ? await openQueue('memory:') : undefined)
-  const { history, now } = operator.setting
+  const { history, now } = operator.context
   const crashed = (error: unknown): void => void history.errors.push({ at: now(), message: inspect(error) })
   process.on('uncaughtException', crashed)
   await operator
@@ -29,12 +29,12 @@ export async function operate(plan: Plan): Promise<EntityHistory> {
 }
 
 class EntityOperator {
-  readonly setting: EntitySetting
+  readonly context: EntityContext
   readonly #steps: readonly Step[]
   readonly #sim: Simulation
   readonly #random: Random
   /** The present troubles, by kind and machine. */
-  readonly #endings: Endings
+  readonly #activeFaults: ActiveFaults
   readonly #programs: EntityProgram[]
   /** How late the writes of a machine may be, while it has that trouble. */
   readonly #lateMs = new Map<number, number>()
@@ -47,89 +47,89 @@ class EntityOperator {
     this.#steps = steps
     this.#sim = sim
     this.#random = seededRandom(world.seed).fork('operator')
-    this.#endings = new Endings(sim)
-    this.setting = { world, queue, history: new EntityHistory(), random: this.#random.fork('loads'), now }
+    this.#activeFaults = new ActiveFaults(sim)
+    this.context = { world, queue, history: new EntityHistory(), random: this.#random.fork('loads'), now }
     sim.skewClock(0, world.skewMs)
     queue?.setFaults({ latencyMs: world.latencyMs })
-    this.#programs = sim.peers.map((peer, machine) => this.#program(machine, peer))
+    this.#programs = sim.peers.map((peer, machine) => this.#createProgram(machine, peer))
   }
 
   async run(): Promise<void> {
-    const { world, history, now } = this.setting
-    const endings = this.#endings
-    await endings.wait(1_000)
-    for (const step of this.#steps) await this.#take(step)
-    await endings.wait(Math.max(0, ...history.troubles.map(({ to }) => to - now())))
-    await this.#until(() => this.#programs.every(({ isIdle }) => isIdle))
-    for (const machine of this.#programs.keys()) await this.#take({ op: 'start', machine })
-    await endings.wait(recoveryMs)
+    const { world, history, now } = this.context
+    const activeFaults = this.#activeFaults
+    await activeFaults.wait(1_000)
+    for (const step of this.#steps) await this.#performStep(step)
+    await activeFaults.wait(Math.max(0, ...history.faults.map(({ to }) => to - now())))
+    await this.#waitUntil(() => this.#programs.every(({ isIdle }) => isIdle))
+    for (const machine of this.#programs.keys()) await this.#performStep({ op: 'start', machine })
+    await activeFaults.wait(recoveryMs)
     history.healedAt = now()
     for (const program of this.#programs) {
       for (const method of ['read', 'write'] as const) {
         const usual = { op: 'call', method, takesMs: 0, heeds: true, timeout: 5_000 } as const
         const calls = Array.from({ length: world.keys }, (_, key) => program.call({ ...usual, key }))
-        await this.#until(() => calls.every(({ to }) => to < Infinity))
+        await this.#waitUntil(() => calls.every(({ to }) => to < Infinity))
       }
     }
-    await endings.wait(1_000)
+    await activeFaults.wait(1_000)
     history.violations.push(...this.#sim.violations)
   }
 
   /** Gives up after two minutes; the rules then find what is missing. */
-  async #until(isDone: () => boolean): Promise<void> {
-    for (let ms = 0; ms < 120_000 && !isDone(); ms += 10) await this.#endings.wait(10)
+  async #waitUntil(isDone: () => boolean): Promise<void> {
+    for (let ms = 0; ms < 120_000 && !isDone(); ms += 10) await this.#activeFaults.wait(10)
   }
 
-  async #take(step: Step): Promise<void> {
-    if (step.op === 'wait') return this.#endings.wait(step.ms)
+  async #performStep(step: Step): Promise<void> {
+    if (step.op === 'wait') return this.#activeFaults.wait(step.ms)
     const { machine } = step
     const program = this.#programs[machine] as EntityProgram
     if (step.op === 'start') {
       if (program.isRunning) return
-      await this.#endings.wait(0)
+      await this.#activeFaults.wait(0)
       program.ended(true)
-      this.#programs[machine] = this.#program(machine, this.#sim.restart(machine))
-      return this.#endings.wait(0)
+      this.#programs[machine] = this.#createProgram(machine, this.#sim.restart(machine))
+      return this.#activeFaults.wait(0)
     }
     if (!program.isRunning) return
     if (step.op === 'crash') {
-      await this.#endings.wait(0)
+      await this.#activeFaults.wait(0)
       program.ended(true)
       return this.#sim.crash(machine, { silent: step.isSilent })
     }
     if (step.op === 'call' || step.op === 'load' || step.op === 'surge' || step.op === 'listen' || step.op === 'stop') {
       // a stalled process does nothing
-      if (this.#endings.has(`stall ${machine}`)) return
+      if (this.#activeFaults.has(`stall ${machine}`)) return
       if (step.op !== 'stop') return program.perform(step)
       void program.stop(step)
-      if (step.waits) await this.#until(() => program.process.to < Infinity)
+      if (step.waits) await this.#waitUntil(() => program.process.to < Infinity)
       return
     }
     // promises of this instant settle before a stall begins
-    await this.#endings.wait(0)
-    this.#trouble(step, program)
+    await this.#activeFaults.wait(0)
+    this.#injectFault(step, program)
   }
 
-  #trouble(fault: TimedFault, program: EntityProgram): void {
+  #injectFault(fault: TimedFault, program: EntityProgram): void {
     const { op, ms } = fault
     const { machine } = program.process
     const isNetwork = op === 'cut' || op === 'refuse'
     const isQueue = op === 'away' || op === 'fail' || op === 'slow'
     const name = isNetwork ? 'network' : `${isQueue ? 'queue' : op} ${machine}`
-    if (this.#endings.has(name) || ((isQueue || op === 'late') && program.queue === undefined)) return
-    const from = this.setting.now()
+    if (this.#activeFaults.has(name) || ((isQueue || op === 'late') && program.queue === undefined)) return
+    const from = this.context.now()
     // an answer that is on its way stays slow
     const to = from + ms + (fault.op === 'slow' || fault.op === 'late' ? 2 * fault.byMs : 0)
     for (const each of fault.op === 'refuse' && fault.isMutual ? this.#programs.keys() : [machine]) {
-      this.setting.history.troubles.push({ op, machine: each, from, to })
+      this.context.history.faults.push({ op, machine: each, from, to })
     }
-    this.#endings.add(name, ms, this.#begin(fault, program))
+    this.#activeFaults.add(name, ms, this.#applyFault(fault, program))
   }
 
   /** Returns the function that ends the fault. */
-  #begin(fault: TimedFault, { process: { machine }, queue }: EntityProgram): () => void {
+  #applyFault(fault: TimedFault, { process: { machine }, queue }: EntityProgram): () => void {
     const sim = this.#sim
-    const { latencyMs } = this.setting.world
+    const { latencyMs } = this.context.world
     const withFaults = (faults: QueueFaults): (() => void) => {
       queue?.setFaults({ latencyMs, ...faults })
       return () => queue?.setFaults({ latencyMs })
@@ -162,20 +162,23 @@ class EntityOperator {
     }
   }
 
-  #program(machine: number, peer: Telepathine): EntityProgram {
-    const { queue } = this.setting
+  #createProgram(machine: number, peer: Telepathine): EntityProgram {
+    const { queue } = this.context
     if (queue !== undefined) this.#allowLateWrites(machine, peer, queue)
-    return new EntityProgram(this.setting, machine, peer)
+    return new EntityProgram(this.context, machine, peer)
   }
 
   /** A server may execute a request after its client has given up; a queue in memory does not do that by itself. */
   #allowLateWrites(machine: number, peer: Telepathine, queue: MemoryQueue): void {
     const { engine } = queue.of(peer)
-    const [own, server] = [need(engine, 'values', 'the search'), need(queue.engine, 'values', 'the search')]
-    const outside = portOf(peer).clock.simulated?.outside
+    const [own, server] = [
+      requireCapability(engine, 'values', 'the search'),
+      requireCapability(queue.engine, 'values', 'the search'),
+    ]
+    const outside = getPeerPort(peer).clock.simulated?.outside
     const replace: EngineValues['replace'] = async (...args) => {
       const lateMs = this.#lateMs.get(machine)
-      if (lateMs === undefined || happens(this.#random, 0.5)) return own.replace(...args)
+      if (lateMs === undefined || randomChance(this.#random, 0.5)) return own.replace(...args)
       outside?.after(lateMs * this.#random.unit(), () => void server.replace(...args))
       throw new TelepathineError('ERR_QUEUE', 'the queue did not answer')
     }

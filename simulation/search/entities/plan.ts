@@ -1,5 +1,5 @@
 /** A run of entities as plain data. A step for a machine without a process is left out. */
-import type { Stop } from '../stops.js'
+import type { StopStep } from '../stops.js'
 
 export interface World {
   readonly seed: number
@@ -46,7 +46,7 @@ export interface CallStep {
  * Steady writes of one key, and a few of the next, until three deadlines after `ms`. For `ms`, those of the first key
  * take `slowMs`. Then they take `takesMs` until one is stored, and no time from then on, as in a cache.
  */
-export interface Surge {
+export interface OverloadStep {
   readonly op: 'surge'
   readonly key: number
   readonly ms: number
@@ -60,7 +60,7 @@ export interface Surge {
 /** What a program does. */
 export type Command =
   | CallStep
-  | Surge
+  | OverloadStep
   /** Calls random keys for `ms`, without waiting for the answers. */
   | {
       readonly op: 'load'
@@ -91,7 +91,7 @@ export type Fault =
   | { readonly op: 'start' }
   | { readonly op: 'crash'; readonly isSilent: boolean }
   /** With `waits`, the next step follows the end of the process. */
-  | (Stop & { readonly waits: boolean })
+  | (StopStep & { readonly waits: boolean })
   | TimedFault
 
 export type Step = ((Command | Fault) & { readonly machine: number }) | { readonly op: 'wait'; readonly ms: number }
@@ -102,6 +102,6 @@ export interface Plan {
 }
 
 /** How long a key may fail after the cause of its overload has ended. Shedding begins after eight late calls. */
-export function recoveryMsOf({ timeout, takesMs }: Pick<CallStep, 'timeout' | 'takesMs'>): number {
+export function recoveryTimeMs({ timeout, takesMs }: Pick<CallStep, 'timeout' | 'takesMs'>): number {
   return 2 * timeout + 8 * takesMs
 }

@@ -4,15 +4,23 @@ import { TelepathineError } from '../../../lib/common/errors.js'
 import { pick, type Random } from '../../../lib/common/pure/random.js'
 import type { Clock } from '../../../lib/common/time/clock.js'
 import { defineEntity, Entities, type Entity } from '../../../lib/entities/index.js'
-import { portOf } from '../../../lib/peer/port.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
 import type { Telepathine } from '../../../lib/telepathine.js'
 import { CallError, Dispatcher, type MemoryQueue } from '../../../lib/work/index.js'
-import type { EntityCall, EntityHistory, Instance, Listener, Process, Run, Seen } from './history.js'
-import { recoveryMsOf, type CallStep, type Command, type Method, type Surge, type World } from './plan.js'
-import { runStop, type Stop } from '../stops.js'
+import type {
+  EntityCall,
+  EntityHistory,
+  Instance,
+  Listener,
+  EntityProcess,
+  MethodRun,
+  ObservedState,
+} from './history.js'
+import { recoveryTimeMs, type CallStep, type Command, type Method, type OverloadStep, type World } from './plan.js'
+import { runStop, type StopStep } from '../stops.js'
 
 /** What the programs of a run have in common. */
-export interface EntitySetting {
+export interface EntityContext {
   readonly world: World
   readonly queue: MemoryQueue | undefined
   readonly history: EntityHistory
@@ -20,54 +28,54 @@ export interface EntitySetting {
   readonly now: () => number
 }
 
-interface State {
+interface RegisterState {
   last: number
   isKept: boolean
   hooks: number
 }
 
-type Register = Entity<State>
+type Register = Entity<RegisterState>
 
-interface Behaviour {
+interface RegisterBehavior {
   hook(entity: Register, what: 'open' | 'close'): Promise<void>
-  act(entity: Register, id: number): Promise<Seen>
+  act(entity: Register, id: number): Promise<ObservedState>
 }
 
 /** A register: each write stores the id of its call, and each call returns what it found. */
-function registerOf({ idleMS }: World, behaviour: Behaviour) {
+function defineRegister({ idleMS }: World, behavior: RegisterBehavior) {
   return defineEntity('register', {
-    state: (): State => ({ last: 0, isKept: false, hooks: 0 }),
+    state: (): RegisterState => ({ last: 0, isKept: false, hooks: 0 }),
     idleMS,
-    open: (entity) => behaviour.hook(entity, 'open'),
-    close: (entity) => behaviour.hook(entity, 'close'),
-    methods: { act: (entity, id: number) => behaviour.act(entity, id) },
+    open: (entity) => behavior.hook(entity, 'open'),
+    close: (entity) => behavior.hook(entity, 'close'),
+    methods: { act: (entity, id: number) => behavior.act(entity, id) },
   })
 }
 
 /** One process. It hosts and calls entities, and writes both into the history. */
 export class EntityProgram {
-  readonly process: Process
+  readonly process: EntityProcess
   readonly queue: MemoryQueue | undefined
-  readonly #setting: EntitySetting
+  readonly #context: EntityContext
   readonly #peer: Telepathine
   readonly #work: Dispatcher
   readonly #registers
   /** Its timers outlast a stop of the peer. */
   readonly #clock: Clock
   readonly #instances = new WeakMap<object, Instance>()
-  #busy = 0
+  #pendingTasks = 0
 
-  constructor(setting: EntitySetting, machine: number, peer: Telepathine) {
-    const { world, history, queue, now } = setting
+  constructor(context: EntityContext, machine: number, peer: Telepathine) {
+    const { world, history, queue, now } = context
     const { leaseMS, waitForLease, maxWaiting, maxPending } = world
     this.process = { machine, from: now(), to: Infinity, leavesAt: Infinity, wasKilled: false, grace: Infinity }
     history.processes.push(this.process)
-    this.#setting = setting
-    this.#peer = peer.on('error', (error: unknown) => this.#unexpected(error))
-    this.#clock = portOf(peer).clock.simulated?.clock as Clock
+    this.#context = context
+    this.#peer = peer.on('error', (error: unknown) => this.#recordUnexpectedError(error))
+    this.#clock = getPeerPort(peer).clock.simulated?.clock as Clock
     this.queue = queue?.of(peer)
     this.#work = new Dispatcher(peer, { queue, maxPending })
-    const register = registerOf(world, {
+    const register = defineRegister(world, {
       hook: (entity, what) => this.#hook(entity, what),
       act: (entity, id) => this.#track(this.#act(entity, id)),
     })
@@ -81,19 +89,19 @@ export class EntityProgram {
 
   /** Whether its loads, calls, methods and stop have ended. */
   get isIdle(): boolean {
-    return !this.#isAlive || (this.isRunning && this.#busy === 0)
+    return !this.#isAlive || (this.isRunning && this.#pendingTasks === 0)
   }
 
   perform(command: Command): void {
     if (command.op === 'call') this.call(command)
     else if (command.op === 'load') void this.#track(this.#load(command))
-    else if (command.op === 'surge') void this.#track(this.#surge(command))
+    else if (command.op === 'surge') void this.#track(this.#overload(command))
     else void this.#listen(command.key, command.ms)
   }
 
   /** @param onEnd called after its answer or error */
   call(step: CallStep, onEnd?: () => void): EntityCall {
-    const { history, now } = this.#setting
+    const { history, now } = this.#context
     const call: EntityCall = {
       id: history.calls.length + 1,
       step,
@@ -103,15 +111,18 @@ export class EntityProgram {
       runs: [],
     }
     history.calls.push(call)
-    const ended = (end: Pick<EntityCall, 'answer' | 'error'>): void => {
+    const ended = (end: Pick<EntityCall, 'response' | 'error'>): void => {
       if (this.#isAlive) Object.assign(call, end, { to: now() })
       onEnd?.()
     }
-    const entity = this.#registers.get(`k${step.key}`, { timeout: step.timeout, signal: this.#signalIn(step.abortMs) })
+    const entity = this.#registers.get(`k${step.key}`, {
+      timeout: step.timeout,
+      signal: this.#abortAfter(step.abortMs),
+    })
     this.#track(entity.act(call.id)).then(
-      (answer) => ended({ answer }),
+      (response) => ended({ response }),
       (error: unknown) => {
-        if (!(error instanceof CallError)) return this.#unexpected(error)
+        if (!(error instanceof CallError)) return this.#recordUnexpectedError(error)
         ended({ error: { code: error.code, maybeExecuted: error.maybeExecuted, message: error.message } })
       },
     )
@@ -119,18 +130,18 @@ export class EntityProgram {
   }
 
   async #load({ ms, everyMs, methods, takesMs }: Extract<Command, { op: 'load' }>): Promise<void> {
-    const { world, random, now } = this.#setting
+    const { world, random, now } = this.#context
     for (const until = now() + ms; now() < until && this.isRunning; await sleep(this.#clock, everyMs)) {
       const method = pick(random, methods) as Method
       this.call({ op: 'call', key: random.below(world.keys), method, takesMs, heeds: false, timeout: 10_000 })
     }
   }
 
-  async #surge({ key, ms, slowMs, takesMs, heeds, timeout, everyMs }: Surge): Promise<void> {
-    const { now } = this.#setting
+  async #overload({ key, ms, slowMs, takesMs, heeds, timeout, everyMs }: OverloadStep): Promise<void> {
+    const { now } = this.#context
     const surge = { key, endsAt: now() + ms, slowMs }
     const step = { op: 'call', method: 'write', heeds, timeout, surge } as const
-    const lastAt = surge.endsAt + recoveryMsOf({ timeout, takesMs }) + timeout
+    const lastAt = surge.endsAt + recoveryTimeMs({ timeout, takesMs }) + timeout
     for (let count = 0; now() < lastAt && this.isRunning; await sleep(this.#clock, everyMs)) {
       this.call({ ...step, key, takesMs })
       if (count++ % 8 === 0) this.call({ ...step, key: key + 1, takesMs: 0 })
@@ -138,19 +149,19 @@ export class EntityProgram {
   }
 
   /** How long a method takes that finds the change of the call `last`. */
-  #timeOf({ key, takesMs, surge }: CallStep, last: number): number {
-    const { history, now } = this.#setting
+  #methodDurationMs({ key, takesMs, surge }: CallStep, last: number): number {
+    const { history, now } = this.#context
     if (surge?.key !== key) return takesMs
     if (now() < surge.endsAt) return Math.min(surge.slowMs, surge.endsAt - now())
     return (history.calls[last - 1]?.runs[0]?.from ?? 0) < surge.endsAt ? takesMs : 0
   }
 
   async #listen(key: number, ms: number | undefined): Promise<void> {
-    const { history, now } = this.#setting
+    const { history, now } = this.#context
     const listener: Listener = { key, by: this.process, from: now(), to: Infinity, readyAt: Infinity, heard: [] }
     history.listeners.push(listener)
     const hear = (id: number | 'missed'): void => void (this.#isAlive && listener.heard.push({ at: now(), id }))
-    const signal = this.#signalIn(ms)
+    const signal = this.#abortAfter(ms)
     const events = this.#registers.listen(`k${key}`, { signal, onMissed: () => hear('missed') })
     events.ready.then(
       () => void (this.#isAlive && (listener.readyAt = now())),
@@ -162,12 +173,12 @@ export class EntityProgram {
     } catch (error) {
       end = error
     }
-    if (this.isRunning && signal?.aborted !== true) this.#unexpected(end)
+    if (this.isRunning && signal?.aborted !== true) this.#recordUnexpectedError(end)
     listener.to = Math.min(listener.to, now())
   }
 
   async #hook(entity: Register, what: 'open' | 'close'): Promise<void> {
-    const { world, history, now } = this.#setting
+    const { world, history, now } = this.#context
     if (what === 'open') {
       const key = Number(entity.key.slice(1))
       const instance: Instance = { key, by: this.process, token: entity.token, from: now(), to: Infinity }
@@ -177,20 +188,20 @@ export class EntityProgram {
       setMaxListeners(0, entity.signal)
       onAbort(entity.signal, () => (instance.to = Math.min(instance.to, now())))
     }
-    const run = this.#begin(entity, what)
+    const run = this.#recordRun(entity, what)
     if (world.hooksWrite) entity.state.hooks++
     if (world.hookMs > 0) await sleep(this.#clock, world.hookMs)
     run.to = Math.min(run.to, now())
   }
 
-  async #act(entity: Register, id: number): Promise<Seen> {
-    const { world, history, now } = this.#setting
+  async #act(entity: Register, id: number): Promise<ObservedState> {
+    const { world, history, now } = this.#context
     const { step, runs } = history.calls[id - 1] as EntityCall
     const { method, heeds } = step
     const { state } = entity
-    const takesMs = this.#timeOf(step, state.last)
-    const seen: Seen = { last: state.last, isKept: state.isKept }
-    const run = this.#begin(entity, id)
+    const takesMs = this.#methodDurationMs(step, state.last)
+    const seen: ObservedState = { last: state.last, isKept: state.isKept }
+    const run = this.#recordRun(entity, id)
     if (this.#isAlive) runs.push(run)
     const aborted = new AbortController()
     onAbort(entity.call?.signal, () => (run.abortedAt = now()))
@@ -212,18 +223,18 @@ export class EntityProgram {
     return seen
   }
 
-  #begin(entity: Register, what: Run['what']): Run {
-    const { history, now } = this.#setting
+  #recordRun(entity: Register, what: MethodRun['what']): MethodRun {
+    const { history, now } = this.#context
     const instance = this.#instances.get(entity) as Instance
-    const run: Run = { instance, what, saw: entity.state.last, from: now(), to: Infinity, abortedAt: Infinity }
+    const run: MethodRun = { instance, what, saw: entity.state.last, from: now(), to: Infinity, abortedAt: Infinity }
     if (this.#isAlive) history.runs.push(run)
     return run
   }
 
   /** Stops, and then exits. */
-  async stop(step: Stop): Promise<void> {
+  async stop(step: StopStep): Promise<void> {
     const { process } = this
-    const { now } = this.#setting
+    const { now } = this.#context
     process.leavesAt = now()
     const called = (_: number, graceMs: number): void => {
       process.grace = Math.min(process.grace, now() - process.leavesAt + graceMs)
@@ -233,14 +244,14 @@ export class EntityProgram {
       await this.queue?.close()
       await this.#peer.stop()
     } catch (error) {
-      if (!(error instanceof TelepathineError && error.code === 'ERR_QUEUE')) this.#unexpected(error)
+      if (!(error instanceof TelepathineError && error.code === 'ERR_QUEUE')) this.#recordUnexpectedError(error)
     }
     this.ended(false)
   }
 
   ended(wasKilled: boolean): void {
     if (!this.#isAlive) return
-    const { history, now } = this.#setting
+    const { history, now } = this.#context
     const { process } = this
     const at = now()
     Object.assign(process, { to: at, leavesAt: Math.min(process.leavesAt, at), wasKilled })
@@ -251,13 +262,13 @@ export class EntityProgram {
   }
 
   #track<T>(task: Promise<T>): Promise<T> {
-    const ended = (): void => void this.#busy--
-    this.#busy++
+    const ended = (): void => void this.#pendingTasks--
+    this.#pendingTasks++
     task.then(ended, ended)
     return task
   }
 
-  #signalIn(ms: number | undefined): AbortSignal | undefined {
+  #abortAfter(ms: number | undefined): AbortSignal | undefined {
     if (ms === undefined) return undefined
     const controller = new AbortController()
     this.#clock.after(ms, () => controller.abort())
@@ -269,8 +280,8 @@ export class EntityProgram {
     return this.process.to === Infinity
   }
 
-  #unexpected(error: unknown): void {
-    const { history, now } = this.#setting
+  #recordUnexpectedError(error: unknown): void {
+    const { history, now } = this.#context
     if (this.#isAlive) history.errors.push({ at: now(), message: `${this.process.machine}: ${String(error)}` })
   }
 }

@@ -1,11 +1,11 @@
-import { Findings, type RuleFinding } from '../findings.js'
+import { FindingCollector, type RuleFinding } from '../findings.js'
 import type { Tally } from '../tally.js'
 import { Allowances } from './allowances.js'
 import { checkCalls } from './call-model.js'
 import { checkEvents } from './event-model.js'
 import type { EntityHistory } from './history.js'
 import { checkInstances } from './instance-model.js'
-import { operate } from './operator.js'
+import { executePlan } from './operator.js'
 import type { Plan, World } from './plan.js'
 import type { Rule } from './rules.js'
 
@@ -17,12 +17,12 @@ export interface EntityOutcome {
 }
 
 export async function run(plan: Plan): Promise<EntityOutcome> {
-  return judge(plan.world, await operate(plan))
+  return checkHistory(plan.world, await executePlan(plan))
 }
 
 /** Compares a history with the rules. */
-export function judge(world: World, history: EntityHistory): EntityOutcome {
-  const findings = new Findings<Rule>(0)
+export function checkHistory(world: World, history: EntityHistory): EntityOutcome {
+  const findings = new FindingCollector<Rule>(0)
   const { tally, check } = findings
   const allowances = new Allowances(world, history)
   for (const { at, message } of history.errors) check('errors', false, at, () => message)
@@ -33,7 +33,7 @@ export function judge(world: World, history: EntityHistory): EntityOutcome {
     tally.addAll('steps', { [step.method]: 1 })
     if (error !== undefined) count(`${error.code}${error.maybeExecuted ? '?' : ''}`)
   }
-  for (const { op } of history.troubles) count(op)
+  for (const { op } of history.faults) count(op)
   for (const { to, wasKilled } of history.processes) if (to < Infinity) count(wasKilled ? 'crash' : 'stop')
   for (const name of allowances.used) count(name)
   return { findings: findings.all(), tally, history }

@@ -1,44 +1,44 @@
-import type { Fact, FactOf, View } from '../facts.js'
+import type { Fact, FactOf, PeerSnapshot } from '../facts.js'
 import { agreementMs } from '../plan.js'
-import type { Check } from './rules.js'
-import { entryOf, type Part, type Process, type Truth } from './truth.js'
+import type { RuleChecker } from './rules.js'
+import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
 /** Copies may take so many times as long as the links need, beside `agreementMs`. The README gives the reason. */
-const timesNeeded = 6
+const transferTimeFactor = 6
 /** A shorter event can expire without a report. */
-const eventMsMin = 10_000
+const minEventLifetimeMs = 10_000
 
 interface Write {
-  readonly writer: Process
+  readonly writer: ProcessState
   readonly fact: FactOf<'set'>
 }
 
 /** The bytes of one writer that one reader lacks. */
 interface Gap {
-  readonly writer: Process
-  readonly reader: Process
+  readonly writer: ProcessState
+  readonly reader: ProcessState
   readonly bytes: number
 }
 
 /** When the writes ended, and how long the narrowest link needs for the gaps of that moment. */
-interface Start {
+interface CatchUpStart {
   readonly at: number
   readonly neededMs: number
 }
 
 /** How soon copies are current on narrow links, once the writes have ended. */
-export class CatchUp implements Part {
-  readonly #truth: Truth
-  readonly #check: Check
+export class CatchUpModel implements SubModel {
+  readonly #truth: RunGroundTruth
+  readonly #check: RuleChecker
   /** The latest write of each key in this round. Undefined: it does not last, or the key has several writers. */
   readonly #writes = new Map<string, Write | undefined>()
   /** The events of this round, and for each receiver those that it has heard, and its missed ones by sender. */
-  readonly #said = new Map<Process, FactOf<'said'>[]>()
-  readonly #heard = new Map<Process, { readonly ids: Set<number>; readonly missed: Map<string, number> }>()
-  readonly #views = new Map<Process, View>()
-  #start: Start | undefined
+  readonly #published = new Map<ProcessState, FactOf<'said'>[]>()
+  readonly #received = new Map<ProcessState, { readonly ids: Set<number>; readonly missed: Map<string, number> }>()
+  readonly #views = new Map<ProcessState, PeerSnapshot>()
+  #start: CatchUpStart | undefined
 
-  constructor(truth: Truth, check: Check) {
+  constructor(truth: RunGroundTruth, check: RuleChecker) {
     this.#truth = truth
     this.#check = check
   }
@@ -48,18 +48,19 @@ export class CatchUp implements Part {
     return this.#start !== undefined
   }
 
-  take(fact: Fact, process: Process): void {
+  onFact(fact: Fact, process: ProcessState): void {
     switch (fact.is) {
       case 'set':
       case 'deleted':
-        return this.#written(fact, process)
+        return this.#recordWrite(fact, process)
       case 'said':
-        if (fact.durationMs >= eventMsMin * this.#truth.slowness) entryOf(this.#said, process, () => []).push(fact)
+        if (fact.durationMs >= minEventLifetimeMs * this.#truth.slowness)
+          getOrCreate(this.#published, process, () => []).push(fact)
         return
       case 'heard':
-        return void this.#heardBy(process).ids.add(fact.id)
+        return void this.#receivedBy(process).ids.add(fact.id)
       case 'missed': {
-        const { missed } = this.#heardBy(process)
+        const { missed } = this.#receivedBy(process)
         return void missed.set(fact.peer, (missed.get(fact.peer) ?? 0) + fact.count)
       }
       case 'polled':
@@ -73,11 +74,11 @@ export class CatchUp implements Part {
     const truth = this.#truth
     const gaps = this.#gaps()
     this.#views.clear()
-    const { at, neededMs } = (this.#start ??= { at: truth.now, neededMs: this.#neededMs(gaps) })
-    const allowedMs = timesNeeded * neededMs + agreementMs * truth.slowness
+    const { at, neededMs } = (this.#start ??= { at: truth.now, neededMs: this.#idealTransferMs(gaps) })
+    const allowedMs = transferTimeFactor * neededMs + agreementMs * truth.slowness
     if (gaps.some(({ bytes }) => bytes > 0) && truth.now - at < allowedMs) return
     this.#start = undefined
-    if (!this.#isPromised(at)) return this.#check.excuse('catchUp')
+    if (!this.#isGuaranteed(at)) return this.#check.excuse('catchUp')
     for (const { writer, reader, bytes } of gaps) {
       this.#check(
         'catchUp',
@@ -89,13 +90,13 @@ export class CatchUp implements Part {
     }
   }
 
-  settled(): void {
+  onSettled(): void {
     this.#writes.clear()
-    this.#said.clear()
-    this.#heard.clear()
+    this.#published.clear()
+    this.#received.clear()
   }
 
-  #written(fact: FactOf<'set' | 'deleted'>, writer: Process): void {
+  #recordWrite(fact: FactOf<'set' | 'deleted'>, writer: ProcessState): void {
     const place = `${fact.space} ${fact.space === 'keys' ? writer.number : ''} ${fact.key}`
     const isOwn = !this.#writes.has(place) || this.#writes.get(place)?.writer === writer
     const isPlain = fact.is === 'set' && fact.space !== 'beliefs' && fact.defaultAt === undefined
@@ -103,10 +104,10 @@ export class CatchUp implements Part {
   }
 
   /** A release without pulls sends repeats, and so fills the links of the other peers too. */
-  #isPromised(since: number): boolean {
+  #isGuaranteed(since: number): boolean {
     const truth = this.#truth
-    const isSound = (each: Process): boolean => !each.lacksPulls && truth.isSettled(each)
-    return truth.isExact && truth.reach.hasHealedBy(since) && truth.running().every(isSound)
+    const isSupported = (each: ProcessState): boolean => !each.lacksPulls && truth.startedBeforeRound(each)
+    return truth.hasExactTiming && truth.reach.hasHealedBy(since) && truth.running().every(isSupported)
   }
 
   /** One for each reader of each peer that has written in this round. */
@@ -114,43 +115,47 @@ export class CatchUp implements Part {
     const writes = [...this.#writes.values()].filter((write) => write !== undefined)
     return [...this.#views.keys()].flatMap((writer) => {
       const own = writes.filter((write) => write.writer === writer).map(({ fact }) => fact)
-      if (own.length === 0 && !this.#said.has(writer)) return []
+      if (own.length === 0 && !this.#published.has(writer)) return []
       return [...this.#views].flatMap(([reader, view]) => {
         if (reader === writer) return []
         const lacks = ({ space, key, id, bytes }: FactOf<'set'>): boolean =>
           reader.features.includes(space) &&
           (space === 'maps' ? view.maps : view.keys.get(writer.name))?.get(key) !== id &&
-          !reader.mayLeaveOut(writer, key, bytes)
-        return { writer, reader, bytes: bytesIn(own.filter(lacks)) + bytesIn(this.#awaited(writer, reader)) }
+          !reader.mayOmit(writer, key, bytes)
+        return {
+          writer,
+          reader,
+          bytes: totalBytes(own.filter(lacks)) + totalBytes(this.#outstandingEvents(writer, reader)),
+        }
       })
     })
   }
 
   /** The events that a reader has neither heard nor reported as missed. */
-  #awaited(writer: Process, reader: Process): FactOf<'said'>[] {
-    const { ids, missed } = this.#heardBy(reader)
-    return (this.#said.get(writer) ?? [])
-      .filter(({ id, bytes }) => !ids.has(id) && !reader.mayLeaveOut(writer, '', bytes))
+  #outstandingEvents(writer: ProcessState, reader: ProcessState): FactOf<'said'>[] {
+    const { ids, missed } = this.#receivedBy(reader)
+    return (this.#published.get(writer) ?? [])
+      .filter(({ id, bytes }) => !ids.has(id) && !reader.mayOmit(writer, '', bytes))
       .slice(missed.get(writer.name) ?? 0)
   }
 
   /** The time of the slowest link, if each writer sends each missing byte once to each reader. */
-  #neededMs(gaps: readonly Gap[]): number {
+  #idealTransferMs(gaps: readonly Gap[]): number {
     const seconds = this.#truth.running().flatMap((each) => {
       const { sendBytesPerSecond = Infinity, receiveBytesPerSecond = Infinity } = this.#truth.reach.bandwidthOf(each)
       return [
-        bytesIn(gaps.filter(({ writer }) => writer === each)) / sendBytesPerSecond,
-        bytesIn(gaps.filter(({ reader }) => reader === each)) / receiveBytesPerSecond,
+        totalBytes(gaps.filter(({ writer }) => writer === each)) / sendBytesPerSecond,
+        totalBytes(gaps.filter(({ reader }) => reader === each)) / receiveBytesPerSecond,
       ]
     })
     return 1_000 * Math.max(0, ...seconds)
   }
 
-  #heardBy(receiver: Process): { readonly ids: Set<number>; readonly missed: Map<string, number> } {
-    return entryOf(this.#heard, receiver, () => ({ ids: new Set(), missed: new Map() }))
+  #receivedBy(receiver: ProcessState): { readonly ids: Set<number>; readonly missed: Map<string, number> } {
+    return getOrCreate(this.#received, receiver, () => ({ ids: new Set(), missed: new Map() }))
   }
 }
 
-function bytesIn(items: readonly { readonly bytes: number }[]): number {
+function totalBytes(items: readonly { readonly bytes: number }[]): number {
   return items.reduce((sum, { bytes }) => sum + bytes, 0)
 }

@@ -1,11 +1,11 @@
-import type { Fact, View } from '../facts.js'
-import { IdLedger } from '../id-ledger.js'
-import { isIdHappening } from '../writer-ids.js'
-import type { Check, Rule } from './rules.js'
-import { entryOf, type Part, type Process, type Truth } from './truth.js'
+import type { Fact, PeerSnapshot } from '../facts.js'
+import { WriterIdLedger } from '../id-ledger.js'
+import { isWriterIdEvent } from '../writer-ids.js'
+import type { RuleChecker, Rule } from './rules.js'
+import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
 /** Sums of fractions differ by their order. */
-const roundingMax = 1e-6
+const roundingTolerance = 1e-6
 
 /** The least and the most that something can be. */
 interface Range {
@@ -24,25 +24,25 @@ interface Share {
 }
 
 /** The counter: the sum of what each process has added, under its own writer IDs or inherited ones. */
-export class Counters implements Part {
-  readonly #truth: Truth
-  readonly #check: Check
-  readonly #shares = new Map<Process, Share>()
-  readonly #ids: IdLedger
+export class CounterModel implements SubModel {
+  readonly #truth: RunGroundTruth
+  readonly #check: RuleChecker
+  readonly #shares = new Map<ProcessState, Share>()
+  readonly #ids: WriterIdLedger
 
-  constructor(truth: Truth, check: Check) {
+  constructor(truth: RunGroundTruth, check: RuleChecker) {
     this.#truth = truth
     this.#check = check
-    this.#ids = new IdLedger(check)
+    this.#ids = new WriterIdLedger(check)
   }
 
-  take(fact: Fact, process: Process): void {
-    if (isIdHappening(fact)) this.#ids.take(fact, process.label)
+  onFact(fact: Fact, process: ProcessState): void {
+    if (isWriterIdEvent(fact)) this.#ids.record(fact, process.label)
     if (fact.is === 'id:used') this.#shares.get(process)?.ids.add(fact.id)
     // A real process can be killed before it has reported that it gave up an ID.
-    if (fact.is === 'killed' && !this.#truth.isExact) this.#ids.forget(process.label)
+    if (fact.is === 'killed' && !this.#truth.hasExactTiming) this.#ids.forget(process.label)
     if (fact.is === 'added') {
-      const share = entryOf(this.#shares, process, () => ({
+      const share = getOrCreate(this.#shares, process, () => ({
         sum: 0,
         held: exactly(0),
         ever: exactly(0),
@@ -53,18 +53,18 @@ export class Counters implements Part {
     }
     if (!process.features.includes('counters')) return
     if (fact.is === 'joined' && this.#shares.size > 0) {
-      if (this.#truth.holders.mustHold(process, fact)) this.#compare('joinedShared', process, fact.view)
+      if (this.#truth.holders.mustHaveData(process, fact)) this.#compare('joinedShared', process, fact.view)
       else this.#check.excuse('joinedShared')
     }
-    if (fact.is === 'stopped' && this.#truth.isSettled(process)) this.#compare('afterStop', process, fact.view)
+    if (fact.is === 'stopped' && this.#truth.startedBeforeRound(process)) this.#compare('afterStop', process, fact.view)
   }
 
-  settled(allViews: ReadonlyMap<Process, View>): void {
+  onSettled(allViews: ReadonlyMap<ProcessState, PeerSnapshot>): void {
     const { holders } = this.#truth
-    if (holders.wasEmptied && this.#shares.size > 0) this.#check.excuse('sharedSurvives')
+    if (holders.hadNoHolder && this.#shares.size > 0) this.#check.excuse('sharedSurvives')
     for (const [process, { sum, held, ever, ids }] of this.#shares) {
-      if (holders.keepsEntriesOf(process) || this.#haveRunningHolders(ids)) Object.assign(held, exactly(sum))
-      else if (holders.wasEmptied) widen(held, ever)
+      if (holders.mustRetainEntriesOf(process) || this.#haveRunningHolders(ids)) Object.assign(held, exactly(sum))
+      else if (holders.hadNoHolder) widen(held, ever)
     }
     const views = [...allViews].filter(([{ features }]) => features.includes('counters'))
     for (const [process, view] of views) {
@@ -84,13 +84,13 @@ export class Counters implements Part {
     return ids.size > 0 && [...ids].every((id) => running.has(this.#ids.holderOf(id)))
   }
 
-  #compare(rule: Rule, process: Process, { counter }: View): void {
+  #compare(rule: Rule, process: ProcessState, { counter }: PeerSnapshot): void {
     const sum = exactly(0)
     for (const { held } of this.#shares.values()) {
       sum.low += held.low
       sum.high += held.high
     }
-    const isRight = counter >= sum.low - roundingMax && counter <= sum.high + roundingMax
+    const isRight = counter >= sum.low - roundingTolerance && counter <= sum.high + roundingTolerance
     this.#check(rule, isRight, () => `${process.label} counts ${counter} instead of ${sum.low} to ${sum.high}`)
   }
 }

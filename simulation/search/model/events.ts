@@ -1,68 +1,68 @@
-import type { Fact, FactOf, View } from '../facts.js'
-import { isInForce, isOver, type Timed } from './lifetime.js'
-import type { Check } from './rules.js'
-import { entryOf, type Part, type Process, type Truth } from './truth.js'
+import type { Fact, FactOf, PeerSnapshot } from '../facts.js'
+import { isLiveEverywhere, hasExpiredEverywhere, type Expiring } from './lifetime.js'
+import type { RuleChecker } from './rules.js'
+import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
 /** An event that lasts so long reaches all peers that no fault touches. */
-const repairMs = 10_000
+const reliableLifetimeMs = 10_000
 /** What an event counts towards `maxEventBytes` beside its data. */
-const eventBytes = 110
+const eventOverheadBytes = 110
 
-interface Said extends Timed {
+interface PublishedEvent extends Expiring {
   readonly id: number
-  readonly sender: Process
+  readonly sender: ProcessState
   readonly newcomers: boolean
   readonly bytes: number
 }
 
 /** What one process has heard from one name. */
-interface Heard {
+interface ReceivedEvents {
   readonly ids: Set<number>
   lastId: number
   missed: number
 }
 
 /** Events: a list for each sender. */
-export class Events implements Part {
-  readonly #truth: Truth
-  readonly #check: Check
-  readonly #said = new Map<number, Said>()
+export class EventModel implements SubModel {
+  readonly #truth: RunGroundTruth
+  readonly #check: RuleChecker
+  readonly #published = new Map<number, PublishedEvent>()
   /** Those of this round, and earlier ones that still last. */
-  #open: Said[] = []
-  readonly #bytes = new Map<Process, number>()
-  readonly #heard = new Map<Process, Map<string, Heard>>()
+  #active: PublishedEvent[] = []
+  readonly #bytes = new Map<ProcessState, number>()
+  readonly #received = new Map<ProcessState, Map<string, ReceivedEvents>>()
 
-  constructor(truth: Truth, check: Check) {
+  constructor(truth: RunGroundTruth, check: RuleChecker) {
     this.#truth = truth
     this.#check = check
   }
 
-  take(fact: Fact, process: Process): void {
-    if (fact.is === 'heard') this.#hear(fact, process)
-    if (fact.is === 'missed') this.#heardBy(process, fact.peer).missed += fact.count
+  onFact(fact: Fact, process: ProcessState): void {
+    if (fact.is === 'heard') this.#checkReceived(fact, process)
+    if (fact.is === 'missed') this.#receivedBy(process, fact.peer).missed += fact.count
     if (fact.is !== 'said') return
     const { id, at, newcomers, bytes } = fact
     const said = { id, at, newcomers, bytes, sender: process, expiresAt: at + fact.durationMs }
-    this.#said.set(id, said)
-    this.#open.push(said)
-    this.#bytes.set(process, (this.#bytes.get(process) ?? 0) + eventBytes + fact.bytes)
+    this.#published.set(id, said)
+    this.#active.push(said)
+    this.#bytes.set(process, (this.#bytes.get(process) ?? 0) + eventOverheadBytes + fact.bytes)
   }
 
-  #hear({ peer, id }: FactOf<'heard'>, receiver: Process): void {
+  #checkReceived({ peer, id }: FactOf<'heard'>, receiver: ProcessState): void {
     const truth = this.#truth
-    const said = this.#said.get(id)
+    const said = this.#published.get(id)
     const seen = `${receiver.label} hears ${id} from ${peer}`
     this.#check('intact', said?.sender.name === peer && said.sender !== receiver, () => `${seen}, which it did not say`)
     if (said === undefined) return
-    const heard = this.#heardBy(receiver, peer)
+    const heard = this.#receivedBy(receiver, peer)
     this.#check('eventOnce', !heard.ids.has(id), () => `${seen} again`)
-    const isSameSender = this.#said.get(heard.lastId)?.sender === said.sender
+    const isSameSender = this.#published.get(heard.lastId)?.sender === said.sender
     this.#check('eventOrder', id >= heard.lastId || !isSameSender, () => `${seen} after ${heard.lastId}`)
-    this.#check('eventEnds', !isOver(truth, said), () => `${seen}, which ended at ${said.expiresAt}`)
-    if (said.at < truth.settledAt && !truth.isSettled(receiver)) {
+    this.#check('eventEnds', !hasExpiredEverywhere(truth, said), () => `${seen}, which ended at ${said.expiresAt}`)
+    if (said.at < truth.settledAt && !truth.startedBeforeRound(receiver)) {
       // a log that arrives after the join counts as one from the other side of a partition
       const isInsider = receiver.joinedAt === Infinity || truth.holders.isInsider(receiver)
-      const isDue = truth.isCalm || (isInsider && !receiver.isReleased && !truth.mayBeForgotten(said.sender))
+      const isDue = truth.isFaultFree || (isInsider && !receiver.isPastRelease && !truth.mayBeForgotten(said.sender))
       const rule = this.#hasMetDuringOtherJoin(receiver, peer) ? 'concurrentJoin' : 'eventEnds'
       if (isDue) this.#check(rule, said.newcomers, () => `${seen}, which is not for newcomers`)
       else if (!said.newcomers) this.#check.excuse(rule)
@@ -72,28 +72,28 @@ export class Events implements Part {
   }
 
   /** Whether a receiver may have discovered a sender through a peer that was still joining. */
-  #hasMetDuringOtherJoin(receiver: Process, sender: string): boolean {
-    const metAt = receiver.metAt.get(sender) ?? -Infinity
+  #hasMetDuringOtherJoin(receiver: ProcessState, sender: string): boolean {
+    const metAt = receiver.discoveredAt.get(sender) ?? -Infinity
     return this.#truth.processes.some(
       (other) =>
         other !== receiver && other.startedAt < metAt && Math.min(other.joinedAt, other.goneAt) > receiver.startedAt,
     )
   }
 
-  settled(views: ReadonlyMap<Process, View>): void {
+  onSettled(views: ReadonlyMap<ProcessState, PeerSnapshot>): void {
     for (const receiver of views.keys()) {
       const unheard = new Map<string, number[]>()
-      for (const said of this.#open) {
+      for (const said of this.#active) {
         const {
           id,
           sender: { name },
         } = said
-        if (!this.#isDue(said, receiver)) continue
-        const ids = entryOf(unheard, name, () => [])
-        if (!this.#heardBy(receiver, name).ids.has(id)) ids.push(id)
+        if (!this.#mustArrive(said, receiver)) continue
+        const ids = getOrCreate(unheard, name, () => [])
+        if (!this.#receivedBy(receiver, name).ids.has(id)) ids.push(id)
       }
       for (const [name, ids] of unheard) {
-        const { missed } = this.#heardBy(receiver, name)
+        const { missed } = this.#receivedBy(receiver, name)
         this.#check(
           'eventArrives',
           ids.length <= missed,
@@ -101,35 +101,35 @@ export class Events implements Part {
         )
       }
     }
-    this.#open = this.#open.filter((said) => isInForce(this.#truth, said))
+    this.#active = this.#active.filter((said) => isLiveEverywhere(this.#truth, said))
   }
 
-  #isDue(said: Said, receiver: Process): boolean {
+  #mustArrive(said: PublishedEvent, receiver: ProcessState): boolean {
     const truth = this.#truth
     const { sender, at } = said
-    const isHeir = sender.hasHandedOver || truth.holders.heirsOf(sender).includes(receiver)
+    const isHeir = sender.hasHandedOff || truth.holders.heirsOf(sender).includes(receiver)
     if (sender === receiver || sender.startedAt > at || !(sender.isRunning || isHeir)) return false
-    if (receiver.omissions.own.size > 0 && receiver.mayLeaveOut(sender, '', said.bytes)) return false
-    const areMembers = truth.isSettled(sender) && truth.isSettled(receiver) && at >= truth.settledAt
-    const lasts = said.expiresAt - at >= repairMs * truth.slowness
+    if (receiver.omissions.own.size > 0 && receiver.mayOmit(sender, '', said.bytes)) return false
+    const areMembers = truth.startedBeforeRound(sender) && truth.startedBeforeRound(receiver) && at >= truth.settledAt
+    const lasts = said.expiresAt - at >= reliableLifetimeMs * truth.slowness
     // A gap can be reported only while the sender's log is there.
-    const isRoomy = (this.#bytes.get(sender) ?? 0) < this.#eventBytesMin() / 2
+    const isWellBelowLimit = (this.#bytes.get(sender) ?? 0) < this.#lowestEventLimit() / 2
     const isInReach =
-      truth.isCalm ||
-      (truth.reach.isUntouched(sender, truth.settledAt) && truth.reach.isUntouched(receiver, truth.settledAt))
-    if (isInReach && areMembers && lasts && (sender.isRunning || isRoomy)) return true
+      truth.isFaultFree ||
+      (truth.reach.wasUnaffected(sender, truth.settledAt) && truth.reach.wasUnaffected(receiver, truth.settledAt))
+    if (isInReach && areMembers && lasts && (sender.isRunning || isWellBelowLimit)) return true
     // A newcomer is not informed of events that were dropped before its time.
-    if (sender.isRunning && said.newcomers && isInForce(truth, said) && isRoomy) return true
+    if (sender.isRunning && said.newcomers && isLiveEverywhere(truth, said) && isWellBelowLimit) return true
     if (areMembers && lasts) this.#check.excuse('eventArrives')
     return false
   }
 
-  #eventBytesMin(): number {
+  #lowestEventLimit(): number {
     return Math.min(...this.#truth.world.profiles.map(({ maxEventBytes }) => maxEventBytes))
   }
 
-  #heardBy(receiver: Process, peer: string): Heard {
-    const byPeer = entryOf(this.#heard, receiver, () => new Map())
-    return entryOf(byPeer, peer, () => ({ ids: new Set(), lastId: 0, missed: 0 }))
+  #receivedBy(receiver: ProcessState, peer: string): ReceivedEvents {
+    const byPeer = getOrCreate(this.#received, receiver, () => new Map())
+    return getOrCreate(byPeer, peer, () => ({ ids: new Set(), lastId: 0, missed: 0 }))
   }
 }

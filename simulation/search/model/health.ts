@@ -1,48 +1,48 @@
 import type { Fact, FactOf } from '../facts.js'
-import { stopMs } from '../plan.js'
-import type { Check } from './rules.js'
-import { entryOf, type Part, type Process, type Truth } from './truth.js'
+import { stopTimeoutMs } from '../plan.js'
+import type { RuleChecker } from './rules.js'
+import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
 /** What an entry counts towards `maxStateBytes` beside key and value; and a deletion in a map, at most. */
-const entryBytes = 100
+const entryOverheadBytes = 100
 const deletionBytes = 500
 /** A signed entry also stores its proof: a head with an Ed25519 signature, and up to eight hashes. */
 const proofBytes = 250
 /** How much smaller than the limit the key or value of a shared entry may have to be. */
 const sharedHeadBytes = 310
 
-interface Account {
+interface ProcessUsage {
   /** What each key counts towards `maxStateBytes`. Expired ones stay here, which errs on the peer's side. */
   readonly entries: Map<string, number>
   bytes: number
   eventBytes: number
-  isHeld: boolean
+  isAwaitingDrain: boolean
   /** Errors that handlers threw and the peer has not emitted yet. */
   unreported: number
 }
 
 /** Limits, backpressure and errors of each process. */
-export class Health implements Part {
-  readonly #truth: Truth
-  readonly #check: Check
+export class LimitsAndErrorsModel implements SubModel {
+  readonly #truth: RunGroundTruth
+  readonly #check: RuleChecker
   /** All that was ever written to maps. */
   #sharedBytes = 0
   /** Stopped peers whose machines have vanished, and peers that some other one has reported as failed. */
   readonly #silenced = new Set<string>()
   readonly #failed = new Set<string>()
-  readonly #accounts = new Map<Process, Account>()
+  readonly #usage = new Map<ProcessState, ProcessUsage>()
 
-  constructor(truth: Truth, check: Check) {
+  constructor(truth: RunGroundTruth, check: RuleChecker) {
     this.#truth = truth
     this.#check = check
   }
 
-  take(fact: Fact, process: Process): void {
-    const account = entryOf(this.#accounts, process, () => ({
+  onFact(fact: Fact, process: ProcessState): void {
+    const usage = getOrCreate(this.#usage, process, () => ({
       entries: new Map(),
       bytes: 0,
       eventBytes: 0,
-      isHeld: false,
+      isAwaitingDrain: false,
       unreported: 0,
     }))
     if ('view' in fact) {
@@ -55,114 +55,119 @@ export class Health implements Part {
     }
     // Early releases count shared entries towards the limit of their writer.
     const isMixed = this.#truth.processes.some(({ isEarlyRelease }) => isEarlyRelease)
-    const overhead = entryBytes + (this.#truth.world.signed === true ? proofBytes : 0)
+    const overhead = entryOverheadBytes + (this.#truth.world.signed === true ? proofBytes : 0)
     switch (fact.is) {
       case 'set':
-        if (fact.space === 'maps') this.#sharedBytes += entryBytes + fact.key.length + fact.bytes
+        if (fact.space === 'maps') this.#sharedBytes += entryOverheadBytes + fact.key.length + fact.bytes
         if (fact.space === 'maps' && !isMixed) return
-        return count(account, fact.space + fact.key, overhead + fact.key.length + fact.bytes)
+        return setEntrySize(usage, fact.space + fact.key, overhead + fact.key.length + fact.bytes)
       case 'deleted':
-        return count(account, fact.space + fact.key, fact.space === 'keys' || !isMixed ? 0 : deletionBytes)
+        return setEntrySize(usage, fact.space + fact.key, fact.space === 'keys' || !isMixed ? 0 : deletionBytes)
       case 'said':
-        return void (account.eventBytes += entryBytes + fact.bytes)
+        return void (usage.eventBytes += entryOverheadBytes + fact.bytes)
       case 'tracked':
       case 'untracked':
-        return count(account, String(fact.id), fact.is === 'tracked' ? entryBytes + overhead : 0)
+        return setEntrySize(usage, String(fact.id), fact.is === 'tracked' ? entryOverheadBytes + overhead : 0)
       case 'refused':
         return this.#check(
           'refusal',
-          isAtLimit(fact, process, account, isMixed ? undefined : this.#sharedBytes),
+          isAtLimit(fact, process, usage, isMixed ? undefined : this.#sharedBytes),
           () =>
-            `${process.label} holds about ${account.bytes} bytes, and ` +
+            `${process.label} holds about ${usage.bytes} bytes, and ` +
             `${fact.op} of ${fact.bytes} threw ${fact.message}`,
         )
       case 'held':
       case 'drained':
       case 'stopping':
-        account.isHeld = fact.is === 'held'
+        usage.isAwaitingDrain = fact.is === 'held'
         return
       case 'silenced':
         return void this.#silenced.add(process.name)
       case 'peer:stop':
         return void (fact.reason === 'failed' && this.#failed.add(fact.peer))
       case 'threw':
-        return void account.unreported++
+        return void usage.unreported++
       case 'error':
-        if (fact.isOwn) account.unreported--
+        if (fact.isOwn) usage.unreported--
         return this.#check('crash', fact.isOwn, () => `${process.label} emitted ${fact.message}`)
       case 'peer:rejected':
-        if (this.#isRightRejection(fact.reason, process)) return this.#check.excuse('rejection')
+        if (this.#isExpectedRejection(fact.reason, process)) return this.#check.excuse('rejection')
         return this.#check(
           'rejection',
           fact.reason.includes('leaves out') && this.#hasOtherLimits(process),
           () => `${process.label} rejected: ${fact.reason}`,
         )
       case 'unconfirmed':
-        if (this.#mayLackReceipts(process) || this.#isTooMuch(account)) return this.#check.excuse('lastKeys')
+        if (this.#mayLackReceipts(process) || this.#isTooSlowToFlush(usage)) return this.#check.excuse('lastKeys')
         return this.#check('lastKeys', false, () => `stop() of ${process.label} threw ${fact.message}`)
       default:
     }
   }
 
-  settled(): void {
-    for (const [process, { isHeld, unreported }] of this.#accounts) {
+  onSettled(): void {
+    for (const [process, { isAwaitingDrain, unreported }] of this.#usage) {
       if (!process.isRunning) continue
-      this.#check('hang', !isHeld, () => `a write of ${process.label} returned false, and no drain followed`)
+      this.#check('hang', !isAwaitingDrain, () => `a write of ${process.label} returned false, and no drain followed`)
       this.#check('errors', unreported === 0, () => `${process.label} threw ${unreported} errors more than it emitted`)
     }
   }
 
   /** Whether the network has had the fault that a peer reports. */
-  #isRightRejection(reason: string, process: Process): boolean {
+  #isExpectedRejection(reason: string, process: ProcessState): boolean {
     const { reach, settledAt } = this.#truth
     if (reason.includes('another key')) return reach.rejectsUntil >= settledAt
-    return reason.includes('does not get through') && !reach.isUntouched(process, settledAt)
+    return reason.includes('does not get through') && !reach.wasUnaffected(process, settledAt)
   }
 
   /** Whether a peer that stops may have been unable to reach another one. */
-  #mayLackReceipts(process: Process): boolean {
-    const { isCalm, reach, processes } = this.#truth
-    if (isCalm) return false
+  #mayLackReceipts(process: ProcessState): boolean {
+    const { isFaultFree, reach, processes } = this.#truth
+    if (isFaultFree) return false
     if ([...this.#silenced].some((name) => this.#failed.has(name))) return true
-    const hasEndedUnseen = ({ end, isConfirmed }: Process): boolean => end === 'vanish' || !isConfirmed
-    return process.isReleased || !reach.isFaultless(process.endedAt) || processes.some(hasEndedUnseen)
+    const hasEndedUnseen = ({ end, isConfirmed }: ProcessState): boolean => end === 'vanish' || !isConfirmed
+    return process.isPastRelease || !reach.isFaultless(process.endedAt) || processes.some(hasEndedUnseen)
   }
 
   /** Whether a lowered threshold leaves so small a window that sending takes a good part of the time of `stop()`. */
-  #isTooMuch({ bytes, eventBytes }: Account): boolean {
+  #isTooSlowToFlush({ bytes, eventBytes }: ProcessUsage): boolean {
     const {
       world: { thresholds, latencyMs },
       slowness,
     } = this.#truth
-    const roundTrips = (bytes + eventBytes + this.#sharedBytes) / ((thresholds.queuedBytesHigh ?? Infinity) / 2)
-    return roundTrips * 2 * latencyMs[1] > (stopMs * slowness) / 3
+    const roundTrips = (bytes + eventBytes + this.#sharedBytes) / ((thresholds.highWaterMarkBytes ?? Infinity) / 2)
+    return roundTrips * 2 * latencyMs[1] > (stopTimeoutMs * slowness) / 3
   }
 
-  #hasOtherLimits({ limits }: Process): boolean {
+  #hasOtherLimits({ limits }: ProcessState): boolean {
     const sizes = ['maxKeyBytes', 'maxValueBytes', 'maxStateBytes'] as const
     return this.#truth.processes.some((other) => sizes.some((size) => other.limits[size] !== limits[size]))
   }
 }
 
-function count(account: Account, key: string, bytes: number): void {
-  account.bytes += bytes - (account.entries.get(key) ?? 0)
-  account.entries.set(key, bytes)
+function setEntrySize(usage: ProcessUsage, key: string, bytes: number): void {
+  usage.bytes += bytes - (usage.entries.get(key) ?? 0)
+  usage.entries.set(key, bytes)
 }
 
-function isAtLimit(refusal: FactOf<'refused'>, { limits }: Process, account: Account, sharedBytes?: number): boolean {
-  const { op, bytes, keyBytes } = refusal
+function isAtLimit(
+  rejection: FactOf<'refused'>,
+  { limits }: ProcessState,
+  usage: ProcessUsage,
+  sharedBytes?: number,
+): boolean {
+  const { op, bytes, keyBytes } = rejection
   // half of the limit is left for what the peer stores for itself
   const limit = op === 'say' ? limits.maxEventBytes : limits.maxStateBytes
   const isSharedFull = op !== 'delete' && 2 * ((sharedBytes ?? Infinity) + bytes) > (limits.maxSharedBytes ?? Infinity)
-  const isOwnFull = 2 * ((op === 'say' ? account.eventBytes : account.bytes) + bytes) > limit
-  const isFull = refusal.isShared ? isSharedFull || (sharedBytes === undefined && isOwnFull) : isOwnFull
-  switch (refusal.code) {
+  const isOwnFull = 2 * ((op === 'say' ? usage.eventBytes : usage.bytes) + bytes) > limit
+  const isFull = rejection.isShared ? isSharedFull || (sharedBytes === undefined && isOwnFull) : isOwnFull
+  switch (rejection.code) {
     case 'ERR_TOO_LARGE':
       return isFull || bytes + sharedHeadBytes > limits.maxValueBytes || keyBytes + 16 > limits.maxKeyBytes
     case 'ERR_OVERLOAD':
-      return isFull || account.isHeld
+      return isFull || usage.isAwaitingDrain
     case 'ERR_VALUE':
-      return refusal.isNested
+      return rejection.isNested
     default:
       return false
   }

@@ -1,20 +1,20 @@
-import type { Fact, FactOf, View } from '../facts.js'
-import { isInForce, isOver, type Timed } from './lifetime.js'
-import type { Check, Rule } from './rules.js'
-import { entryOf, writerOf, type Part, type Process, type Truth } from './truth.js'
+import type { Fact, FactOf, PeerSnapshot } from '../facts.js'
+import { isLiveEverywhere, hasExpiredEverywhere, type Expiring } from './lifetime.js'
+import type { RuleChecker, Rule } from './rules.js'
+import { getOrCreate, writerOf, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
-interface Write extends Timed {
+interface Write extends Expiring {
   readonly id: number
   readonly key: string
   readonly bytes: number
   /** Since when the key has had a value without a TTL, and the size of its largest value since then. */
   readonly presentSince: number
-  readonly bytesMax: number
+  readonly maxBytes: number
   deletedAt: number
 }
 
 /** What the handlers of one process have reported about the keys of one peer. */
-interface Reports {
+interface HandlerReports {
   /** The number of the latest value. Negative: it was then reported as gone, when that was true. */
   readonly latest: Map<string, number>
   /** The copy that a program keeps with `know` and `delete`. */
@@ -24,38 +24,38 @@ interface Reports {
 }
 
 /** How long a dead peer may go unnoticed, on top of `forgetAfterMS`. */
-const noticeMs = 30_000
+const maxDetectionMs = 30_000
 
 /** The peers' own keys: a plain map for each process. */
-export class Keys implements Part {
-  readonly #truth: Truth
-  readonly #check: Check
+export class KeyModel implements SubModel {
+  readonly #truth: RunGroundTruth
+  readonly #check: RuleChecker
   readonly #writes = new Map<number, Write>()
-  readonly #current = new Map<Process, Map<string, Write>>()
-  readonly #reports = new Map<Process, Map<string, Reports>>()
+  readonly #current = new Map<ProcessState, Map<string, Write>>()
+  readonly #reports = new Map<ProcessState, Map<string, HandlerReports>>()
   /** When each process last changed a key. */
-  readonly #changedAt = new Map<Process, Map<string, number>>()
+  readonly #changedAt = new Map<ProcessState, Map<string, number>>()
 
-  constructor(truth: Truth, check: Check) {
+  constructor(truth: RunGroundTruth, check: RuleChecker) {
     this.#truth = truth
     this.#check = check
   }
 
-  take(fact: Fact, process: Process): void {
-    if ('view' in fact) this.#viewed(fact, process)
+  onFact(fact: Fact, process: ProcessState): void {
+    if ('view' in fact) this.#checkView(fact, process)
     else if (fact.is === 'started') this.#reports.delete(process)
     else if (fact.is === 'peer:new') this.#reportsOf(process, fact.peer).lastId = 0
     if (!('space' in fact) || fact.space !== 'keys') return
-    if (fact.is === 'saw') return this.#saw(fact, process)
+    if (fact.is === 'saw') return this.#checkHandlerReport(fact, process)
     const { key, at } = fact
     const current = this.#keysOf(process)
-    entryOf(this.#changedAt, process, () => new Map()).set(key, at)
+    getOrCreate(this.#changedAt, process, () => new Map()).set(key, at)
     if (fact.is === 'set') {
       const { id, bytes, ttlMs } = fact
       const before = current.get(key)
       const presentSince = ttlMs === Infinity ? Math.min(at, before?.presentSince ?? at) : Infinity
-      const bytesMax = Math.max(bytes, before?.bytesMax ?? 0)
-      const write = { id, key, bytes, at, expiresAt: at + ttlMs, presentSince, bytesMax, deletedAt: Infinity }
+      const maxBytes = Math.max(bytes, before?.maxBytes ?? 0)
+      const write = { id, key, bytes, at, expiresAt: at + ttlMs, presentSince, maxBytes, deletedAt: Infinity }
       this.#writes.set(fact.id, write)
       current.set(key, write)
     } else {
@@ -65,7 +65,7 @@ export class Keys implements Part {
     }
   }
 
-  #saw({ peer, key, id, at }: FactOf<'saw'>, observer: Process): void {
+  #checkHandlerReport({ peer, key, id, at }: FactOf<'saw'>, observer: ProcessState): void {
     if (peer === observer.name) return
     const truth = this.#truth
     const reports = this.#reportsOf(observer, peer)
@@ -76,7 +76,7 @@ export class Keys implements Part {
       return
     }
     const seen = `know of ${observer.label} reports ${key} of ${peer} as ${id}`
-    const write = this.#written(peer, key, id, () => seen)
+    const write = this.#findWrite(peer, key, id, () => seen)
     if (write === undefined) return
     // a key that was left out arrives when there is room again or its owner returns, after later keys
     const mayBeRefilled = ['maxStateBytes', 'source'].some((cause) => observer.omissions.own.has(cause)) && id > before
@@ -86,37 +86,41 @@ export class Keys implements Part {
     // A peer that missed a deletion passes the value on, but only while the owner runs or is remembered.
     const forgetMs = Math.max(...truth.world.profiles.map(({ forgetAfterMS }) => forgetAfterMS))
     const ageMs = at - write.deletedAt
-    const isTimely = ageMs < forgetMs + noticeMs * truth.slowness || writerOf(truth, id)?.isRunning === true
+    const isTimely = ageMs < forgetMs + maxDetectionMs * truth.slowness || writerOf(truth, id)?.isRunning === true
     this.#check('keyReturns', isTimely, () => `${seen}, deleted ${ageMs} ms ago`)
-    this.#check('keyReturns', !isOver(truth, write), () => `${seen}, which expired at ${write.expiresAt}`)
+    this.#check('keyReturns', !hasExpiredEverywhere(truth, write), () => `${seen}, which expired at ${write.expiresAt}`)
     reports.lastId = id
     reports.latest.set(key, id)
     reports.copy.set(key, id)
   }
 
-  #written(owner: string, key: string, id: number, seen: () => string): Write | undefined {
+  #findWrite(owner: string, key: string, id: number, seen: () => string): Write | undefined {
     const write = this.#writes.get(id)
     const isTrue = write?.key === key && writerOf(this.#truth, id)?.name === owner
     this.#check('intact', isTrue, () => `${seen()}, which was not written there`)
     return isTrue ? write : undefined
   }
 
-  #viewed(fact: Extract<Fact, { view: View }>, observer: Process): void {
+  #checkView(fact: Extract<Fact, { view: PeerSnapshot }>, observer: ProcessState): void {
     const { view } = fact
     const truth = this.#truth
     for (const [owner, ids] of view.keys) {
       for (const [key, id] of ids) {
         const seen = (): string => `${observer.label} reads ${key} of ${owner} as ${id}`
-        const write = this.#written(owner, key, id, seen)
+        const write = this.#findWrite(owner, key, id, seen)
         if (write === undefined || write.expiresAt === Infinity) continue
-        this.#check('keyReturns', !isOver(truth, write), () => `${seen()}, which expired at ${write.expiresAt}`)
+        this.#check(
+          'keyReturns',
+          !hasExpiredEverywhere(truth, write),
+          () => `${seen()}, which expired at ${write.expiresAt}`,
+        )
       }
     }
     this.#compare('ownKeys', observer, view, observer)
     if (fact.is !== 'joined') return
-    const mustHold = truth.holders.mustHold(observer, fact)
+    const mustHold = truth.holders.mustHaveData(observer, fact)
     for (const owner of truth.running()) {
-      if (!truth.isSettled(owner)) continue
+      if (!truth.startedBeforeRound(owner)) continue
       if (!mustHold || truth.mayBeForgotten(owner)) {
         this.#check.excuse('joinedKeys')
         continue
@@ -128,29 +132,30 @@ export class Keys implements Part {
   }
 
   /** A key that existed before this round and was only overwritten since must have a value, old or new. */
-  #checkHotKeys(observer: Process, view: View, owner: Process): void {
+  #checkHotKeys(observer: ProcessState, view: PeerSnapshot, owner: ProcessState): void {
     const truth = this.#truth
     const ids = view.keys.get(owner.name)
     const isExcused = truth.isExcused('joinedHotKeys', observer)
-    for (const { key, at, presentSince, bytesMax } of this.#keysOf(owner).values()) {
+    for (const { key, at, presentSince, maxBytes } of this.#keysOf(owner).values()) {
       if (at < truth.settledAt || presentSince >= truth.settledAt) continue
       const lacks = (): string => `${observer.label} lacks ${key} of ${owner.label}`
-      if (isExcused || observer.mayLeaveOut(owner, key, bytesMax)) this.#check.excuse('joinedHotKeys')
+      if (isExcused || observer.mayOmit(owner, key, maxBytes)) this.#check.excuse('joinedHotKeys')
       else this.#check('joinedHotKeys', ids?.has(key) === true, lacks)
     }
   }
 
-  settled(views: ReadonlyMap<Process, View>): void {
+  onSettled(views: ReadonlyMap<ProcessState, PeerSnapshot>): void {
     const truth = this.#truth
     const leavers = truth.processes.filter(
-      (owner) => owner.end === 'stop' && owner.endedAt >= truth.settledAt && truth.named(owner.name) === owner,
+      (owner) => owner.end === 'stop' && owner.endedAt >= truth.settledAt && truth.findByName(owner.name) === owner,
     )
     for (const [observer, view] of views) {
       for (const owner of views.keys()) this.#compare('keysAgree', observer, view, owner)
       for (const owner of leavers) {
-        const wasThere = observer.joinedAt < owner.startedAt || (truth.isSettled(observer) && truth.isSettled(owner))
-        const isHeir = truth.holders.heirsOf(owner).includes(observer) && owner.knew(observer)
-        const isDue = isHeir || (wasThere && owner.hasHandedOver)
+        const wasThere =
+          observer.joinedAt < owner.startedAt || (truth.startedBeforeRound(observer) && truth.startedBeforeRound(owner))
+        const isHeir = truth.holders.heirsOf(owner).includes(observer) && owner.consideredAliveAtStop(observer)
+        const isDue = isHeir || (wasThere && owner.hasHandedOff)
         if (isDue && view.keys.has(owner.name)) this.#compare('lastKeys', observer, view, owner)
         else if (wasThere) this.#check.excuse('lastKeys')
       }
@@ -159,7 +164,7 @@ export class Keys implements Part {
   }
 
   /** Compares what a process reads of another with the keys that it has left alone since `until`. */
-  #compare(rule: Rule, observer: Process, view: View, owner: Process, until = Infinity): void {
+  #compare(rule: Rule, observer: ProcessState, view: PeerSnapshot, owner: ProcessState, until = Infinity): void {
     const ids = view.keys.get(owner.name) ?? new Map<string, number>()
     const current = this.#keysOf(owner)
     const changedAt = this.#changedAt.get(owner)
@@ -168,14 +173,15 @@ export class Keys implements Part {
       if (until !== Infinity && (changedAt?.get(key) ?? 0) >= until) return
       const write = current.get(key)
       const id = ids.get(key)
-      const isRight = id === write?.id || (id === undefined && write !== undefined && !isInForce(this.#truth, write))
+      const isRight =
+        id === write?.id || (id === undefined && write !== undefined && !isLiveEverywhere(this.#truth, write))
       const reads = (): string => `${observer.label} reads ${key} of ${owner.label} as ${id} instead of ${write?.id}`
       // Releases up to 1.4.0 never fetch a key that a relay had left out, even if its owner returns.
-      const mayLack = observer.isReleased && observer.omissions.own.has('source')
-      if (isRight || id !== undefined || !(mayLack || observer.mayLeaveOut(owner, key, write?.bytes ?? 0))) {
+      const mayLack = observer.isPastRelease && observer.omissions.own.has('source')
+      if (isRight || id !== undefined || !(mayLack || observer.mayOmit(owner, key, write?.bytes ?? 0))) {
         return this.#check(rule, isRight, reads)
       }
-      const hasMet = rule === 'keysAgree' && this.#truth.isSteady && (write?.at ?? 0) > settledAt
+      const hasMet = rule === 'keysAgree' && this.#truth.isMembershipStable && (write?.at ?? 0) > settledAt
       const isReported = observer.omissions.own.size > 0 && (!hasMet || owner.omissions.others.size > 0)
       this.#check('omission', isReported, () => `${reads()}, without a report`)
     }
@@ -183,7 +189,7 @@ export class Keys implements Part {
     for (const key of ids.keys()) if (!current.has(key)) compare(key)
   }
 
-  #compareCopies(observer: Process, view: View): void {
+  #compareCopies(observer: ProcessState, view: PeerSnapshot): void {
     for (const peer of new Set([...view.keys.keys(), ...(this.#reports.get(observer)?.keys() ?? [])])) {
       if (peer === observer.name) continue
       const { copy } = this.#reportsOf(observer, peer)
@@ -191,7 +197,8 @@ export class Keys implements Part {
       for (const key of new Set([...copy.keys(), ...(ids?.keys() ?? [])])) {
         const [reported, read] = [copy.get(key), ids?.get(key)]
         const write = this.#writes.get(reported ?? 0)
-        const isEnding = write !== undefined && !isInForce(this.#truth, write) && !isOver(this.#truth, write)
+        const isEnding =
+          write !== undefined && !isLiveEverywhere(this.#truth, write) && !hasExpiredEverywhere(this.#truth, write)
         this.#check(
           'handlers',
           reported === read || isEnding,
@@ -201,12 +208,12 @@ export class Keys implements Part {
     }
   }
 
-  #keysOf(process: Process): Map<string, Write> {
-    return entryOf(this.#current, process, () => new Map())
+  #keysOf(process: ProcessState): Map<string, Write> {
+    return getOrCreate(this.#current, process, () => new Map())
   }
 
-  #reportsOf(observer: Process, peer: string): Reports {
-    const byPeer = entryOf(this.#reports, observer, () => new Map())
-    return entryOf(byPeer, peer, () => ({ latest: new Map(), copy: new Map(), lastId: 0 }))
+  #reportsOf(observer: ProcessState, peer: string): HandlerReports {
+    const byPeer = getOrCreate(this.#reports, observer, () => new Map())
+    return getOrCreate(byPeer, peer, () => ({ latest: new Map(), copy: new Map(), lastId: 0 }))
   }
 }

@@ -1,17 +1,17 @@
-import type { Fact, FactOf, View } from '../facts.js'
+import type { Fact, FactOf, PeerSnapshot } from '../facts.js'
 import { agreementMs, dialWindowMs } from '../plan.js'
-import { isInForce } from './lifetime.js'
-import type { Check } from './rules.js'
-import { entryOf, type Part, type Process, type Truth } from './truth.js'
+import { isLiveEverywhere } from './lifetime.js'
+import type { RuleChecker } from './rules.js'
+import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
 /**
  * Failed dials of one address within `dialWindowMs`. Three timers add up: 14 dials of a seed, 8 of a neighbour, and
  * without UDP 23 exchanges with a dead member.
  */
-const dialsMax = 50
+const maxFailedDials = 50
 
 interface Write {
-  readonly writer: Process
+  readonly writer: ProcessState
   readonly fact: FactOf<'set' | 'said'>
 }
 
@@ -19,28 +19,28 @@ interface Write {
  * What holds while one fault lasts: a deaf peer, a small MTU, or a seed that is down. A process is **healthy** if it
  * has run since before the round, and is not deaf. Any further fault of the network, and any stall, excuses the round.
  */
-export class Lasting implements Part {
-  readonly #truth: Truth
-  readonly #check: Check
+export class SustainedFaultModel implements SubModel {
+  readonly #truth: RunGroundTruth
+  readonly #check: RuleChecker
   /** The writes of this round, by key or by number of the event. Undefined: the key has changed again. */
   readonly #writes = new Map<string, Write | undefined>()
   /** The events that each process has heard in this round, and the senders of which it has reported a gap. */
-  readonly #heard = new Map<Process, Set<number | string>>()
+  readonly #received = new Map<ProcessState, Set<number | string>>()
 
-  constructor(truth: Truth, check: Check) {
+  constructor(truth: RunGroundTruth, check: RuleChecker) {
     this.#truth = truth
     this.#check = check
   }
 
-  take(fact: Fact, process: Process): void {
+  onFact(fact: Fact, process: ProcessState): void {
     switch (fact.is) {
       case 'dialled':
         return this.#check(
           'dialRate',
-          fact.count <= dialsMax,
+          fact.count <= maxFailedDials,
           () =>
             `${process.label} has dialled ${fact.address} in vain ${fact.count} times in ${Math.round(fact.ms)} ms; ` +
-            `${dialsMax} are allowed in ${dialWindowMs} ms`,
+            `${maxFailedDials} are allowed in ${dialWindowMs} ms`,
         )
       case 'set':
       case 'deleted': {
@@ -52,25 +52,25 @@ export class Lasting implements Part {
         return void this.#writes.set(String(fact.id), { writer: process, fact })
       case 'heard':
       case 'missed':
-        return void entryOf(this.#heard, process, () => new Set()).add(fact.is === 'heard' ? fact.id : fact.peer)
+        return void getOrCreate(this.#received, process, () => new Set()).add(fact.is === 'heard' ? fact.id : fact.peer)
       case 'peer:start':
       case 'peer:stop':
-        return this.#membershipChanged(fact, process)
+        return this.#checkMembershipChange(fact, process)
       case 'inspected':
-        return this.#inspected(fact.view, process)
+        return this.#checkView(fact.view, process)
       default:
     }
   }
 
-  settled(): void {
+  onSettled(): void {
     this.#writes.clear()
-    this.#heard.clear()
+    this.#received.clear()
   }
 
   /** Without a deaf peer, `membership.ts` judges these reports. */
-  #membershipChanged(fact: { readonly is: string; readonly peer: string }, observer: Process): void {
-    const deaf = this.#deaf()?.process
-    const peer = this.#truth.named(fact.peer)
+  #checkMembershipChange(fact: { readonly is: string; readonly peer: string }, observer: ProcessState): void {
+    const deaf = this.#findDeafProcess()?.process
+    const peer = this.#truth.findByName(fact.peer)
     if (deaf === undefined || peer === undefined || !this.#isHealthy(observer)) return
     if (peer === deaf) {
       this.#check('deafPeer', fact.is === 'peer:stop', () => `${observer.label} takes the deaf ${deaf.label} back`)
@@ -79,15 +79,16 @@ export class Lasting implements Part {
     }
   }
 
-  #inspected(view: View, observer: Process): void {
+  #checkView(view: PeerSnapshot, observer: ProcessState): void {
     const truth = this.#truth
-    const deaf = this.#deaf()
+    const deaf = this.#findDeafProcess()
     if (!this.#isHealthy(observer)) return
-    if (!truth.isExact || (deaf === undefined && !truth.reach.isFaultless(truth.settledAt))) {
+    if (!truth.hasExactTiming || (deaf === undefined && !truth.reach.isFaultless(truth.settledAt))) {
       return this.#check.excuse('healthyMembers')
     }
-    if (deaf !== undefined && this.#isDue(deaf.since)) {
-      const lists = (): string => `${observer.label} lists ${deaf.process.label}, deaf for ${this.#age(deaf.since)}`
+    if (deaf !== undefined && this.#hasHadTimeToConverge(deaf.since)) {
+      const lists = (): string =>
+        `${observer.label} lists ${deaf.process.label}, deaf for ${this.#formatAge(deaf.since)}`
       this.#check('deafPeer', !view.live.includes(deaf.process.name), lists)
     }
     const others = truth.running().filter((other) => other !== observer && this.#isHealthy(other))
@@ -99,49 +100,50 @@ export class Lasting implements Part {
     }
   }
 
-  #checkWrite({ writer, fact }: Write, view: View, observer: Process): void {
+  #checkWrite({ writer, fact }: Write, view: PeerSnapshot, observer: ProcessState): void {
     const { at, id, bytes } = fact
     const [space, key, ms] =
       fact.is === 'set' ? [fact.space, fact.key, fact.ttlMs] : (['events', '', fact.durationMs] as const)
-    if (!observer.features.includes(space) || !this.#isDue(at)) return
-    if (!isInForce(this.#truth, { at, expiresAt: at + ms })) return
-    const heard = this.#heard.get(observer)
+    if (!observer.features.includes(space) || !this.#hasHadTimeToConverge(at)) return
+    if (!isLiveEverywhere(this.#truth, { at, expiresAt: at + ms })) return
+    const heard = this.#received.get(observer)
     const ids = space === 'maps' ? view.maps : view.keys.get(writer.name)
     const hasArrived = space === 'events' ? heard?.has(id) === true : ids?.get(key) === id
-    const isAtLimit =
-      observer.mayLeaveOut(writer, key, bytes) || (space === 'events' && heard?.has(writer.name) === true)
+    const isAtLimit = observer.mayOmit(writer, key, bytes) || (space === 'events' && heard?.has(writer.name) === true)
     if (!hasArrived && isAtLimit) return this.#check.excuse('healthyWrites')
     this.#check(
       'healthyWrites',
       hasArrived,
       () =>
-        `${observer.label} lacks ${id} in ${space} of ${writer.label}, of up to ${bytes} bytes, after ${this.#age(at)}`,
+        `${observer.label} lacks ${id} in ${space} of ${writer.label}, of up to ${bytes} bytes, after ${this.#formatAge(at)}`,
     )
   }
 
   /** The deaf process, while that is the round's only fault, and no process has started or ended. */
-  #deaf(): { readonly process: Process; readonly since: number } | undefined {
+  #findDeafProcess(): { readonly process: ProcessState; readonly since: number } | undefined {
     const truth = this.#truth
     const { deafness } = truth.reach
-    if (deafness === undefined || !truth.isExact) return undefined
-    const process = truth.named(deafness.name)
-    const isUnchanged = (each: Process): boolean =>
-      each.isRunning ? truth.isSettled(each) : each.goneAt < truth.settledAt
+    if (deafness === undefined || !truth.hasExactTiming) return undefined
+    const process = truth.findByName(deafness.name)
+    const isUnchanged = (each: ProcessState): boolean =>
+      each.isRunning ? truth.startedBeforeRound(each) : each.goneAt < truth.settledAt
     return process?.isRunning === true && truth.processes.every(isUnchanged)
       ? { process, since: deafness.since }
       : undefined
   }
 
-  #isHealthy(process: Process): boolean {
-    return process.isRunning && this.#truth.isSettled(process) && process.name !== this.#truth.reach.deafness?.name
+  #isHealthy(process: ProcessState): boolean {
+    return (
+      process.isRunning && this.#truth.startedBeforeRound(process) && process.name !== this.#truth.reach.deafness?.name
+    )
   }
 
   /** Whether the cluster has had its time since then. Virtual time has fractions, so the difference is rounded. */
-  #isDue(at: number): boolean {
+  #hasHadTimeToConverge(at: number): boolean {
     return Math.round(this.#truth.now - at) >= agreementMs * this.#truth.slowness
   }
 
-  #age(at: number): string {
+  #formatAge(at: number): string {
     return `${Math.round(this.#truth.now - at)} ms`
   }
 }

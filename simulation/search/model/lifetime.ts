@@ -1,20 +1,20 @@
-import type { Truth } from './truth.js'
+import type { RunGroundTruth } from './truth.js'
 
 /** Expiry can be late by a tick of its timer. */
-const tickMs = 100
+const expiryToleranceMs = 100
 
-export interface Timed {
+export interface Expiring {
   readonly at: number
   /** Infinity: never. */
   readonly expiresAt: number
 }
 
 /** Whether something has expired on every peer. Lifetimes travel as time left, so each delay lengthens them. */
-export function isOver(truth: Truth, { at, expiresAt }: Timed): boolean {
-  return truth.now > expiresAt && truth.now > expiresAt + tickMs + truth.delaySince(at)
+export function hasExpiredEverywhere(truth: RunGroundTruth, { at, expiresAt }: Expiring): boolean {
+  return truth.now > expiresAt && truth.now > expiresAt + expiryToleranceMs + truth.delaySince(at)
 }
 
 /** Whether something has expired on no peer. */
-export function isInForce(truth: Truth, { expiresAt }: Timed): boolean {
-  return truth.now < expiresAt - (truth.isExact ? tickMs : 5_000)
+export function isLiveEverywhere(truth: RunGroundTruth, { expiresAt }: Expiring): boolean {
+  return truth.now < expiresAt - (truth.hasExactTiming ? expiryToleranceMs : 5_000)
 }

@@ -1,24 +1,24 @@
-import type { Fact, View } from '../facts.js'
-import type { Check } from './rules.js'
-import type { Part, Process, Truth } from './truth.js'
+import type { Fact, PeerSnapshot } from '../facts.js'
+import type { RuleChecker } from './rules.js'
+import type { SubModel, ProcessState, RunGroundTruth } from './truth.js'
 
 /** Longest times until all know of a crash, and of silence. */
-const crashMs = 200
-const silenceMs = 5_000
+const crashDetectionMs = 200
+const silenceDetectionMs = 5_000
 /** Silence if most peers fall silent. Too few remain to confirm a suspicion, and a peer may be the one cut off. */
-const unconfirmedMs = 10_000
+const unconfirmedDetectionMs = 10_000
 
 /** Who is alive, and how soon the others know. */
-export class Membership implements Part {
-  readonly #truth: Truth
-  readonly #check: Check
+export class MembershipModel implements SubModel {
+  readonly #truth: RunGroundTruth
+  readonly #check: RuleChecker
 
-  constructor(truth: Truth, check: Check) {
+  constructor(truth: RunGroundTruth, check: RuleChecker) {
     this.#truth = truth
     this.#check = check
   }
 
-  take(fact: Fact, process: Process): void {
+  onFact(fact: Fact, process: ProcessState): void {
     if (fact.is === 'stopped') {
       const { live } = fact.view
       this.#check(
@@ -27,21 +27,21 @@ export class Membership implements Part {
         () => `${process.label} has stopped, and lists ${live.join(', ')} as alive`,
       )
     }
-    if (fact.is === 'peer:stop' && this.#truth.isExact) this.#stopReported(process, fact.peer, fact.reason)
+    if (fact.is === 'peer:stop' && this.#truth.hasExactTiming) this.#checkPeerStop(process, fact.peer, fact.reason)
   }
 
-  #stopReported(observer: Process, name: string, reason: string): void {
+  #checkPeerStop(observer: ProcessState, name: string, reason: string): void {
     const truth = this.#truth
     // With two incarnations in a round, the report could mean either.
     const [peer, other] = truth.processes.filter((each) => each.name === name && each.endedAt > truth.settledAt)
     if (peer === undefined) return
     const rule = peer.end === undefined ? 'falseDeath' : peer.end === 'stop' ? 'leave' : 'detection'
     const { reach, settledAt } = truth
-    const areSettled = other === undefined && truth.isSettled(peer) && truth.isSettled(observer)
-    const areUntouched = reach.isUntouched(peer, settledAt) && reach.isUntouched(observer, settledAt)
+    const areSettled = other === undefined && truth.startedBeforeRound(peer) && truth.startedBeforeRound(observer)
+    const areUntouched = reach.wasUnaffected(peer, settledAt) && reach.wasUnaffected(observer, settledAt)
     if (!areSettled || !areUntouched || !peer.isConfirmed) return this.#check.excuse(rule)
     // The repeats of releases up to 1.6.0 can crowd the heartbeats of any peer out of a narrow link.
-    const isCrowded = reach.hasNarrowLinks && truth.running().some(({ lacksPulls }) => lacksPulls)
+    const isCrowded = reach.hasThrottledLinks && truth.running().some(({ lacksPulls }) => lacksPulls)
     if (peer.isRunning && isCrowded) return this.#check.excuse(rule)
     const report = `${observer.label} reports ${peer.label} as ${reason}`
     this.#check('falseDeath', !peer.isRunning, () => report)
@@ -49,12 +49,13 @@ export class Membership implements Part {
     if (peer.end === undefined) return
     const ms = truth.now - peer.endedAt
     const silent = truth.processes.filter(({ end, endedAt }) => end === 'vanish' && endedAt > truth.settledAt)
-    const silenceLimit = (silent.length > truth.running().length ? unconfirmedMs : silenceMs) * truth.slowness
-    const limit = (peer.end === 'kill' ? crashMs : silenceLimit) + truth.delaySince(peer.endedAt)
+    const silenceLimit =
+      (silent.length > truth.running().length ? unconfirmedDetectionMs : silenceDetectionMs) * truth.slowness
+    const limit = (peer.end === 'kill' ? crashDetectionMs : silenceLimit) + truth.delaySince(peer.endedAt)
     this.#check('detection', ms <= limit, () => `${report} ${ms} ms after its end by ${peer.end}`)
   }
 
-  settled(views: ReadonlyMap<Process, View>): void {
+  onSettled(views: ReadonlyMap<ProcessState, PeerSnapshot>): void {
     const running = this.#truth.running()
     for (const [process, { live }] of views) {
       const expected = running

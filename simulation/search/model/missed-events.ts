@@ -1,53 +1,54 @@
-import type { Fact, View } from '../facts.js'
-import type { Check, Rule } from './rules.js'
-import { entryOf, type Part, type Process, type Truth } from './truth.js'
+import type { Fact, PeerSnapshot } from '../facts.js'
+import type { RuleChecker, Rule } from './rules.js'
+import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
 /** What one receiver has to account for in this round, of one incarnation of a sender. */
-interface Account {
+interface EventAccount {
   /** The events since the receiver's join that it hasn't heard, each with the rule that covers it. */
   readonly unheard: Map<number, Rule>
   missed: number
 }
 
 /** A joined peer hears every later event of a running sender, or counts it in `events:missed`. */
-export class MissedEvents implements Part {
-  readonly #truth: Truth
-  readonly #check: Check
+export class MissedEventModel implements SubModel {
+  readonly #truth: RunGroundTruth
+  readonly #check: RuleChecker
   /** By receiver, and by name of the sender. */
-  readonly #accounts = new Map<Process, Map<string, Account>>()
+  readonly #accounts = new Map<ProcessState, Map<string, EventAccount>>()
   /** An event from before its sender's `start` event can expire without ever being published. */
-  readonly #listening = new Set<Process>()
+  readonly #listening = new Set<ProcessState>()
   /** The names at which an incarnation has ended. */
   readonly #endedNames = new Set<string>()
   /** By receiver, the names whose latest `peer:new` may have been about such an incarnation, since it wasn't alive. */
-  readonly #metDeparted = new Map<Process, Set<string>>()
+  readonly #discoveredDeparted = new Map<ProcessState, Set<string>>()
 
-  constructor(truth: Truth, check: Check) {
+  constructor(truth: RunGroundTruth, check: RuleChecker) {
     this.#truth = truth
     this.#check = check
   }
 
-  take(fact: Fact, process: Process): void {
+  onFact(fact: Fact, process: ProcessState): void {
     switch (fact.is) {
       case 'listening':
         return void this.#listening.add(process)
       case 'peer:new':
-        if (this.#endedNames.has(fact.peer)) entryOf(this.#metDeparted, process, () => new Set()).add(fact.peer)
+        if (this.#endedNames.has(fact.peer))
+          getOrCreate(this.#discoveredDeparted, process, () => new Set()).add(fact.peer)
         return
       case 'peer:start':
-        return void this.#metDeparted.get(process)?.delete(fact.peer)
+        return void this.#discoveredDeparted.get(process)?.delete(fact.peer)
       case 'joined':
         return void this.#accounts.set(process, new Map())
       case 'stopping':
       case 'killed':
         this.#listening.delete(process)
         this.#endedNames.add(process.name)
-        this.#metDeparted.delete(process)
+        this.#discoveredDeparted.delete(process)
         this.#accounts.delete(process)
         for (const accounts of this.#accounts.values()) accounts.delete(process.name)
         return
       case 'said':
-        return this.#listening.has(process) ? this.#said(fact.id, process) : undefined
+        return this.#listening.has(process) ? this.#recordEvent(fact.id, process) : undefined
       case 'heard':
         return void this.#accounts.get(process)?.get(fact.peer)?.unheard.delete(fact.id)
       case 'missed': {
@@ -59,7 +60,7 @@ export class MissedEvents implements Part {
     }
   }
 
-  settled(views: ReadonlyMap<Process, View>): void {
+  onSettled(views: ReadonlyMap<ProcessState, PeerSnapshot>): void {
     for (const [receiver, accounts] of this.#accounts) {
       for (const sender of views.keys()) {
         const account = accounts.get(sender.name)
@@ -69,25 +70,25 @@ export class MissedEvents implements Part {
     }
   }
 
-  #said(id: number, sender: Process): void {
+  #recordEvent(id: number, sender: ProcessState): void {
     for (const [receiver, accounts] of this.#accounts) {
       if (receiver === sender) continue
-      const { unheard } = entryOf(accounts, sender.name, () => ({ unheard: new Map(), missed: 0 }))
+      const { unheard } = getOrCreate(accounts, sender.name, () => ({ unheard: new Map(), missed: 0 }))
       unheard.set(id, this.#ruleFor(receiver, sender))
     }
   }
 
   /** The known issue has its own rule, so that its switch hides nothing else. */
-  #ruleFor(receiver: Process, sender: Process): Rule {
-    const hasMet = (receiver.metAt.get(sender.name) ?? -Infinity) > sender.startedAt
-    if (hasMet && this.#metDeparted.get(receiver)?.has(sender.name) !== true) return 'eventCounted'
+  #ruleFor(receiver: ProcessState, sender: ProcessState): Rule {
+    const hasMet = (receiver.discoveredAt.get(sender.name) ?? -Infinity) > sender.startedAt
+    if (hasMet && this.#discoveredDeparted.get(receiver)?.has(sender.name) !== true) return 'eventCounted'
     // Peers compare their start times in whole milliseconds.
     if (sender.startedAt < receiver.startedAt + 1) return 'olderSender'
     // An earlier release doesn't publish its age, so a wrong clock makes it look like an older sender.
-    return sender.isReleased && this.#truth.areClocksWrong ? 'olderSender' : 'eventCounted'
+    return sender.isPastRelease && this.#truth.hasClockSkew ? 'olderSender' : 'eventCounted'
   }
 
-  #compare(receiver: Process, sender: Process, { unheard, missed }: Account): void {
+  #compare(receiver: ProcessState, sender: ProcessState, { unheard, missed }: EventAccount): void {
     if (this.#truth.isExcused('eventCounted', receiver)) return this.#check.excuse('eventCounted')
     for (const rule of new Set<Rule>(['eventCounted', ...unheard.values()])) {
       const ids = [...unheard].flatMap(([id, each]) => (each === rule || each === 'eventCounted' ? id : []))

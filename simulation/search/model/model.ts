@@ -1,48 +1,56 @@
-import { Calls } from '../calls/model.js'
-import type { Fact, View } from '../facts.js'
+import { CallModel } from '../calls/model.js'
+import type { Fact, PeerSnapshot } from '../facts.js'
 import type { World } from '../plan.js'
-import { CatchUp } from './catch-up.js'
-import { Counters } from './counters.js'
-import { Events } from './events.js'
-import { Health } from './health.js'
-import { Joining } from './joining.js'
-import { Keys } from './keys.js'
-import { Lasting } from './lasting.js'
-import { Membership } from './membership.js'
-import { MissedEvents } from './missed-events.js'
-import { Presence } from './presence.js'
-import { Registers } from './registers.js'
-import type { Check, Finding, Rule } from './rules.js'
-import { Truth, type Part, type Process } from './truth.js'
+import { CatchUpModel } from './catch-up.js'
+import { CounterModel } from './counters.js'
+import { EventModel } from './events.js'
+import { LimitsAndErrorsModel } from './health.js'
+import { JoinModel } from './joining.js'
+import { KeyModel } from './keys.js'
+import { SustainedFaultModel } from './lasting.js'
+import { MembershipModel } from './membership.js'
+import { MissedEventModel } from './missed-events.js'
+import { PresenceModel } from './presence.js'
+import { RegisterModel } from './registers.js'
+import type { RuleChecker, Finding, Rule } from './rules.js'
+import { RunGroundTruth, type SubModel, type ProcessState } from './truth.js'
 
 /** Compares the facts of a run with the promises. It shares no code with the library. */
-export class Model {
+export class SearchModel {
   /** The first finding of each rule, in the order of time. */
   readonly findings: Finding[] = []
   /** How often each rule had something to check. */
   readonly checks: Partial<Record<Rule, number>> = {}
   /** How often each rule met a case in which it promises nothing. */
   readonly excused: Partial<Record<Rule, number>> = {}
-  readonly #truth: Truth
-  readonly #calls: Calls
-  readonly #catchUp: CatchUp
-  readonly #parts: readonly Part[]
+  readonly #truth: RunGroundTruth
+  readonly #calls: CallModel
+  readonly #catchUp: CatchUpModel
+  readonly #parts: readonly SubModel[]
   readonly #unchecked: readonly Rule[]
-  #views = new Map<Process, View>()
+  #views = new Map<ProcessState, PeerSnapshot>()
 
-  constructor(world: World, isExact: boolean, unchecked: readonly Rule[] = []) {
+  constructor(world: World, hasExactTiming: boolean, unchecked: readonly Rule[] = []) {
     this.#unchecked = unchecked
-    const truth = (this.#truth = new Truth(world, isExact))
-    this.#calls = new Calls(truth, this.#check)
-    this.#catchUp = new CatchUp(truth, this.#check)
+    const truth = (this.#truth = new RunGroundTruth(world, hasExactTiming))
+    this.#calls = new CallModel(truth, this.#check)
+    this.#catchUp = new CatchUpModel(truth, this.#check)
     this.#parts = [
-      ...[Membership, Joining, Health, Keys, Events, MissedEvents, Presence, Counters, Lasting].map(
-        (Kind) => new Kind(truth, this.#check),
-      ),
+      ...[
+        MembershipModel,
+        JoinModel,
+        LimitsAndErrorsModel,
+        KeyModel,
+        EventModel,
+        MissedEventModel,
+        PresenceModel,
+        CounterModel,
+        SustainedFaultModel,
+      ].map((Kind) => new Kind(truth, this.#check)),
       this.#calls,
       this.#catchUp,
-      new Registers(truth, this.#check, 'maps'),
-      new Registers(truth, this.#check, 'beliefs'),
+      new RegisterModel(truth, this.#check, 'maps'),
+      new RegisterModel(truth, this.#check, 'beliefs'),
     ]
   }
 
@@ -52,27 +60,27 @@ export class Model {
   }
 
   /** Takes the next fact in the order of time. */
-  take(fact: Fact): void {
+  onFact(fact: Fact): void {
     const truth = this.#truth
     truth.now = fact.at
     const process = truth.processes[fact.by - 1]
     if (fact.is === 'broke') this.#check(fact.how, false, () => fact.message)
-    if (fact.is === 'disturbed') this.#calls.disturbed()
+    if (fact.is === 'disturbed') this.#calls.onNetworkFault()
     if (fact.is === 'compared') this.#catchUp.compare()
     if (process !== undefined) {
-      for (const part of this.#parts) part.take(fact, process)
+      for (const part of this.#parts) part.onFact(fact, process)
       if (fact.is === 'viewed') this.#views.set(process, fact.view)
     }
     if (fact.is === 'settled') {
-      for (const part of this.#parts) part.settled(this.#views)
+      for (const part of this.#parts) part.onSettled(this.#views)
       this.#views = new Map()
     }
-    truth.take(fact)
+    truth.onFact(fact)
   }
 
-  readonly #check: Check = Object.assign(this.#judge.bind(this), { excuse: this.#excuse.bind(this) })
+  readonly #check: RuleChecker = Object.assign(this.#checkRule.bind(this), { excuse: this.#excuse.bind(this) })
 
-  #judge(rule: Rule, holds: boolean, message: () => string): void {
+  #checkRule(rule: Rule, holds: boolean, message: () => string): void {
     if (this.#unchecked.includes(rule)) return this.#excuse(rule)
     this.checks[rule] = (this.checks[rule] ?? 0) + 1
     if (holds || this.findings.some((finding) => finding.rule === rule)) return

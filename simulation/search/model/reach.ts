@@ -13,7 +13,7 @@ interface Fault {
   readonly names: readonly string[] | undefined
   readonly deafness?: Deafness
   /** Whether it hinders messages between two machines. */
-  hinders(a: string, b: string): boolean
+  blocks(a: string, b: string): boolean
 }
 
 interface Deafness {
@@ -26,7 +26,7 @@ interface Named {
 }
 
 /** Which machines could reach each other in this round, and when. */
-export class Reach {
+export class Reachability {
   /** Until when look-ups of the seed name have failed, and until when some peers have rejected others. */
   lookupsFailUntil = -Infinity
   rejectsUntil = -Infinity
@@ -39,12 +39,12 @@ export class Reach {
   }
 
   /** Whether two machines have run and reached each other without a fault since a time. */
-  isClear(a: Named, b: Named, since: number): boolean {
-    return !this.#faults.some((fault) => fault.until >= since && fault.hinders(a.name, b.name))
+  wereConnected(a: Named, b: Named, since: number): boolean {
+    return !this.#faults.some((fault) => fault.until >= since && fault.blocks(a.name, b.name))
   }
 
   /** Whether no fault since a time can have made any peer take this machine for dead. */
-  isUntouched({ name }: Named, since: number): boolean {
+  wasUnaffected({ name }: Named, since: number): boolean {
     return !this.#faults.some(({ until, names }) => until >= since && names?.includes(name) !== false)
   }
 
@@ -58,7 +58,7 @@ export class Reach {
     return this.#faults.every(({ until }) => until <= at + redialMs * this.#slowness)
   }
 
-  get hasNarrowLinks(): boolean {
+  get hasThrottledLinks(): boolean {
     return this.#bandwidths.size > 0
   }
 
@@ -72,35 +72,35 @@ export class Reach {
     return this.#faults.length === 1 && fault?.until === Infinity ? fault.deafness : undefined
   }
 
-  stalled({ name }: Named, until: number): void {
-    const hinders = (a: string, b: string): boolean => a === name || b === name
-    this.#faults.push({ until: until + refuteMs * this.#slowness, names: [name], hinders })
+  onStalled({ name }: Named, until: number): void {
+    const blocks = (a: string, b: string): boolean => a === name || b === name
+    this.#faults.push({ until: until + refuteMs * this.#slowness, names: [name], blocks })
   }
 
-  disturbed({ how, names, at }: FactOf<'disturbed'>): void {
+  onNetworkFault({ how, names, at }: FactOf<'disturbed'>): void {
     if (how === 'lookups') return void (this.lookupsFailUntil = Infinity)
     if (how === 'reject') this.rejectsUntil = Infinity
     const isLink = how === 'link' || how === 'clog'
-    const hinders = (a: string, b: string): boolean =>
+    const blocks = (a: string, b: string): boolean =>
       isLink ? names.includes(a) && names.includes(b) : how === 'weather' || names.includes(a) !== names.includes(b)
     const deaf = how === 'deafen' && { deafness: { name: names[0] as string, since: at } }
-    this.#faults.push({ until: Infinity, names: isLink ? names : undefined, hinders, ...deaf })
+    this.#faults.push({ until: Infinity, names: isLink ? names : undefined, blocks, ...deaf })
   }
 
   /** A narrow link is no fault: all messages still get through. */
-  throttled({ names, bandwidth }: FactOf<'throttled'>): void {
+  onThrottled({ names, bandwidth }: FactOf<'throttled'>): void {
     for (const name of names) this.#bandwidths.set(name, { ...this.#bandwidths.get(name), ...bandwidth })
   }
 
   /** The network has no faults from `at` on. */
-  healed(at: number): void {
+  onHealed(at: number): void {
     this.#bandwidths.clear()
     for (const fault of this.#faults) if (fault.until === Infinity) fault.until = at + redialMs * this.#slowness
     this.lookupsFailUntil = Math.min(this.lookupsFailUntil, at)
     this.rejectsUntil = Math.min(this.rejectsUntil, at)
   }
 
-  settled(): void {
+  onSettled(): void {
     this.#faults = []
   }
 }

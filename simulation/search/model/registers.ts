@@ -1,33 +1,33 @@
-import type { Fact, FactOf, View } from '../facts.js'
-import { isInForce, isOver, type Timed } from './lifetime.js'
-import type { Check } from './rules.js'
-import { entryOf, type Part, type Process, type Truth } from './truth.js'
+import type { Fact, FactOf, PeerSnapshot } from '../facts.js'
+import { isLiveEverywhere, hasExpiredEverywhere, type Expiring } from './lifetime.js'
+import type { RuleChecker } from './rules.js'
+import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
 /** Of two writes that are further apart, the later one wins if the clocks are right. */
-const clocksMs = 1_000
+const clockToleranceMs = 1_000
 /** A cluster needs up to this long to settle after a peer has returned. */
-const returnMs = 5_000
+const rejoinMs = 5_000
 
 /** How long the deletion of a believed key holds. */
 const beliefDeletionMs = 86_400_000
 
 /** What a deletion counts beside its key, and the least share of `maxSharedBytes` that deletions can have. */
 const deletionBytes = 120
-const budgetShare = 1 / 40
+const tombstoneBudgetFraction = 1 / 40
 
 /** A value, or without `id` a deletion. */
-interface Write extends Timed {
+interface Write extends Expiring {
   readonly id: number | undefined
   /** Position among all writes. */
   readonly order: number
   readonly key: string
-  readonly writer: Process
+  readonly writer: ProcessState
   /** What the writer read before. */
   readonly over: number | undefined
   /** For a default: the time on its writer's clock. */
   readonly defaultAt: number | undefined
   /** Processes whose handlers have reported it. */
-  readonly readers: Set<Process>
+  readonly readers: Set<ProcessState>
 }
 
 /** One key. Once the cluster has settled, only the winner matters. */
@@ -36,63 +36,64 @@ interface Register {
   /** The writes of this round, in the order of time. */
   writes: Write[]
   /** Whether its writes could be lost or undone in an earlier round that could not be judged. */
-  isDoubtful: boolean
+  isUncertain: boolean
   /** Whether the key has ever had a deletion or a lifetime. Until then its defaults have an order. */
-  mayHaveEnded: boolean
+  mayHaveTombstone: boolean
 }
 
 /** Keys of which the last write wins: those of shared maps, or those that all peers believe. */
-export class Registers implements Part {
-  readonly #truth: Truth
-  readonly #check: Check
+export class RegisterModel implements SubModel {
+  readonly #truth: RunGroundTruth
+  readonly #check: RuleChecker
   readonly #space: 'maps' | 'beliefs'
   readonly #registers = new Map<string, Register>()
   readonly #values = new Map<number, Write>()
   /** The copy that each program keeps with `change`. */
-  readonly #copies = new Map<Process, Map<string, number>>()
-  readonly #lastViews = new Map<Process, View>()
+  readonly #copies = new Map<ProcessState, Map<string, number>>()
+  readonly #lastViews = new Map<ProcessState, PeerSnapshot>()
   #count = 0
   /** What all deletions and lifetimes so far would count towards their budget. */
   #deletionBytes = 0
 
-  constructor(truth: Truth, check: Check, space: 'maps' | 'beliefs') {
+  constructor(truth: RunGroundTruth, check: RuleChecker, space: 'maps' | 'beliefs') {
     this.#truth = truth
     this.#check = check
     this.#space = space
   }
 
-  take(fact: Fact, process: Process): void {
+  onFact(fact: Fact, process: ProcessState): void {
     if (!process.features.includes(this.#space)) return
     if (fact.is === 'stopping') this.#lastViews.set(process, fact.view)
-    if (fact.is === 'stopped') this.#stopped(process, fact.view)
-    if (fact.is === 'joined') this.#joined(process, fact)
-    if (fact.is === 'defaulted' && this.#space === 'maps') this.#defaulted(process, fact)
+    if (fact.is === 'stopped') this.#checkStop(process, fact.view)
+    if (fact.is === 'joined') this.#checkJoin(process, fact)
+    if (fact.is === 'defaulted' && this.#space === 'maps') this.#checkDefault(process, fact)
     if (!('space' in fact) || fact.space !== this.#space) return
-    if (fact.is === 'saw') return this.#saw(fact, process)
+    if (fact.is === 'saw') return this.#checkHandlerReport(fact, process)
     const { key, at, over } = fact
     const [id, ttlMs] = fact.is === 'set' ? [fact.id, fact.ttlMs] : [undefined, Infinity]
     const order = this.#count++
-    const readers = new Set<Process>()
+    const readers = new Set<ProcessState>()
     const defaultAt = fact.is === 'set' ? fact.defaultAt : undefined
     const write = { id, order, key, at, over, defaultAt, expiresAt: at + ttlMs, writer: process, readers }
     if (id !== undefined) this.#values.set(id, write)
-    const register = entryOf(this.#registers, key, newRegister)
+    const register = getOrCreate(this.#registers, key, createRegister)
     register.writes.push(write)
     if (id !== undefined && ttlMs === Infinity) return
     this.#deletionBytes += deletionBytes + key.length
-    register.mayHaveEnded = true
+    register.mayHaveTombstone = true
   }
 
-  #defaulted(process: Process, { key, id, over, read }: FactOf<'defaulted'>): void {
+  #checkDefault(process: ProcessState, { key, id, over, read }: FactOf<'defaulted'>): void {
     const before = over === undefined ? undefined : this.#values.get(over)
     // a real clock runs on between the reads
-    if (!this.#truth.isExact && before !== undefined && !isInForce(this.#truth, before)) return
-    const message = (): string => `${this.#reads(process, key, read)} after the default ${id}, and read ${over} before`
+    if (!this.#truth.hasExactTiming && before !== undefined && !isLiveEverywhere(this.#truth, before)) return
+    const message = (): string =>
+      `${this.#describeRead(process, key, read)} after the default ${id}, and read ${over} before`
     this.#check('defaultSets', read === (over ?? id), message)
   }
 
-  #saw({ key, id, peer }: FactOf<'saw'>, reader: Process): void {
-    const copy = entryOf(this.#copies, reader, () => new Map())
+  #checkHandlerReport({ key, id, peer }: FactOf<'saw'>, reader: ProcessState): void {
+    const copy = getOrCreate(this.#copies, reader, () => new Map())
     if (id === undefined) return void copy.delete(key)
     copy.set(key, id)
     const write = this.#values.get(id)
@@ -102,28 +103,36 @@ export class Registers implements Part {
     write?.readers.add(reader)
   }
 
-  #joined(process: Process, fact: FactOf<'joined'>): void {
-    const mustHold = this.#truth.holders.mustHold(process, fact)
+  #checkJoin(process: ProcessState, fact: FactOf<'joined'>): void {
+    const mustHold = this.#truth.holders.mustHaveData(process, fact)
     for (const [key, { winner, writes }] of this.#registers) {
-      if (writes.length > 0 || winner?.id === undefined || !isInForce(this.#truth, winner)) continue
+      if (writes.length > 0 || winner?.id === undefined || !isLiveEverywhere(this.#truth, winner)) continue
       const id = fact.view[this.#space].get(key)
       if (!mustHold) this.#check.excuse('joinedShared')
       else
-        this.#check('joinedShared', id === winner.id, () => `${this.#reads(process, key, id)} instead of ${winner.id}`)
+        this.#check(
+          'joinedShared',
+          id === winner.id,
+          () => `${this.#describeRead(process, key, id)} instead of ${winner.id}`,
+        )
     }
   }
 
-  #stopped(process: Process, view: View): void {
+  #checkStop(process: ProcessState, view: PeerSnapshot): void {
     for (const [key, before] of this.#lastViews.get(process)?.[this.#space] ?? []) {
       const { winner, writes = [] } = this.#registers.get(key) ?? {}
-      if (writes.length > 0 || winner?.id !== before || !isInForce(this.#truth, winner)) continue
+      if (writes.length > 0 || winner?.id !== before || !isLiveEverywhere(this.#truth, winner)) continue
       const id = view[this.#space].get(key)
-      this.#check('afterStop', id === before, () => `${this.#reads(process, key, id)}, and read ${before} before`)
+      this.#check(
+        'afterStop',
+        id === before,
+        () => `${this.#describeRead(process, key, id)}, and read ${before} before`,
+      )
     }
     this.#lastViews.delete(process)
   }
 
-  settled(allViews: ReadonlyMap<Process, View>): void {
+  onSettled(allViews: ReadonlyMap<ProcessState, PeerSnapshot>): void {
     const views = [...allViews].filter(([{ features }]) => features.includes(this.#space))
     const [first] = views
     if (first === undefined) return
@@ -132,50 +141,54 @@ export class Registers implements Part {
       const ids = views.map(([, view]) => view[this.#space].get(key))
       const [id] = ids
       // Peers expire a value at different times. Judge it when all have.
-      if (this.#isEnding(register)) {
-        register.isDoubtful ||= this.#wasEmptied || this.#wasLongApart()
+      if (this.#isExpiring(register)) {
+        register.isUncertain ||= this.#hadNoHolder || this.#mayHaveLostTombstones()
         continue
       }
       views.forEach(([process], i) => {
         this.#check(
           'sharedAgrees',
           ids[i] === id,
-          () => `${this.#reads(process, key, ids[i])}, ${first[0].label} as ${id}`,
+          () => `${this.#describeRead(process, key, ids[i])}, ${first[0].label} as ${id}`,
         )
       })
-      this.#judge(register, id, () => this.#reads(first[0], key, id))
+      this.#checkWinner(register, id, () => this.#describeRead(first[0], key, id))
     }
   }
 
-  #checkView(process: Process, view: View): void {
+  #checkView(process: ProcessState, view: PeerSnapshot): void {
     const ids = view[this.#space]
     for (const [key, id] of ids) {
-      this.#check('intact', this.#values.get(id)?.key === key, () => `${this.#reads(process, key, id)}, never written`)
+      this.#check(
+        'intact',
+        this.#values.get(id)?.key === key,
+        () => `${this.#describeRead(process, key, id)}, never written`,
+      )
     }
-    if (this.#space !== 'maps' || [...this.#registers.values()].some((each) => this.#isEnding(each))) return
+    if (this.#space !== 'maps' || [...this.#registers.values()].some((each) => this.#isExpiring(each))) return
     this.#check(
       'handlers',
       view.mapSize === ids.size,
       () => `${process.label} has ${ids.size} keys, size is ${view.mapSize}`,
     )
     if (!process.listens) return
-    const copy = entryOf(this.#copies, process, () => new Map())
+    const copy = getOrCreate(this.#copies, process, () => new Map())
     for (const key of new Set([...ids.keys(), ...copy.keys()])) {
       this.#check(
         'handlers',
         ids.get(key) === copy.get(key),
-        () => `${this.#reads(process, key, ids.get(key))}, but change reported ${copy.get(key)}`,
+        () => `${this.#describeRead(process, key, ids.get(key))}, but change reported ${copy.get(key)}`,
       )
     }
   }
 
   /** Checks that the value which all read may have won, and makes it the winner. */
-  #judge(register: Register, id: number | undefined, reads: () => string): void {
+  #checkWinner(register: Register, id: number | undefined, reads: () => string): void {
     const truth = this.#truth
     const { winner, writes } = register
     const all = winner === undefined ? writes : [winner, ...writes]
-    const isKept = (write: Write): boolean => (write === winner ? !this.#wasEmptied : this.#isKept(write))
-    const kept = register.isDoubtful ? [] : all.filter(isKept)
+    const isKept = (write: Write): boolean => (write === winner ? !this.#hadNoHolder : this.#mustSurvive(write))
+    const kept = register.isUncertain ? [] : all.filter(isKept)
     const beaterOf = (write: Write): Write | undefined => kept.findLast((other) => this.#beats(other, write, register))
     const isAbsent = (write: Write): boolean => this.#isAbsent(write)
     const last = kept.at(-1)
@@ -191,40 +204,46 @@ export class Registers implements Part {
     } else {
       won = this.#values.get(id)
       if (won === undefined) return
-      const mayReturn = register.isDoubtful || (all.some(isAbsent) && this.#wasLongApart())
+      const mayReturn = register.isUncertain || (all.some(isAbsent) && this.#mayHaveLostTombstones())
       if (mayReturn) this.#check.excuse('sharedReturns')
       const isCandidate = all.includes(won)
-      this.#check('sharedReturns', !isOver(truth, won) && (isCandidate || mayReturn), () => `${reads()} again`)
+      this.#check(
+        'sharedReturns',
+        !hasExpiredEverywhere(truth, won) && (isCandidate || mayReturn),
+        () => `${reads()} again`,
+      )
       const rule = isDefault(won) ? 'defaultLoses' : 'lastWrite'
       const beater = isCandidate ? beaterOf(won) : undefined
       this.#check(rule, beater === undefined || mayReturn, () => `${reads()} instead of ${beater?.id}`)
     }
     register.winner = won
     register.writes = []
-    register.isDoubtful = false
+    register.isUncertain = false
   }
 
-  get #wasEmptied(): boolean {
-    return this.#space === 'maps' ? this.#truth.holders.wasEmptied : this.#truth.wasDeserted
+  get #hadNoHolder(): boolean {
+    return this.#space === 'maps' ? this.#truth.holders.hadNoHolder : this.#truth.hadNoInsider
   }
 
   /** Whether a peer was away for longer than a deletion holds, or it went early. The guide lets the key return then. */
-  #wasLongApart(): boolean {
+  #mayHaveLostTombstones(): boolean {
     const truth = this.#truth
     const limit = Math.min(...truth.world.profiles.map(({ maxSharedBytes = Infinity }) => maxSharedBytes))
-    if (this.#space === 'maps' && this.#deletionBytes > budgetShare * limit) return true
-    return truth.separatedMs + returnMs > (this.#space === 'maps' ? truth.world.deletionMS : beliefDeletionMs)
+    if (this.#space === 'maps' && this.#deletionBytes > tombstoneBudgetFraction * limit) return true
+    return truth.separatedMs + rejoinMs > (this.#space === 'maps' ? truth.world.deletionMS : beliefDeletionMs)
   }
 
   /** Whether the cluster must still have a write of this round, unless a later one has replaced it. */
-  #isKept({ writer, readers, at }: Write): boolean {
-    if (writer.isRunning || writer.hasHandedOver) return true
-    if (this.#space === 'maps' && this.#truth.holders.keepsEntriesOf(writer)) return true
-    return [...readers].some((reader) => reader.isRunning && reader.startedAt <= at && this.#truth.isSettled(reader))
+  #mustSurvive({ writer, readers, at }: Write): boolean {
+    if (writer.isRunning || writer.hasHandedOff) return true
+    if (this.#space === 'maps' && this.#truth.holders.mustRetainEntriesOf(writer)) return true
+    return [...readers].some(
+      (reader) => reader.isRunning && reader.startedAt <= at && this.#truth.startedBeforeRound(reader),
+    )
   }
 
   #isAbsent(write: Write): boolean {
-    return write.id === undefined || !isInForce(this.#truth, write)
+    return write.id === undefined || !isLiveEverywhere(this.#truth, write)
   }
 
   #beats(write: Write, other: Write, register: Register): boolean {
@@ -234,10 +253,13 @@ export class Registers implements Part {
   }
 
   /** A default over a deletion ranks just above that deletion. Any other ranks below all writes. */
-  #beatsDefault(write: Write, other: Write, { winner, writes, mayHaveEnded }: Register): boolean {
+  #beatsDefault(write: Write, other: Write, { winner, writes, mayHaveTombstone }: Register): boolean {
     const truth = this.#truth
     if (write.defaultAt !== undefined) {
-      return !mayHaveEnded && write.defaultAt + (truth.isExact ? 0 : clocksMs) < (other.defaultAt as number)
+      return (
+        !mayHaveTombstone &&
+        write.defaultAt + (truth.hasExactTiming ? 0 : clockToleranceMs) < (other.defaultAt as number)
+      )
     }
     if (write !== winner && (write.over === other.id || (write.writer === other.writer && write.order > other.order))) {
       return true
@@ -247,7 +269,7 @@ export class Registers implements Part {
     )
     // an earlier release leaves no room for defaults above a deletion, so only its clock puts it above them
     const isAbove = (end: Write): boolean =>
-      write.writer.isReleased ? this.#isLaterByClock(write, end) : this.#isLater(write, end, winner)
+      write.writer.isPastRelease ? this.#isLaterByClock(write, end) : this.#isLater(write, end, winner)
     return ends.every((end) => end !== write && isAbove(end))
   }
 
@@ -259,21 +281,22 @@ export class Registers implements Part {
   }
 
   #isLaterByClock(write: Write, other: Write): boolean {
-    return !this.#truth.areClocksWrong && write.at > other.at + clocksMs
+    return !this.#truth.hasClockSkew && write.at > other.at + clockToleranceMs
   }
 
-  #isEnding({ winner, writes }: Register): boolean {
-    const isEnding = (write: Write): boolean => !isInForce(this.#truth, write) && !isOver(this.#truth, write)
-    return (winner !== undefined && isEnding(winner)) || writes.some(isEnding)
+  #isExpiring({ winner, writes }: Register): boolean {
+    const isExpiring = (write: Write): boolean =>
+      !isLiveEverywhere(this.#truth, write) && !hasExpiredEverywhere(this.#truth, write)
+    return (winner !== undefined && isExpiring(winner)) || writes.some(isExpiring)
   }
 
-  #reads(process: Process, key: string, id: number | undefined): string {
+  #describeRead(process: ProcessState, key: string, id: number | undefined): string {
     return `${process.label} reads ${key} in ${this.#space} as ${id}`
   }
 }
 
-function newRegister(): Register {
-  return { winner: undefined, writes: [], isDoubtful: false, mayHaveEnded: false }
+function createRegister(): Register {
+  return { winner: undefined, writes: [], isUncertain: false, mayHaveTombstone: false }
 }
 
 function isDefault({ defaultAt }: Write): boolean {

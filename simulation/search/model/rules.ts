@@ -1,5 +1,5 @@
 import { callRules } from '../calls/rules.js'
-import { idRules } from '../id-ledger.js'
+import { writerIdRules } from '../id-ledger.js'
 
 /** The promises that the model checks. Their source is docs/guarantees.md and the pages that it links. */
 export const rules = {
@@ -44,7 +44,7 @@ export const rules = {
   ...callRules,
   sharedAgrees: 'the peers of a settled cluster hold the same shared data',
   sharedSurvives: 'shared data survives its writers',
-  ...idRules,
+  ...writerIdRules,
   lastWrite: 'the last write wins, deletions included',
   defaultSets: 'setDefault sets a key if, and only if, it has no value on that peer',
   defaultLoses: 'a default loses against writes that its peer did not know, and against earlier defaults',
@@ -62,7 +62,7 @@ export interface Finding {
   readonly message: string
 }
 
-export interface Check {
+export interface RuleChecker {
   /** Counts a check of a rule, and reports a finding unless it holds. */
   (rule: Rule, holds: boolean, message: () => string): void
   /** Counts a case that the rule is about, but in which it promises nothing. */

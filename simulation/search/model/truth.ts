@@ -1,57 +1,57 @@
-import type { Fact, FactOf, View } from '../facts.js'
-import { hiccupMs } from '../operator.js'
-import { paces, type World } from '../plan.js'
+import type { Fact, FactOf, PeerSnapshot } from '../facts.js'
+import { maxHarmlessStallMs } from '../operator.js'
+import { timingPresets, type World } from '../plan.js'
 import { idsPerProcess } from '../values.js'
-import { Holders } from './holders.js'
-import { Process } from './process.js'
-import { Reach } from './reach.js'
+import { DataHolders } from './holders.js'
+import { ProcessState } from './process.js'
+import { Reachability } from './reach.js'
 import type { Rule } from './rules.js'
 
-export type { Process }
+export type { ProcessState }
 
 /** How long a faulty network can hold a message back: a stream breaks before, and clogs are shorter. */
-const heldBackMs = 30_000
+const maxFaultDelayMs = 30_000
 /** How long a message can wait on a narrow link: no round with such links lasts longer. */
-const queuedMs = 600_000
+const maxThrottleDelayMs = 600_000
 
 /** One part of the model. */
-export interface Part {
+export interface SubModel {
   /** Called with each fact of a process, before {@link Truth} takes it. */
-  take(fact: Fact, process: Process): void
-  settled(views: ReadonlyMap<Process, View>): void
+  onFact(fact: Fact, process: ProcessState): void
+  onSettled(views: ReadonlyMap<ProcessState, PeerSnapshot>): void
 }
 
 /**
  * What really happened in a run: which processes ran, and which faults there were. A **round** lasts from one settled
  * state to the next. It is **calm** until its first fault. After that, `reach` and `holders` show what still must hold.
  */
-export class Truth {
+export class RunGroundTruth {
   readonly world: World
   /** Whether times are exact; see `Stage.isExact`. */
-  readonly isExact: boolean
+  readonly hasExactTiming: boolean
   readonly slowness: number
-  readonly processes: Process[] = []
-  readonly reach: Reach
-  readonly holders = new Holders(this)
+  readonly processes: ProcessState[] = []
+  readonly reach: Reachability
+  readonly holders = new DataHolders(this)
   now = 0
   /** When the operator last called `addPeer`. */
   addedSeedAt = -Infinity
   settledAt = -Infinity
-  isCalm = false
+  isFaultFree = false
   /** Whether it is calm, and no process has started or ended in this round. */
-  isSteady = false
+  isMembershipStable = false
   /** Whether at some time in this round no insider ran. Believed keys are not handed over, so they may be lost. */
-  wasDeserted = false
-  areClocksWrong = false
+  hadNoInsider = false
+  hasClockSkew = false
   /** When a peer was first cut off or away in this round. */
   #separatedAt = Infinity
   readonly #delays: { until: number; readonly ms: number }[] = []
 
-  constructor(world: World, isExact: boolean) {
+  constructor(world: World, hasExactTiming: boolean) {
     this.world = world
-    this.isExact = isExact
-    this.slowness = paces[world.pace].slowness
-    this.reach = new Reach(this.slowness)
+    this.hasExactTiming = hasExactTiming
+    this.slowness = timingPresets[world.pace].slowness
+    this.reach = new Reachability(this.slowness)
   }
 
   get findsSilentSeeds(): boolean {
@@ -59,11 +59,11 @@ export class Truth {
   }
 
   /** Whether a peer may have been taken for dead for so long that others no longer pass on its log. */
-  mayBeForgotten(process: Process): boolean {
+  mayBeForgotten(process: ProcessState): boolean {
     const forgetMs = Math.min(...this.world.profiles.map(({ forgetAfterMS }) => forgetAfterMS))
     const isBounded = this.world.profiles.some(({ maxPeers }) => maxPeers < this.processes.length)
     const isSafe = process.isRunning && this.reach.isFaultless(this.settledAt)
-    return !this.isCalm && !isSafe && (isBounded || this.now - this.settledAt >= forgetMs / 2)
+    return !this.isFaultFree && !isSafe && (isBounded || this.now - this.settledAt >= forgetMs / 2)
   }
 
   /** The longest time for which a peer may have been cut off in this round. */
@@ -72,44 +72,44 @@ export class Truth {
   }
 
   /** Whether a process runs a release that is known to break a rule. */
-  isExcused(rule: Rule, { isReleased }: Process): boolean {
-    return isReleased && this.world.excusedInReleases?.includes(rule) === true
+  isExcused(rule: Rule, { isPastRelease }: ProcessState): boolean {
+    return isPastRelease && this.world.excusedInReleases?.includes(rule) === true
   }
 
-  running(): Process[] {
+  running(): ProcessState[] {
     return this.processes.filter(({ isRunning }) => isRunning)
   }
 
   /** The process that has this name, or had it last. */
-  named(name: string): Process | undefined {
+  findByName(name: string): ProcessState | undefined {
     return this.processes.findLast((process) => process.name === name)
   }
 
   /** For how long stalls and the network can have held back messages since a time, all together. */
   delaySince(at: number): number {
-    const usualMs = this.isExact ? 20 * this.world.latencyMs[1] : 5_000
+    const usualMs = this.hasExactTiming ? 20 * this.world.latencyMs[1] : 5_000
     return this.#delays.reduce((sum, { until, ms }) => sum + (until >= at ? ms : 0), usualMs)
   }
 
   /** Whether a process has been running since before this round. */
-  isSettled(process: Process): boolean {
+  startedBeforeRound(process: ProcessState): boolean {
     return process.startedAt < this.settledAt
   }
 
-  take(fact: Fact): void {
-    const process = this.processes[fact.by - 1] as Process
-    if (process !== undefined) this.holders.take(fact, process)
+  onFact(fact: Fact): void {
+    const process = this.processes[fact.by - 1] as ProcessState
+    if (process !== undefined) this.holders.onFact(fact, process)
     switch (fact.is) {
       case 'launched':
-        return void this.processes.push(new Process(fact))
+        return void this.processes.push(new ProcessState(fact))
       case 'started':
-        return this.#started(process, fact)
+        return this.#onStarted(process, fact)
       case 'joined':
         process.joinedAt = fact.at
         process.hasEverJoined = true
         return
       case 'peer:new':
-        return void process.metAt.set(fact.peer, fact.at)
+        return void process.discoveredAt.set(fact.peer, fact.at)
       case 'seeded':
         return void (this.addedSeedAt = fact.at)
       case 'peer:rejected': {
@@ -120,107 +120,107 @@ export class Truth {
       }
       case 'stopping':
         process.lastLive = fact.view.live
-        return this.#ended(process, 'stop')
+        return this.#onEnded(process, 'stop')
       case 'stopped':
         return void (process.goneAt = process.lastStopAt = fact.at)
       case 'killed':
         process.goneAt = fact.at
-        return this.#ended(process, fact.silently ? 'vanish' : 'kill')
+        return this.#onEnded(process, fact.silently ? 'vanish' : 'kill')
       case 'stalled':
         this.#delays.push({ until: fact.at + fact.ms, ms: fact.ms })
-        if (fact.ms <= hiccupMs) return
-        this.reach.stalled(process, fact.at + fact.ms)
-        return this.#disturbed()
+        if (fact.ms <= maxHarmlessStallMs) return
+        this.reach.onStalled(process, fact.at + fact.ms)
+        return this.#onFault()
       case 'disturbed':
-        if (fact.how !== 'lookups') this.#delays.push({ until: Infinity, ms: heldBackMs })
-        this.reach.disturbed(fact)
-        return this.#disturbed()
+        if (fact.how !== 'lookups') this.#delays.push({ until: Infinity, ms: maxFaultDelayMs })
+        this.reach.onNetworkFault(fact)
+        return this.#onFault()
       case 'throttled':
-        this.#delays.push({ until: Infinity, ms: queuedMs })
-        return this.reach.throttled(fact)
+        this.#delays.push({ until: Infinity, ms: maxThrottleDelayMs })
+        return this.reach.onThrottled(fact)
       case 'healed':
-        return this.reach.healed(fact.from)
+        return this.reach.onHealed(fact.from)
       case 'unconfirmed':
         process.isConfirmed = false
-        return this.#disturbed()
+        return this.#onFault()
       case 'skewed':
-        this.areClocksWrong = true
+        this.hasClockSkew = true
         return
       case 'settled':
-        return this.#settled()
+        return this.#onSettled()
       default:
     }
   }
 
-  #started(process: Process, { seeds, looksUp, wasSilent }: FactOf<'started'>): void {
+  #onStarted(process: ProcessState, { seeds, looksUp, wasSilent }: FactOf<'started'>): void {
     if (process.end !== undefined) this.#separatedAt = Math.min(this.#separatedAt, process.endedAt)
     process.seeds = this.running().filter(({ name }) => seeds.includes(name))
     process.startedAt = this.now
-    process.addresses = seeds.filter((address) => address !== process.name)
-    process.looksUp = looksUp
+    process.seedAddresses = seeds.filter((address) => address !== process.name)
+    process.usesDNSSeed = looksUp
     process.startedWithoutLookups = this.reach.lookupsFailUntil === Infinity
     process.wasSilent = wasSilent
     process.isConfirmed = true
-    process.metAt.clear()
+    process.discoveredAt.clear()
     process.joinedAt = process.endedAt = process.goneAt = Infinity
     process.end = undefined
-    this.isSteady = false
+    this.isMembershipStable = false
     // the first release sends a newcomer no list of what it must wait for
-    if (process.seeds.length === 0 || this.running().some(({ isFirstRelease }) => isFirstRelease)) this.#disturbed()
+    if (process.seeds.length === 0 || this.running().some(({ isFirstRelease }) => isFirstRelease)) this.#onFault()
   }
 
-  #ended(process: Process, end: Process['end']): void {
+  #onEnded(process: ProcessState, end: ProcessState['end']): void {
     const hadJoined = process.joinedAt !== Infinity
     process.end = end
     process.endedAt = this.now
-    process.endings++
-    this.isSteady = false
+    process.exitCount++
+    this.isMembershipStable = false
     const running = this.running()
     const joining = running.filter(({ joinedAt }) => joinedAt === Infinity)
-    if (joining.some(({ seeds }) => end !== 'stop' || seeds.includes(process))) this.#disturbed()
-    if (!running.some((each) => this.holders.isInsider(each) && this.#canHold(each))) {
-      this.wasDeserted = true
-      this.#disturbed()
+    if (joining.some(({ seeds }) => end !== 'stop' || seeds.includes(process))) this.#onFault()
+    if (!running.some((each) => this.holders.isInsider(each) && this.#supportsAllFeatures(each))) {
+      this.hadNoInsider = true
+      this.#onFault()
     }
-    if (end === 'stop') process.hasHandedOver = this.isCalm && hadJoined
-    else this.#doubtHandovers()
+    if (end === 'stop') process.hasHandedOff = this.isFaultFree && hadJoined
+    else this.#invalidateHandoffs()
   }
 
-  #canHold({ features }: Process): boolean {
+  #supportsAllFeatures({ features }: ProcessState): boolean {
     return features.length === this.world.features.length
   }
 
-  #disturbed(): void {
-    this.isCalm = this.isSteady = false
+  #onFault(): void {
+    this.isFaultFree = this.isMembershipStable = false
     this.#separatedAt = Math.min(this.#separatedAt, this.now)
-    this.#doubtHandovers()
+    this.#invalidateHandoffs()
   }
 
-  #doubtHandovers(): void {
-    for (const process of this.processes) process.hasHandedOver = false
+  #invalidateHandoffs(): void {
+    for (const process of this.processes) process.hasHandedOff = false
   }
 
-  #settled(): void {
+  #onSettled(): void {
     const running = this.running()
-    this.reach.settled()
-    this.holders.settled()
+    this.reach.onSettled()
+    this.holders.onSettled()
     for (const delay of this.#delays) delay.until = Math.min(delay.until, this.now)
-    this.#doubtHandovers()
+    this.#invalidateHandoffs()
     this.settledAt = this.now
-    this.isCalm = this.isSteady = running.length > 0
-    this.wasDeserted = !running.some((each) => this.#canHold(each))
+    this.isFaultFree = this.isMembershipStable = running.length > 0
+    this.hadNoInsider = !running.some((each) => this.#supportsAllFeatures(each))
     this.#separatedAt = Infinity
   }
 }
 
 /** The process that made the value with this number. */
-export function writerOf(truth: Truth, id: number): Process | undefined {
+export function writerOf(truth: RunGroundTruth, id: number): ProcessState | undefined {
   return truth.processes[Math.floor(id / idsPerProcess) - 1]
 }
 
 /** The entry of a map, which is made if it is missing. */
-export function entryOf<K, V>(map: Map<K, V>, key: K, make: () => NoInfer<V>): V {
+export function getOrCreate<K, V>(map: Map<K, V>, key: K, create: () => NoInfer<V>): V {
   let value = map.get(key)
-  if (value === undefined) map.set(key, (value = make()))
+  if (value === undefined) map.set(key, (value = create()))
   return value
 }

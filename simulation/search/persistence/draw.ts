@@ -1,36 +1,43 @@
 /** Draws rounds of writes and faults, each followed by a restart of the whole cluster. */
-import { happens, pick, seededRandom, shuffle, type Random } from '../../../lib/common/pure/random.js'
-import { smallPersistenceValues, smallValues } from '../thresholds.js'
+import { randomChance, pick, seededRandom, shuffle, type Random } from '../../../lib/common/pure/random.js'
+import { loweredPersistenceThresholds, loweredThresholds } from '../thresholds.js'
 import { dayMs, type Plan, type Step, type World } from './plan.js'
 
 const features = ['delete', 'ttl', 'default', 'add', 'earlyWrites', 'burst', 'crashLoop'] as const
 const faults = ['restart', 'cycle', 'fullDisk', 'skew', 'stall', 'partition', 'idle', 'orphan'] as const
 
-export function draw(seed: number): Plan {
+export function generatePlan(seed: number): Plan {
   const random = seededRandom(seed)
   const oneOf = <T>(...items: T[]): T => pick(random, items) as T
   const [hosts, disklessShare, loweredShare] = [oneOf(1, 2, 5, 5), oneOf(0, 0, 0.4), oneOf(0, 0.5, 0.8, 1)]
-  const { sliceSteps, fewKeysMax, pageBits, deletedBytesMin, abandonedRowsMin } = smallValues
-  const values = { ...smallPersistenceValues, sliceSteps, fewKeysMax, pageBits, deletedBytesMin, abandonedRowsMin }
+  const { sliceSteps, maxSmallTableKeys: maxFewKeys, pageBits, minDeletedBytes, minAbandonedRows } = loweredThresholds
+  const values = {
+    ...loweredPersistenceThresholds,
+    sliceSteps,
+    maxSmallTableKeys: maxFewKeys,
+    pageBits,
+    minDeletedBytes,
+    minAbandonedRows,
+  }
   const handoff = seededRandom(seed).fork('counter handoff')
   const handoffShare = pick(handoff, [0, 0.6, 1, 1]) as number
   const world: World = {
     seed,
     peers: Array.from({ length: oneOf(1, 2, 2, 3, 3, 5) }, (_, peer) => ({
       host: peer % hosts,
-      persists: peer === 0 || !happens(random, disklessShare),
-      ...(happens(handoff, handoffShare) && { counterHandoff: true }),
+      persists: peer === 0 || !randomChance(random, disklessShare),
+      ...(randomChance(handoff, handoffShare) && { counterHandoff: true }),
     })),
     thresholds: Object.fromEntries(
       Object.entries(values)
-        .filter(() => happens(random, loweredShare))
+        .filter(() => randomChance(random, loweredShare))
         .map(([name, small]) => [name, oneOf(...small)]),
     ),
   }
-  return { world, steps: new Script(world, random.fork('steps')).write(oneOf(2, 4, 8)) }
+  return { world, steps: new PersistenceStepGenerator(world, random.fork('steps')).generate(oneOf(2, 4, 8)) }
 }
 
-class Script {
+class PersistenceStepGenerator {
   readonly #random: Random
   readonly #peers: readonly number[]
   readonly #features: readonly (typeof features)[number][]
@@ -41,23 +48,23 @@ class Script {
   constructor(world: World, random: Random) {
     this.#random = random
     this.#peers = [...world.peers.keys()]
-    this.#features = features.filter(() => happens(random, 0.6))
+    this.#features = features.filter(() => randomChance(random, 0.6))
     this.#faults = shuffle(random, [...faults]).slice(0, this.#oneOf(0, 1, 2, 3, faults.length))
     this.#keyCount = this.#oneOf(2, 8, 50)
   }
 
-  write(rounds: number): Step[] {
+  generate(rounds: number): Step[] {
     for (let round = 0; round < rounds; round++) {
       // A peer that misses a round returns with an outdated disk.
       for (const peer of this.#shuffled()) if (this.#happens(0.85)) this.#start(peer)
       if (this.#happens(0.3)) this.#steps.push({ op: 'settle' })
-      for (let left = this.#oneOf(0, 5, 20, 50); left > 0; left--) this.#act(this.#oneOf(...this.#peers))
+      for (let left = this.#oneOf(0, 5, 20, 50); left > 0; left--) this.#addAction(this.#oneOf(...this.#peers))
       const isSimultaneous = this.#happens(0.5)
       for (const peer of this.#shuffled()) {
         if (this.#faults.includes('cycle') && this.#happens(0.5))
           this.#steps.push({ op: 'stop', peer }, { op: 'await', peer })
         else this.#end(peer)
-        if (!isSimultaneous) this.#pause()
+        if (!isSimultaneous) this.#addDelay()
       }
       this.#steps.push({ op: 'downtime', ms: this.#oneOf(0, 1_000, 100_000, dayMs / 2, 3 * dayMs, 90 * dayMs) })
       if (this.#faults.includes('skew')) this.#skew(this.#oneOf(...this.#peers))
@@ -66,15 +73,15 @@ class Script {
     return this.#steps
   }
 
-  #act(peer: number): void {
-    if (this.#happens(0.15)) return this.#fault(peer)
+  #addAction(peer: number): void {
+    if (this.#happens(0.15)) return this.#addFault(peer)
     const count = this.#features.includes('burst') && this.#happens(0.1) ? 40 : 1
-    for (let i = 0; i < count; i++) this.#change(peer)
+    for (let i = 0; i < count; i++) this.#addWrite(peer)
     if (this.#happens(0.3)) this.#steps.push({ op: 'flush', peer })
-    this.#pause()
+    this.#addDelay()
   }
 
-  #change(peer: number): void {
+  #addWrite(peer: number): void {
     const kind = this.#oneOf('set', ...this.#features)
     const target = { peer, map: this.#oneOf('plain', 'brief'), key: `k${this.#random.below(this.#keyCount)}` }
     const value = { ...target, bytes: this.#oneOf(0, 0, 30, 2_000) }
@@ -85,7 +92,7 @@ class Script {
     else this.#steps.push({ op: kind === 'default' ? kind : 'set', ...value })
   }
 
-  #fault(peer: number): void {
+  #addFault(peer: number): void {
     const steps = this.#steps
     switch (pick(this.#random, this.#faults)) {
       case 'restart':
@@ -94,7 +101,7 @@ class Script {
       case 'cycle':
         steps.push({ op: 'stop', peer })
         if (this.#happens(0.7)) steps.push({ op: 'await', peer })
-        this.#pause()
+        this.#addDelay()
         return void steps.push({ op: 'start', peer })
       case 'fullDisk':
         return void steps.push({ op: this.#oneOf('fillDisk', 'freeDisk', 'freeDisk'), peer })
@@ -107,16 +114,16 @@ class Script {
       case 'idle':
         return void steps.push({ op: 'wait', ms: this.#oneOf(6_000, 20_000, 70_000) })
       case 'orphan':
-        if (this.#happens(0.3)) this.#orphan(peer)
+        if (this.#happens(0.3)) this.#orphanWrite(peer)
         return
       case undefined:
     }
   }
 
   /** Leaves a write that other peers can only get from the file. */
-  #orphan(peer: number): void {
+  #orphanWrite(peer: number): void {
     this.#steps.push({ op: 'partition', peers: [peer] })
-    this.#change(peer)
+    this.#addWrite(peer)
     this.#steps.push({ op: 'flush', peer }, { op: 'await', peer }, { op: 'kill', peer }, { op: 'wait', ms: 310_000 })
   }
 
@@ -131,10 +138,10 @@ class Script {
       this.#steps.push({ op: this.#oneOf('kill', 'powerOff'), peer })
     }
     this.#steps.push({ op: 'spawn', peer })
-    while (this.#features.includes('earlyWrites') && this.#happens(0.5)) this.#change(peer)
+    while (this.#features.includes('earlyWrites') && this.#happens(0.5)) this.#addWrite(peer)
     this.#steps.push({ op: 'start', peer })
     if (this.#happens(0.4)) this.#steps.push({ op: 'await', peer })
-    this.#pause()
+    this.#addDelay()
   }
 
   #end(peer: number): void {
@@ -142,13 +149,13 @@ class Script {
     if (op !== undefined) {
       this.#steps.push({ op, peer })
       if (this.#happens(0.7)) this.#steps.push({ op: 'await', peer })
-      else this.#pause()
+      else this.#addDelay()
     }
     this.#steps.push({ op: this.#oneOf('kill', 'powerOff', 'powerOff'), peer })
   }
 
   /** Most pauses last only a few disk operations, so that the next step interrupts a load, a save or a compaction. */
-  #pause(): void {
+  #addDelay(): void {
     const ms = this.#random.below(10 * this.#oneOf(0.1, 2, 10, 10, 30, 200, 1_500)) / 10
     if (ms > 0) this.#steps.push({ op: 'wait', ms })
   }
@@ -158,7 +165,7 @@ class Script {
   }
 
   #happens(chance: number): boolean {
-    return happens(this.#random, chance)
+    return randomChance(this.#random, chance)
   }
 
   #oneOf<const T>(...items: T[]): T {

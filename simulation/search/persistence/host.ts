@@ -1,14 +1,14 @@
 import type { Random } from '../../../lib/common/pure/random.js'
 import { Disk } from '../../world/disk.js'
-import { Floor } from './model.js'
+import { MinimumState } from './model.js'
 
 /** A disk, and what the processes that share it have been promised. */
-export class Host {
+export class DiskHost {
   readonly disk: Disk
   /** Everything that `flushShared()` or `stop()` has confirmed on this disk. */
-  readonly confirmed = new Floor()
+  readonly confirmed = new MinimumState()
   /** What each dead process had confirmed. */
-  readonly orphans: { readonly diedAt: number; readonly confirmed: Floor }[] = []
+  readonly orphans: { readonly diedAt: number; readonly confirmed: MinimumState }[] = []
   #fullUntil = -Infinity
 
   constructor(random: Random) {

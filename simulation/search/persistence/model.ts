@@ -1,8 +1,8 @@
-import type { Findings } from '../findings.js'
+import type { FindingCollector } from '../findings.js'
 import type { Rule } from './rules.js'
 
 /** A TTL travels as time left, so a message that a partition or a stall holds up extends it. */
-const lateMs = 60_000
+const lateExpiryMs = 60_000
 /** Lifetimes are rounded whenever they are sent or saved. */
 const roundingMs = 100
 
@@ -22,13 +22,13 @@ export interface Write {
 }
 
 /** What a program reads through the public API. */
-export interface View {
+export interface PersistenceView {
   readonly values: ReadonlyMap<string, string>
   readonly counts: ReadonlyMap<string, number>
 }
 
 /** A lower bound on the state of a peer or a disk. Counters only grow in this search, so their values are ordered. */
-export class Floor {
+export class MinimumState {
   readonly writes = new Map<string, Write>()
   readonly counts = new Map<string, number>()
 
@@ -36,7 +36,7 @@ export class Floor {
     if (write.stamp > (this.writes.get(write.key)?.stamp ?? 0)) this.writes.set(write.key, write)
   }
 
-  merge(other: Floor): this {
+  merge(other: MinimumState): this {
     for (const write of other.writes.values()) this.add(write)
     for (const [name, count] of other.counts) this.counts.set(name, Math.max(count, this.counts.get(name) ?? 0))
     return this
@@ -44,17 +44,17 @@ export class Floor {
 }
 
 /** Records every write of a run, and decides whether a view is consistent with them. */
-export class Model {
+export class PersistenceModel {
   /** The sum of all additions, by counter. */
   readonly added = new Map<string, number>()
   /** The periods in which no peer ran. */
   readonly downtimes: { readonly from: number; readonly to: number }[] = []
   readonly clockJumps: { readonly at: number; readonly ms: number }[] = []
   readonly #writes = new Map<string, Write[]>()
-  readonly #findings: Findings<Rule>
+  readonly #findings: FindingCollector<Rule>
   readonly #hasOnePeer: boolean
 
-  constructor(findings: Findings<Rule>, hasOnePeer: boolean) {
+  constructor(findings: FindingCollector<Rule>, hasOnePeer: boolean) {
     this.#hasOnePeer = hasOnePeer
     this.#findings = findings
   }
@@ -72,7 +72,7 @@ export class Model {
     return value === undefined ? undefined : this.writesOf(key).find((write) => write.value === value)
   }
 
-  judge(reader: string, { values, counts }: View, floor: Floor, now: number): void {
+  checkView(reader: string, { values, counts }: PersistenceView, floor: MinimumState, now: number): void {
     const { check, tally } = this.#findings
     for (const [name, count] of counts) {
       const [least, most] = [floor.counts.get(name) ?? 0, this.added.get(name) ?? 0]
@@ -83,7 +83,7 @@ export class Model {
       const write = this.sourceOf(key, value)
       check('intact', write !== undefined, now, () => `${reader} reads ${key} as ${value.slice(0, 40)}`)
       if (write === undefined || write.endsAt === Infinity) continue
-      const isInTime = now < write.endsAt + lateMs + this.#jumpedMs(write, -1)
+      const isInTime = now < write.endsAt + lateExpiryMs + this.#jumpedMs(write, -1)
       check('expires', isInTime, now, () => `${reader} still reads ${key} as ${describe(write)}`)
     }
     for (const [key, least] of floor.writes) {
@@ -93,14 +93,14 @@ export class Model {
       const holds = candidates.some((write) => (read === undefined ? this.#earliestEnd(write) <= now : write === read))
       // Only another peer can bring back a replaced value. A peer's own files never may.
       const isFromOwnFile = this.#hasOnePeer && read !== undefined && read.at < least.at
-      const isExcused = !holds && !isFromOwnFile && candidates.some((write) => this.#mayBeForgotten(write, now))
+      const isExcused = !holds && !isFromOwnFile && candidates.some((write) => this.#mayHaveLostTombstone(write, now))
       if (isExcused) tally.addAll('excused', { [rule]: 1 })
       else check(rule, holds, now, () => `${reader} reads ${key} as ${describe(read)}, despite ${describe(least)}`)
     }
   }
 
   /** Once a tombstone is forgotten, any older copy of its key may return. */
-  #mayBeForgotten(write: Write, now: number): boolean {
+  #mayHaveLostTombstone(write: Write, now: number): boolean {
     const endedAt = this.#earliestEnd(write)
     let ageMs = now - endedAt
     if (write.agesInDowntime) return ageMs >= write.tombstoneMs

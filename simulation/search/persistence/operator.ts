@@ -3,51 +3,51 @@ import { seededRandom, type Random } from '../../../lib/common/pure/random.js'
 import { Machine } from '../../world/machine.js'
 import { Network } from '../../world/network.js'
 import { VirtualTime } from '../../world/time.js'
-import type { Findings } from '../findings.js'
-import { IdLedger } from '../id-ledger.js'
-import { Host } from './host.js'
-import { Floor, Model } from './model.js'
+import type { FindingCollector } from '../findings.js'
+import { WriterIdLedger } from '../id-ledger.js'
+import { DiskHost } from './host.js'
+import { MinimumState, PersistenceModel } from './model.js'
 import type { Step, World } from './plan.js'
-import { Program } from './program.js'
+import { PersistenceProgram } from './program.js'
 import type { Rule } from './rules.js'
 
 /** Peers that can reach each other agree within this time. */
 const settleMs = 15_000
 /** A call that is pending for this long is treated as hung. */
-const callMsMax = 60_000
+const callTimeoutMs = 60_000
 
 /** The place of one peer, which successive processes fill. */
-interface Slot {
+interface PeerSlot {
   readonly machine: Machine
-  readonly host: Host
+  readonly host: DiskHost
   readonly persists: boolean
   readonly counterHandoff: boolean
-  program?: Program | undefined
+  program?: PersistenceProgram | undefined
 }
 
 /** Performs the steps of a plan on virtual time. */
-export class Operator {
+export class PersistenceOperator {
   readonly time = new VirtualTime()
   readonly lines: string[] = []
-  readonly #findings: Findings<Rule>
-  readonly #model: Model
-  readonly #ids: IdLedger
+  readonly #findings: FindingCollector<Rule>
+  readonly #model: PersistenceModel
+  readonly #ids: WriterIdLedger
   readonly #random: Random
   readonly #network: Network
-  readonly #slots: readonly Slot[]
+  readonly #slots: readonly PeerSlot[]
   #processes = 0
   /** Whether code has run since promises last had a chance to settle. */
   #hasRun = false
 
-  constructor(world: World, findings: Findings<Rule>) {
+  constructor(world: World, findings: FindingCollector<Rule>) {
     this.#findings = findings
-    this.#model = new Model(findings, world.peers.length === 1)
-    this.#ids = new IdLedger((rule, holds, message) => findings.check(rule, holds, this.time.nowMs, message))
+    this.#model = new PersistenceModel(findings, world.peers.length === 1)
+    this.#ids = new WriterIdLedger((rule, holds, message) => findings.check(rule, holds, this.time.nowMs, message))
     this.#random = seededRandom(world.seed)
     this.#network = new Network(this.time, this.#random.fork('network'), { sent: () => {}, delivered: () => {} })
-    const hosts: Host[] = []
+    const hosts: DiskHost[] = []
     this.#slots = world.peers.map((peer, index) => {
-      const host = (hosts[peer.host] ??= new Host(this.#random.fork('disk')))
+      const host = (hosts[peer.host] ??= new DiskHost(this.#random.fork('disk')))
       const machine = new Machine(this.time, index)
       machine.sharedDisk = host.disk
       machine.beforeRun = () => (this.#hasRun = true)
@@ -62,10 +62,10 @@ export class Operator {
     switch (step.op) {
       case 'wait':
         await this.#wait(step.ms)
-        if (step.ms >= 1_000) for (const program of this.#ready()) program.inspect()
+        if (step.ms >= 1_000) for (const program of this.#readyPrograms()) program.inspect()
         return
       case 'downtime':
-        for (const slot of this.#slots) if (!slot.program?.isParked) this.#kill(slot, false)
+        for (const slot of this.#slots) if (!slot.program?.isCleanlyStopped) this.#kill(slot, false)
         this.#model.downtimes.push({ from: now, to: now + step.ms })
         return this.#wait(step.ms)
       case 'partition':
@@ -73,11 +73,11 @@ export class Operator {
       case 'settle':
         return this.#settle()
       default:
-        return this.#performAt(this.#slots[step.peer] as Slot, step)
+        return this.#performAt(this.#slots[step.peer] as PeerSlot, step)
     }
   }
 
-  async #performAt(slot: Slot, step: Extract<Step, { peer: number }>): Promise<void> {
+  async #performAt(slot: PeerSlot, step: Extract<Step, { peer: number }>): Promise<void> {
     const { machine, host } = slot
     const onHost = this.#slots.filter((other) => other.host === host)
     switch (step.op) {
@@ -100,13 +100,13 @@ export class Operator {
       case 'stall':
         return machine.pause(step.ms)
       default:
-        if (!machine.isPaused) slot.program?.obey(step)
+        if (!machine.isPaused) slot.program?.execute(step)
     }
   }
 
-  #spawn({ machine, host, persists, counterHandoff }: Slot): Program {
+  #spawn({ machine, host, persists, counterHandoff }: PeerSlot): PersistenceProgram {
     const label = `p${++this.#processes}`
-    return new Program({
+    return new PersistenceProgram({
       label,
       machine,
       host,
@@ -122,10 +122,10 @@ export class Operator {
     })
   }
 
-  #kill(slot: Slot, silently: boolean): void {
+  #kill(slot: PeerSlot, silently: boolean): void {
     for (const call of new Set(slot.program?.pending))
       this.#findings.tally.addAll('faults', { [`killed in ${call}`]: 1 })
-    slot.program?.killed()
+    slot.program?.onKilled()
     slot.program = undefined
     slot.machine.crash(silently)
   }
@@ -134,16 +134,16 @@ export class Operator {
     this.#network.heal()
     for (const { host } of this.#slots) host.setFull(false, this.time.nowMs)
     for (const slot of this.#slots) await this.#awaitCalls(slot)
-    const expected = new Floor()
-    for (const program of this.#ready()) expected.merge(program.holdings())
+    const expected = new MinimumState()
+    for (const program of this.#readyPrograms()) expected.merge(program.currentState())
     await this.#wait(settleMs)
-    for (const program of this.#ready()) program.inspect(expected)
+    for (const program of this.#readyPrograms()) program.inspect(expected)
   }
 
-  async #awaitCalls({ program, machine }: Slot): Promise<void> {
+  async #awaitCalls({ program, machine }: PeerSlot): Promise<void> {
     if (program === undefined) return
     const { pending } = program
-    await this.#wait(callMsMax, () => pending.length === 0)
+    await this.#wait(callTimeoutMs, () => pending.length === 0)
     const message = (): string => `peer ${machine.index} hangs in ${pending.join(', ')}`
     this.#findings.check('finishes', pending.length === 0, this.time.nowMs, message)
   }
@@ -158,7 +158,7 @@ export class Operator {
     }
   }
 
-  #ready(): Program[] {
+  #readyPrograms(): PersistenceProgram[] {
     return this.#slots.flatMap(({ program }) => (program?.isReady ? program : []))
   }
 

@@ -15,9 +15,9 @@ export interface World {
 export const dayMs = 86_400_000
 
 /** The maps of every program, with their `deletionMS`. */
-export const deletionMsOf = { plain: undefined, brief: 30_000 } as const
+export const deletionMsByMap = { plain: undefined, brief: 30_000 } as const
 
-export type MapName = keyof typeof deletionMsOf
+export type MapName = keyof typeof deletionMsByMap
 
 export type MapCommand = { readonly map: MapName; readonly key: string } & (
   | { readonly op: 'set' | 'default'; readonly bytes: number; readonly ttlMs?: number }

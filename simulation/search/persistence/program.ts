@@ -1,54 +1,54 @@
 import type { Random } from '../../../lib/common/pure/random.js'
-import { codeOf, reasonOf } from '../../../lib/common/thrown.js'
+import { errorCodeOf, errorReason } from '../../../lib/common/thrown.js'
 import type { Table } from '../../../lib/gossip/tables/table.js'
 import type { SharedMap } from '../../../lib/maps/map.js'
-import { Shared } from '../../../lib/maps/shared.js'
-import { portOf } from '../../../lib/peer/port.js'
+import { SharedRegistry } from '../../../lib/maps/shared.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
 import { Telepathine } from '../../../lib/telepathine.js'
 import type { VirtualClock } from '../../world/clock.js'
 import type { Machine } from '../../world/machine.js'
 import type { Network } from '../../world/network.js'
 import { VirtualTransport } from '../../world/transport.js'
-import type { Findings } from '../findings.js'
-import type { IdLedger } from '../id-ledger.js'
-import { WriterIdWatcher, type IdHappening } from '../writer-ids.js'
-import type { Host } from './host.js'
-import { Floor, type Model, type View } from './model.js'
-import { dayMs, deletionMsOf, type Command, type MapCommand, type MapName } from './plan.js'
+import type { FindingCollector } from '../findings.js'
+import type { WriterIdLedger } from '../id-ledger.js'
+import { WriterIdWatcher, type WriterIdEvent } from '../writer-ids.js'
+import type { DiskHost } from './host.js'
+import { MinimumState, type PersistenceModel, type PersistenceView } from './model.js'
+import { dayMs, deletionMsByMap, type Command, type MapCommand, type MapName } from './plan.js'
 import type { Rule } from './rules.js'
 
 /** A running peer merges the file of a dead process within this time. */
 const adoptionMs = 300_000
 /** A call can share the outcome of a save that was already failing. */
-const failureMs = 100
+const sharedFailureMs = 100
 
-export interface Setup {
+export interface PersistenceSetup {
   readonly label: string
   readonly machine: Machine
   readonly network: Network
   readonly seeds: readonly string[]
-  readonly host: Host
+  readonly host: DiskHost
   readonly persists: boolean
   readonly counterHandoff: boolean
-  readonly ids: IdLedger
+  readonly ids: WriterIdLedger
   readonly random: Random
-  readonly model: Model
-  readonly findings: Findings<Rule>
+  readonly model: PersistenceModel
+  readonly findings: FindingCollector<Rule>
   readonly log: (text: string) => void
 }
 
 /** One process, with one peer object. */
-export class Program {
+export class PersistenceProgram {
   /** The names of the calls that haven't settled. */
   readonly pending: string[] = []
-  readonly #setup: Setup
+  readonly #setup: PersistenceSetup
   readonly #clock: VirtualClock
   readonly #peer: Telepathine
   readonly #writerIds: WriterIdWatcher
   readonly #maps: Record<MapName, SharedMap<string>>
   /** What the peer must hold: its own writes, and whatever was confirmed on its disk before it started. */
-  readonly #floor = new Floor()
-  readonly #confirmed = new Floor()
+  readonly #minimumState = new MinimumState()
+  readonly #confirmed = new MinimumState()
   #state: 'new' | 'starting' | 'ready' | 'stopped' | 'dead' = 'new'
   #readyAt = Infinity
   #stops = 0
@@ -56,7 +56,7 @@ export class Program {
   #savedStop = 0
   #writes = 0
 
-  constructor(setup: Setup) {
+  constructor(setup: PersistenceSetup) {
     const { machine, network, seeds, persists, counterHandoff, random, log, label } = setup
     this.#setup = setup
     this.#clock = machine.boot()
@@ -68,9 +68,9 @@ export class Program {
       persistShared: persists && './data',
       counterHandoff,
     })
-    this.#writerIds = new WriterIdWatcher(this.#peer, (happening) => this.#reportId(happening))
-    this.#peer.on('error', (error) => this.#failed('the peer', error, codeOf(error) === 'ENOSPC'))
-    const open = (name: MapName) => this.#peer.map<string>(name, { deletionMS: deletionMsOf[name] })
+    this.#writerIds = new WriterIdWatcher(this.#peer, (event) => this.#reportId(event))
+    this.#peer.on('error', (error) => this.#checkError('the peer', error, errorCodeOf(error) === 'ENOSPC'))
+    const open = (name: MapName) => this.#peer.map<string>(name, { deletionMS: deletionMsByMap[name] })
     this.#maps = { plain: open('plain'), brief: open('brief') }
     log(`${label} is the process of peer ${machine.index}`)
   }
@@ -80,11 +80,11 @@ export class Program {
   }
 
   /** Whether the peer has finished stopping, and has saved everything. */
-  get isParked(): boolean {
+  get isCleanlyStopped(): boolean {
     return this.#state === 'stopped' && this.#savedStop === this.#stops
   }
 
-  obey(command: Command): void {
+  execute(command: Command): void {
     if (command.op === 'start') return this.#start()
     if (command.op === 'flush') return this.#flush()
     if (this.#state === 'stopped') return
@@ -94,42 +94,42 @@ export class Program {
       else this.#stop()
     } catch (error) {
       // A start waits for the previous stop to finish.
-      this.#failed(command.op, error, codeOf(error) === 'ERR_STOPPED' && this.pending.includes('stop()'))
+      this.#checkError(command.op, error, errorCodeOf(error) === 'ERR_STOPPED' && this.pending.includes('stop()'))
     }
   }
 
-  killed(): void {
+  onKilled(): void {
     this.#state = 'dead'
     this.#setup.host.orphans.push({ diedAt: this.#clock.now(), confirmed: this.#confirmed })
   }
 
   /** Checks what the peer reads now. `expected` is what it must have received from others. */
-  inspect(expected = new Floor()): void {
+  inspect(expected = new MinimumState()): void {
     const { host, model, label, persists } = this.#setup
     const now = this.#clock.now()
     for (const { diedAt, confirmed } of persists && !host.wasFullSince(now - adoptionMs) ? host.orphans : []) {
-      if (Math.max(diedAt, this.#readyAt) + adoptionMs <= now) this.#floor.merge(confirmed)
+      if (Math.max(diedAt, this.#readyAt) + adoptionMs <= now) this.#minimumState.merge(confirmed)
     }
-    model.judge(label, this.#view(), this.#floor.merge(expected), now)
+    model.checkView(label, this.#view(), this.#minimumState.merge(expected), now)
   }
 
   /** Everything that the peer holds now, including what it has received. */
-  holdings(): Floor {
+  currentState(): MinimumState {
     const { model } = this.#setup
-    const floor = new Floor().merge(this.#floor)
+    const floor = new MinimumState().merge(this.#minimumState)
     for (const [name, count] of this.#view().counts) floor.counts.set(name, count)
     for (const map of Object.keys(this.#maps)) {
       const table = this.#table(map)
       if (table === undefined) continue
       for (const row of table.rows()) {
-        const write = model.writesOf(`${map}/${table.keyAt(row)}`).find(({ stamp }) => stamp === table.stampAt(row))
+        const write = model.writesOf(`${map}/${table.keyAt(row)}`).find(({ stamp }) => stamp === table.timestampAt(row))
         if (write !== undefined) floor.add(write)
       }
     }
     return floor
   }
 
-  #view(): View {
+  #view(): PersistenceView {
     const values = new Map<string, string>()
     for (const map of Object.values(this.#maps)) for (const [key, value] of map) values.set(`${map.name}/${key}`, value)
     const names = [...this.#setup.model.added.keys()]
@@ -138,7 +138,10 @@ export class Program {
 
   /** The public API shows neither timestamps nor tombstones. */
   #table(map: string): Table | undefined {
-    return (portOf(this.#peer).owned(Shared) as Shared).tables.peer.gossip.tables.known('M', map)
+    return (getPeerPort(this.#peer).getInstance(SharedRegistry) as SharedRegistry).tables.peer.gossip.tables.known(
+      'M',
+      map,
+    )
   }
 
   #write(command: MapCommand): void {
@@ -156,14 +159,14 @@ export class Program {
     const write = {
       key,
       value,
-      stamp: table.stampAt(table.find(command.key)),
+      stamp: table.timestampAt(table.find(command.key)),
       at,
       endsAt: at + ttlMs,
-      tombstoneMs: deletionMsOf[command.map] ?? (isDeletion && persists ? 30 * dayMs : dayMs),
+      tombstoneMs: deletionMsByMap[command.map] ?? (isDeletion && persists ? 30 * dayMs : dayMs),
       agesInDowntime: !isDeletion && replaced?.endsAt !== Infinity,
     }
     model.record(write)
-    this.#floor.add(write)
+    this.#minimumState.add(write)
   }
 
   /** In the common counter, a lost addition could hide a doubled one. So each process also has a counter to itself. */
@@ -172,23 +175,23 @@ export class Program {
     for (const name of ['total', `count of ${label}`]) {
       this.#peer.counter(name).add()
       model.added.set(name, (model.added.get(name) ?? 0) + 1)
-      this.#floor.counts.set(name, (this.#floor.counts.get(name) ?? 0) + 1)
+      this.#minimumState.counts.set(name, (this.#minimumState.counts.get(name) ?? 0) + 1)
     }
-    this.#writerIds.added(1)
+    this.#writerIds.recordIncrement(1)
   }
 
-  #reportId(happening: IdHappening): void {
+  #reportId(event: WriterIdEvent): void {
     const { ids, findings, log, label } = this.#setup
     if (this.#state === 'dead') return
-    log(`${label}: ${JSON.stringify(happening)}`)
-    findings.tally.addIdHappening(happening)
-    ids.take(happening, label)
+    log(`${label}: ${JSON.stringify(event)}`)
+    findings.tally.addWriterIdEvent(event)
+    ids.record(event, label)
   }
 
   #start(): void {
     if (this.#state !== 'new' && this.#state !== 'stopped') return
     const { host, persists } = this.#setup
-    const saved = persists ? new Floor().merge(host.confirmed) : undefined
+    const saved = persists ? new MinimumState().merge(host.confirmed) : undefined
     const stops = this.#stops
     this.#state = 'starting'
     this.#track('ready()', this.#peer.start().ready(), () => {
@@ -201,13 +204,13 @@ export class Program {
 
   #flush(): void {
     if (!this.#setup.persists || this.#state === 'new') return
-    const floor = this.isReady ? this.holdings() : new Floor().merge(this.#floor)
+    const floor = this.isReady ? this.currentState() : new MinimumState().merge(this.#minimumState)
     this.#track('flushShared()', this.#peer.flushShared(), () => this.#confirm(floor))
   }
 
   #stop(): void {
     const { host, persists, findings, label } = this.#setup
-    const floor = persists && this.isReady ? this.holdings() : undefined
+    const floor = persists && this.isReady ? this.currentState() : undefined
     const at = this.#clock.now()
     const stops = ++this.#stops
     this.#state = 'stopped'
@@ -222,7 +225,7 @@ export class Program {
     })
   }
 
-  #confirm(floor: Floor): void {
+  #confirm(floor: MinimumState): void {
     this.#confirmed.merge(floor)
     this.#setup.host.confirmed.merge(floor)
   }
@@ -237,7 +240,7 @@ export class Program {
     }
     const isExpected = (code: unknown): boolean =>
       code === 'ENOSPC'
-        ? call === 'flushShared()' && (wasStopped || host.wasFullSince(at - failureMs))
+        ? call === 'flushShared()' && (wasStopped || host.wasFullSince(at - sharedFailureMs))
         : code === 'ERR_STOPPED' && call !== 'stop()' && (wasStopped || this.#stops > stops)
     this.pending.push(call)
     promise.then(
@@ -246,17 +249,17 @@ export class Program {
         log(`${label}: ${call} resolves`)
         resolved()
       },
-      (error: unknown) => settled() && this.#failed(call, error, isExpected(codeOf(error))),
+      (error: unknown) => settled() && this.#checkError(call, error, isExpected(errorCodeOf(error))),
     )
   }
 
-  #failed(what: string, error: unknown, isExpected: boolean): void {
+  #checkError(what: string, error: unknown, isExpected: boolean): void {
     const { findings, log, label } = this.#setup
     // Promises of a killed process still settle, so its start can continue and fail to bind.
     if (this.#state === 'dead') return
-    const message = `${label}: ${what} fails: ${reasonOf(error)}`
+    const message = `${label}: ${what} fails: ${errorReason(error)}`
     log(message)
-    findings.tally.addAll('faults', { [String(codeOf(error))]: 1 })
+    findings.tally.addAll('faults', { [String(errorCodeOf(error))]: 1 })
     findings.check('errors', isExpected, this.#clock.now(), () => message)
   }
 }

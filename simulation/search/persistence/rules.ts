@@ -1,10 +1,10 @@
-import { idRules } from '../id-ledger.js'
+import { writerIdRules } from '../id-ledger.js'
 
 /** The guarantees of the `persistShared` option that the search checks. */
 export const rules = {
   survives: 'a write confirmed by flushShared() or stop() is never lost',
   countsOnce: 'a counter never exceeds what was added to it',
-  ...idRules,
+  ...writerIdRules,
   staysDeleted: 'a deleted key stays deleted within deletionMS',
   expires: 'a restart does not extend a TTL',
   intact: 'a key only holds values that were written to it',

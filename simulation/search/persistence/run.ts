@@ -1,8 +1,8 @@
 import { inspect } from 'node:util'
-import { Findings, type RuleFinding } from '../findings.js'
-import { prepare, takeCrossings } from '../prepare.js'
+import { FindingCollector, type RuleFinding } from '../findings.js'
+import { applyGlobalSettings, takeThresholdCounts } from '../prepare.js'
 import type { Tally } from '../tally.js'
-import { Operator } from './operator.js'
+import { PersistenceOperator } from './operator.js'
 import type { Plan } from './plan.js'
 import type { Rule } from './rules.js'
 
@@ -14,11 +14,11 @@ export interface PersistenceOutcome {
 
 /** Runs a plan until its first finding. Thresholds are global, so a process can only run one plan at a time. */
 export async function run({ world, steps }: Plan): Promise<PersistenceOutcome> {
-  const findings = new Findings<Rule>(0)
+  const findings = new FindingCollector<Rule>(0)
   const { tally, check } = findings
-  const operator = new Operator(world, findings)
+  const operator = new PersistenceOperator(world, findings)
   const crashed = (error: unknown): void => check('errors', false, operator.time.nowMs, () => inspect(error))
-  const restore = prepare(world, crashed)
+  const restore = applyGlobalSettings(world, crashed)
   try {
     for (const step of [...steps, { op: 'settle' } as const]) {
       tally.addAll('steps', { [step.op]: 1 })
@@ -30,7 +30,7 @@ export async function run({ world, steps }: Plan): Promise<PersistenceOutcome> {
   } finally {
     await operator.perform({ op: 'downtime', ms: 0 }).finally(restore)
   }
-  const crossed = Object.entries(takeCrossings()).filter(([name]) => name in world.thresholds)
+  const crossed = Object.entries(takeThresholdCounts()).filter(([name]) => name in world.thresholds)
   tally.addAll('thresholds', Object.fromEntries(crossed))
   return { findings: findings.all(), tally, history: { lines: () => operator.lines } }
 }

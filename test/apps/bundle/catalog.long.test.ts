@@ -3,7 +3,7 @@ import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { AppHost, type AppHostOptions, type Standing } from '../../../lib/apps/index.js'
-import { rankedPeers } from '../../../lib/apps/rollout/wants.js'
+import { rankPeers } from '../../../lib/apps/rollout/wants.js'
 import { Telepathine } from '../../../lib/index.js'
 import { Dispatcher } from '../../../lib/work/index.js'
 import { fileMs } from '../../fixtures/limits.js'
@@ -124,7 +124,7 @@ t.test('a deploy through a newcomer gets the next number, also after one that wa
 t.test('a deploy for one peer runs if another receives it, and outlives both', async (t) => {
   const a = await hosted(t, trusting)
   const all = [a, await joining(t, a), await joining(t, a)]
-  const ranked = rankedPeers(
+  const ranked = rankPeers(
     app,
     all.map(({ peer }) => peer.name),
   )
@@ -228,7 +228,7 @@ for (const { version, commit } of besideReleases) {
       [4, b, a],
     ] as const) {
       const names = Array.from({ length: 40 }, (_, n) => `zoo/w${n}`)
-      const name = names.find((each) => rankedPeers(each, [a.peer.name, peer.name])[0] === chosen.peer.name) ?? ''
+      const name = names.find((each) => rankPeers(each, [a.peer.name, peer.name])[0] === chosen.peer.name) ?? ''
       const hash = await deployed(receiver.host, source, 'zoo', number, keys.privateKey)
       await t.resolves(settled([chosen], name, receiver.host.run(name, { hash, peers: 1 }), isRunning))
     }

@@ -3,8 +3,8 @@ import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { ManifestVerifier } from '../../../lib/apps/bundle/manifest.js'
-import { type StoredVersion, Store } from '../../../lib/apps/bundle/store.js'
-import { Distribution, distributionService } from '../../../lib/apps/bundle/distribution.js'
+import { type StoredVersion, VersionStore } from '../../../lib/apps/bundle/store.js'
+import { AppDistributor, distributionService } from '../../../lib/apps/bundle/distribution.js'
 import { Dispatcher } from '../../../lib/work/index.js'
 import { served } from '../../http/fixtures/ask.js'
 import { tempFolder } from '../fixtures/archive.js'
@@ -17,8 +17,8 @@ const keys = deployKeys()
 
 interface Depot {
   readonly name: string
-  readonly store: Store
-  readonly supply: Distribution
+  readonly store: VersionStore
+  readonly supply: AppDistributor
   readonly work: Dispatcher
 }
 
@@ -26,9 +26,9 @@ interface Depot {
 async function depot(t: Test, seeds: readonly string[] = [], restMs = 200): Promise<Depot> {
   const peer = await served(t, {}, seeds)
   const work = new Dispatcher(peer)
-  const store = new Store(await tempFolder(t), new ManifestVerifier([keys.publicKey], peer.cluster), () => false)
+  const store = new VersionStore(await tempFolder(t), new ManifestVerifier([keys.publicKey], peer.cluster), () => false)
   await store.open()
-  return { name: peer.name, store, supply: new Distribution(work, store, clock, restMs), work }
+  return { name: peer.name, store, supply: new AppDistributor(work, store, clock, restMs), work }
 }
 
 /** The first of them has an app, version 1. */
@@ -44,7 +44,7 @@ async function stocked(
   await using receiver = await first.store.receive(kept.manifest)
   await receiver.write(archive)
   await receiver.finish()
-  await first.store.keep(kept)
+  await first.store.save(kept)
   return { first, kept, archive }
 }
 
@@ -64,7 +64,7 @@ long('eight peers receive an archive, and the first one sends only two copies', 
       each.supply.open()
       await each.work.waitFor(distributionService, { count: 8 })
       const got = await each.supply.get(kept.hash, names, never)
-      await each.store.keep(got)
+      await each.store.save(got)
       holders.push(each)
       t.ok((await readFile(each.store.archivePath(kept.manifest.sha256))).equals(archive), 'byte for byte')
     }),
@@ -134,17 +134,17 @@ t.test('refuses a manifest without a trusted signature', async (t) => {
   first.supply.open()
   const other = await depot(t, [first.name])
   const verifier = new ManifestVerifier([deployKeys().publicKey], 'telepathine')
-  const store = new Store(join(await tempFolder(t)), verifier, () => false)
+  const store = new VersionStore(join(await tempFolder(t)), verifier, () => false)
   await store.open()
   await other.work.waitFor(distributionService)
-  const get = new Distribution(other.work, store, clock).get(kept.hash, () => [first.name], never)
+  const get = new AppDistributor(other.work, store, clock).get(kept.hash, () => [first.name], never)
   await t.rejects(get, { code: 'ERR_DENIED', message: /not signed/ })
 })
 
 t.test('an aborted order ends the wait for a peer with the archive', async (t) => {
   const { work, store } = await depot(t)
   const other = new AbortController()
-  const get = new Distribution(work, store, clock).get('0'.repeat(64), () => [], other.signal)
+  const get = new AppDistributor(work, store, clock).get('0'.repeat(64), () => [], other.signal)
   other.abort(new Error('superseded by another start or stop request'))
   await t.rejects(get)
 })

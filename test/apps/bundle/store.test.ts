@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { useFakeTimers } from 'sinon'
 import t, { type Test } from 'tap'
 import { type SignedManifest, ManifestVerifier } from '../../../lib/apps/bundle/manifest.js'
-import { type StoredVersion, Store } from '../../../lib/apps/bundle/store.js'
+import { type StoredVersion, VersionStore } from '../../../lib/apps/bundle/store.js'
 import { until } from '../../fixtures/until.js'
 import { tempFolder } from '../fixtures/archive.js'
 import { signedApp } from '../fixtures/hosts.js'
@@ -12,8 +12,12 @@ import { deployKeys } from '../fixtures/keys.js'
 const keys = deployKeys()
 const trust = new ManifestVerifier([keys.publicKey], 'telepathine')
 
-async function storeIn(folder: string, runs: (sha256: string) => boolean = () => false, whom = trust): Promise<Store> {
-  const store = new Store(folder, whom, runs)
+async function storeIn(
+  folder: string,
+  runs: (sha256: string) => boolean = () => false,
+  whom = trust,
+): Promise<VersionStore> {
+  const store = new VersionStore(folder, whom, runs)
   await store.open()
   return store
 }
@@ -25,7 +29,7 @@ async function unfinishedIn(folder: string): Promise<string[]> {
 const app = (t: Test, version: number, text = `// ${version}`) =>
   signedApp(t, { 'w.js': text }, 'zoo', version, keys.privateKey)
 
-async function received(store: Store, app: { signed: SignedManifest; archive: Buffer }): Promise<StoredVersion> {
+async function received(store: VersionStore, app: { signed: SignedManifest; archive: Buffer }): Promise<StoredVersion> {
   const { signed, archive } = app
   const kept = store.verify(signed)
   await using receiver = await store.receive(kept.manifest)
@@ -39,19 +43,22 @@ t.test('a stored version is found after a restart', async (t) => {
   const folder = await tempFolder(t)
   const store = await storeIn(folder)
   const kept = await received(store, await app(t, 1))
-  const tree = await store.unpacked(kept.manifest)
-  t.strictSame(await Promise.all([store.unpacked(kept.manifest), store.unpacked(kept.manifest)]), [tree, tree])
-  await store.keep(kept)
+  const tree = await store.ensureUnpacked(kept.manifest)
+  t.strictSame(await Promise.all([store.ensureUnpacked(kept.manifest), store.ensureUnpacked(kept.manifest)]), [
+    tree,
+    tree,
+  ])
+  await store.save(kept)
   t.equal(await readFile(join(tree, 'w.js'), 'utf8'), '// 1')
   const later = await storeIn(folder)
   t.strictSame(later.find(kept.hash)?.manifest, kept.manifest)
-  t.equal(await later.unpacked(kept.manifest), tree)
+  t.equal(await later.ensureUnpacked(kept.manifest), tree)
 })
 
 t.test('keeps only the first of two versions with the same number', async (t) => {
   const store = await storeIn(await tempFolder(t))
   const [a, b] = [await received(store, await app(t, 1, 'a')), await received(store, await app(t, 1, 'b'))]
-  const [first, second] = await Promise.allSettled([store.keep(a), store.keep(b)])
+  const [first, second] = await Promise.allSettled([store.save(a), store.save(b)])
   t.equal(first?.status, 'fulfilled')
   t.match(second, { status: 'rejected', reason: { code: 'ERR_DENIED', message: /version 1 of zoo already exists/ } })
   t.strictSame(
@@ -59,9 +66,9 @@ t.test('keeps only the first of two versions with the same number', async (t) =>
     [a.hash],
   )
   const [old, late] = [await received(store, await app(t, 2)), await received(store, await app(t, 3))]
-  await store.keep(late)
+  await store.save(late)
   const older = /version of zoo must be at least 3, got 2/
-  await t.rejects(store.keep(old), { code: 'ERR_DENIED', message: older })
+  await t.rejects(store.save(old), { code: 'ERR_DENIED', message: older })
 })
 
 t.test('keeps the last two versions, and older ones while they run', async (t) => {
@@ -72,8 +79,8 @@ t.test('keeps the last two versions, and older ones while they run', async (t) =
   const keep = async (version: number): Promise<void> => {
     const kept = await received(store, await app(t, version))
     all.push(kept)
-    await store.unpacked(kept.manifest)
-    await store.keep(kept)
+    await store.ensureUnpacked(kept.manifest)
+    await store.save(kept)
   }
   const there = async (): Promise<number[]> => {
     const archives = await readdir(join(folder, 'archives'))
@@ -96,8 +103,8 @@ t.test('opening removes leftovers of a crash, and keeps archives that a manifest
   const folder = await tempFolder(t)
   const store = await storeIn(folder)
   const kept = await received(store, await app(t, 1))
-  await store.unpacked(kept.manifest)
-  await store.keep(kept)
+  await store.ensureUnpacked(kept.manifest)
+  await store.save(kept)
   await received(store, await app(t, 2))
   await store.close()
   await writeFile(join(folder, 'incoming', 'half'), 'x')
@@ -125,8 +132,8 @@ t.test('hosts that share a folder start and store the same version at the same t
       const store = await storeIn(folder)
       const stored = await received(store, deployed)
       await (await storeIn(folder)).close()
-      const tree = await store.unpacked(stored.manifest)
-      await store.keep(stored)
+      const tree = await store.ensureUnpacked(stored.manifest)
+      await store.save(stored)
       await store.close()
       return readFile(join(tree, 'w.js'), 'utf8')
     }
@@ -139,9 +146,9 @@ t.test('a version stays while another host runs it', async (t) => {
   const folder = await tempFolder(t)
   const [slow, fast] = [await storeIn(folder, () => true), await storeIn(folder)]
   const first = await received(fast, await app(t, 1))
-  const tree = await slow.unpacked(first.manifest)
-  await Promise.all([slow.keep(first), fast.keep(first)])
-  for (const version of [2, 3]) await fast.keep(await received(fast, await app(t, version)))
+  const tree = await slow.ensureUnpacked(first.manifest)
+  await Promise.all([slow.save(first), fast.save(first)])
+  for (const version of [2, 3]) await fast.save(await received(fast, await app(t, version)))
   await storeIn(folder)
   t.equal(await readFile(join(tree, 'w.js'), 'utf8'), '// 1')
   await slow.close()
@@ -153,8 +160,8 @@ t.test('a copy of a store in use opens', async (t) => {
   const [folder, copy] = [await tempFolder(t), await tempFolder(t)]
   const store = await storeIn(folder)
   const kept = await received(store, await app(t, 1))
-  await store.unpacked(kept.manifest)
-  await store.keep(kept)
+  await store.ensureUnpacked(kept.manifest)
+  await store.save(kept)
   await cp(folder, copy, { recursive: true })
   t.strictSame((await storeIn(copy)).all, [kept])
 })
@@ -165,7 +172,7 @@ t.test('a host that was taken for ended claims its versions again, until it clos
   t.teardown(() => clock.restore())
   const claims = (): Promise<string[]> => readdir(join(folder, 'manifests', '.claims'))
   const store = await storeIn(folder)
-  await store.keep(await received(store, deployed))
+  await store.save(await received(store, deployed))
   clock.setSystemTime(clock.now + 25 * 3_600_000)
   await (await storeIn(folder)).close()
   t.strictSame(await claims(), [])

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { useFakeTimers } from 'sinon'
 import t, { type Test } from 'tap'
 import { ManifestVerifier } from '../../../lib/apps/bundle/manifest.js'
-import { Store } from '../../../lib/apps/bundle/store.js'
+import { VersionStore } from '../../../lib/apps/bundle/store.js'
 import { fileMs } from '../../fixtures/limits.js'
 import { releasedModule, releasedPackage, releases } from '../../fixtures/release.js'
 import { Script, scriptFile, top } from '../../fixtures/script.js'
@@ -50,7 +50,7 @@ async function hostIn(t: Test, store: string, source: string) {
   }
 }
 
-async function sweep(folder: string, Starting = Store): Promise<void> {
+async function sweep(folder: string, Starting = VersionStore): Promise<void> {
   const store = new Starting(folder, trust, () => false)
   await store.open()
   await store.close()
@@ -107,18 +107,18 @@ for (const name of ['short', 'long'.repeat(40)]) {
 }
 
 t.test('an idle host keeps its files when ours or one of release 1.5.0 starts days later', async (t) => {
-  const released = await releasedModule<{ Store: typeof Store }>(withSockets, 'apps', 'store.js')
+  const released = await releasedModule<{ Store: typeof VersionStore }>(withSockets, 'apps', 'store.js')
   const { signed, archive } = await signedApp(t, { 'w.js': '// 1' }, 'zoo', 1, keys.privateKey)
   const folder = await tempFolder(t)
   const clock = useFakeTimers({ now: Date.now(), toFake: ['Date', 'setTimeout', 'clearTimeout'] })
   t.teardown(() => clock.restore())
-  const store = new Store(folder, trust, () => true)
+  const store = new VersionStore(folder, trust, () => true)
   const { manifest } = store.verify(signed)
   await using receiver = await store.receive(manifest)
   await receiver.write(archive)
   await receiver.finish()
   const [id = ''] = await readdir(join(folder, 'hosts'))
-  for (const Starting of [released.Store, Store]) {
+  for (const Starting of [released.Store, VersionStore]) {
     clock.setSystemTime(clock.now + 48 * 3_600_000)
     clock.tick(600_000)
     await until(async () => (await stat(join(folder, 'hosts', id))).mtimeMs > clock.now - 600_000)
@@ -130,9 +130,13 @@ t.test('an idle host keeps its files when ours or one of release 1.5.0 starts da
 
 t.test('a host of release 1.4.0 and ours each start while the other stores a deploy', async (t) => {
   const { commit } = releases.find(({ version }) => version === '1.4.0')!
-  const released = await releasedModule<{ Store: typeof Store }>(commit, 'apps', 'store.js')
+  const released = await releasedModule<{ Store: typeof VersionStore }>(commit, 'apps', 'store.js')
   const { signed, archive } = await signedApp(t, { 'w.js': '// 1' }, 'zoo', 1, keys.privateKey)
-  const check = async (Storing: typeof Store, Starting: typeof Store, startsAgain: boolean): Promise<void> => {
+  const check = async (
+    Storing: typeof VersionStore,
+    Starting: typeof VersionStore,
+    startsAgain: boolean,
+  ): Promise<void> => {
     const folder = await tempFolder(t)
     const start = (): Promise<void> => new Starting(folder, trust, () => false).open()
     const store = new Storing(folder, trust, () => false)
@@ -142,10 +146,10 @@ t.test('a host of release 1.4.0 and ours each start while the other stores a dep
     await start()
     await receiver.finish()
     if (startsAgain) await start()
-    const tree = await store.unpacked(version.manifest)
-    await store.keep(version)
+    const tree = await store.ensureUnpacked(version.manifest)
+    await store.save(version)
     t.equal(await readFile(join(tree, 'w.js'), 'utf8'), '// 1')
   }
-  await check(Store, released.Store, true)
-  await check(released.Store, Store, false)
+  await check(VersionStore, released.Store, true)
+  await check(released.Store, VersionStore, false)
 })

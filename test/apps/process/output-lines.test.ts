@@ -1,18 +1,18 @@
 import { once } from 'node:events'
 import { PassThrough } from 'node:stream'
 import t from 'tap'
-import { OutputLines } from '../../../lib/apps/process/output-lines.js'
+import { OutputLineReader } from '../../../lib/apps/process/output-lines.js'
 import { RateLimit } from '../../../lib/apps/process/rate-limit.js'
 
 function printedOf() {
   const lines: string[] = []
   const clock = { now: 0 }
-  const printed = new OutputLines(
+  const printed = new OutputLineReader(
     (line) => lines.push(line),
     () => clock.now,
   )
   const stream = new PassThrough()
-  printed.follow(stream)
+  printed.read(stream)
   const write = async (...texts: (string | Buffer)[]) => {
     for (const text of texts) stream.write(text)
     await new Promise((resolve) => setImmediate(resolve))
@@ -64,7 +64,7 @@ t.test('truncates a line of a gigabyte, and continues with the next', async (t) 
 t.test('keeps the partial lines of two streams separate', async (t) => {
   const { lines, printed, write } = printedOf()
   const stderr = new PassThrough()
-  printed.follow(stderr)
+  printed.read(stderr)
   await write('out')
   await once(stderr.end('error\n'), 'close')
   await write('put\n')
@@ -97,7 +97,7 @@ t.test('limits the lines a second', async (t) => {
 t.test('allows a number of events in each second', async (t) => {
   const rate = new RateLimit(2)
   t.strictSame(
-    [0, 1, 999, 1_000, 1_001, 1_002].map((now) => rate.allows(now)),
+    [0, 1, 999, 1_000, 1_001, 1_002].map((now) => rate.tryAcquire(now)),
     [true, true, false, true, true, false],
   )
   t.equal(rate.count, 3)

@@ -3,7 +3,7 @@ import { readdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { AppHost } from '../../../lib/apps/index.js'
-import { portOf } from '../../../lib/peer/port.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
 import { until } from '../../fixtures/until.js'
 import { served } from '../../http/fixtures/ask.js'
@@ -151,7 +151,7 @@ t.test('jobs of a process that is replaced as stuck keep their attempts', async 
   const bad = work.request(jobs, 'bad', { signal: gone.signal })
   await until(() => existsSync(join(folder, 'begun/bad-1')))
   // the 30 seconds that a stuck process has pass in 15 steps of a millisecond
-  const { clock } = portOf(peer)
+  const { clock } = getPeerPort(peer)
   const { after } = clock
   t.teardown(() => void Object.assign(clock, { after }))
   const hasty: typeof after = (ms, run) => after.call(clock, ms === 2_000 ? 1 : ms, run)

@@ -13,7 +13,7 @@ import { echo, order, running, slotFor } from '../fixtures/slots.js'
 /** Skips the pauses between retries, and records how long they would have been. */
 function withoutPauses(t: Test) {
   const pauses: number[] = []
-  const crashed = stub(RestartBackoff.prototype, 'crashed').callsFake(function (this: RestartBackoff, upMs) {
+  const crashed = stub(RestartBackoff.prototype, 'recordCrash').callsFake(function (this: RestartBackoff, upMs) {
     pauses.push(crashed.wrappedMethod.call(this, upMs))
     return 1
   })
@@ -32,16 +32,16 @@ t.test('an app that is down starts once a long lock conflict has ended', async (
   const { slot, stands, ask, folder } = await slotFor(t, { 1: echo('1'), 2: locking(echo('2')) })
   await writeFiles(folder, { 'app.lock': '' })
   const [old, want] = [order({ hash: '1' }), order({ hash: '2' })]
-  slot.follow(old, { isChosen: true })
+  slot.applyCommand(old, { isChosen: true })
   await stands(running(old))
-  slot.follow(want, { isChosen: true })
+  slot.applyCommand(want, { isChosen: true })
   await rounds(9)
   t.equal(pauses.at(-1), 60_000)
   await rm(join(folder, 'app.lock'))
   await until(() => slot.standing.state === 'running')
   t.match(await ask(), { tag: '2' })
   pauses.length = 0
-  slot.follow(order({ hash: 'missing' }), { isChosen: true })
+  slot.applyCommand(order({ hash: 'missing' }), { isChosen: true })
   await rounds(1)
   t.equal(pauses[0], 500, 'the next order starts with a short pause')
 })
@@ -52,7 +52,7 @@ t.test('an app that is down starts once its port is free', async (t) => {
   const { port } = third.address() as AddressInfo
   const program = `require('net').createServer().listen(${port}, '127.0.0.1', () => { ${echo('1')} })`
   const { slot, stands, ask } = await slotFor(t, { 1: program })
-  slot.follow(order({ hash: '1' }), { isChosen: true })
+  slot.applyCommand(order({ hash: '1' }), { isChosen: true })
   await stands(({ state }) => state === 'failed')
   third.close()
   await until(() => slot.standing.state === 'running')
@@ -63,7 +63,7 @@ t.test('a version that turns out to be broken after a lock conflict is not retri
   const { rounds } = withoutPauses(t)
   const { slot, stands, standings, folder } = await slotFor(t, { 1: locking('throw new Error("bad")') })
   await writeFiles(folder, { 'app.lock': '' })
-  slot.follow(order({ hash: '1' }), { isChosen: true })
+  slot.applyCommand(order({ hash: '1' }), { isChosen: true })
   await stands(({ state }) => state === 'failed')
   await rm(join(folder, 'app.lock'))
   await until(() => slot.standing.error?.includes('bad') === true)
@@ -77,7 +77,7 @@ t.test('a rollback after a lock conflict is not interrupted by retries', async (
   const { slot, ask, folder, owner } = await slotFor(t, { 1: echo('1'), 2: locking(echo('2')) })
   owner.catalog.ran = () => [{ hash: '1', version: 1 }]
   await writeFiles(folder, { 'app.lock': '' })
-  slot.follow(order({ hash: '2' }), { isChosen: true })
+  slot.applyCommand(order({ hash: '2' }), { isChosen: true })
   await rounds(1)
   const before = await ask()
   t.match(before, { tag: '1' })

@@ -114,7 +114,7 @@ t.test('a program that has listened once ends, and its export gets no task', asy
 
 t.test('an export beside an open handle gets no tasks, and a notice names the declaration', async (t) => {
   const { runner, printed } = await running(t, `setInterval(() => {}, 1000); exports.default = function work(n) {}`)
-  t.notOk(runner.takesTasks)
+  t.notOk(runner.acceptsTasks)
   t.match([runner.notice, ...printed], [/telepathine = 'handler'/, /telepathine = 'handler'/])
 })
 
@@ -177,7 +177,7 @@ t.test('a task that is cancelled during a slow start does not replace the proces
     `setInterval(() => {}, 1000)
     process.on('SIGUSR2', () => process.on('message', () => process.send(process.pid)))`,
   )
-  t.notOk(runner.takesTasks)
+  t.notOk(runner.acceptsTasks)
   const { pid = 0 } = runner
   t.match(await ask(0, { signal: AbortSignal.timeout(1) }), /gave up/)
   process.kill(pid, 'SIGUSR2')

@@ -27,9 +27,9 @@ async function zoo(t: Test, worker: string, config: object = {}, variables: stri
   const printed: string[] = []
   const options = { variables, clock: realClock }
   const runner = new AppRunner({ ...spec, config: { ...spec.config, ...config } }, options, {
-    changed: (state, why) => void states.push([state, why]),
-    news: (value) => void news.push(value),
-    printed: (line) => void printed.push(line),
+    onStateChange: (state, why) => void states.push([state, why]),
+    onEvent: (value) => void news.push(value),
+    onOutput: (line) => void printed.push(line),
   })
   t.teardown(() => runner.stop())
   return { runner, states, news, printed }
@@ -287,7 +287,7 @@ t.test('forwards long lines from stdout and stderr, and searches only their star
   await runner.start()
   await until(() => printed.length >= 2)
   t.strictSame(printed, [line, line])
-  t.notOk(runner.isPlaceTaken)
+  t.notOk(runner.isResourceInUse)
 })
 
 long('limits the length of a line, and passes on a burst of news', async (t) => {
@@ -310,7 +310,7 @@ long('a process that stays stuck is replaced although it holds another task', as
   await runner.start()
   const gone = new AbortController()
   const stuck = t.rejects(runner.run({ blocks: true }, task({ signal: gone.signal })), { code: 'ERR_ABORTED' })
-  const other = t.rejects(runner.run({}, task()), { code: 'ERR_PEER_LOST', isAlone: false })
+  const other = t.rejects(runner.run({}, task()), { code: 'ERR_PEER_LOST', wasOnlyTask: false })
   await until(() => printed.includes('blocks'))
   const clock = useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'], shouldClearNativeTimers: true })
   gone.abort()

@@ -4,8 +4,8 @@ import { rm, symlink } from 'node:fs/promises'
 import { type AddressInfo, createServer } from 'node:net'
 import { join } from 'node:path'
 import t from 'tap'
-import { handOverMs } from '../../../lib/apps/rollout/rollout.js'
-import { readWant } from '../../../lib/apps/rollout/wants.js'
+import { handoffTimeoutMs } from '../../../lib/apps/rollout/rollout.js'
+import { parseDesiredState } from '../../../lib/apps/rollout/wants.js'
 import { clock } from '../fixtures/clock.js'
 import { hosted, settled, writeFiles } from '../fixtures/hosts.js'
 import { echo, order, running, slotFor } from '../fixtures/slots.js'
@@ -18,9 +18,9 @@ t.test('a version that fails before it listens does not end the old one', async 
   const late = 'setTimeout(() => { throw new Error("no database") }, 2500)'
   const { slot, stands, ask } = await slotFor(t, { 1: echo('1'), 2: late })
   const good = order({ hash: '1' })
-  slot.follow(good, { isChosen: true })
+  slot.applyCommand(good, { isChosen: true })
   await stands(running(good))
-  slot.follow(order({ hash: '2' }), { isChosen: true })
+  slot.applyCommand(order({ hash: '2' }), { isChosen: true })
   await stands(({ state }) => state !== 'starting' && state !== 'ready')
   t.match(slot.standing, { state: 'failed', error: /no database/, version: 1 })
   t.match(await ask(), { tag: '1' })
@@ -29,13 +29,13 @@ t.test('a version that fails before it listens does not end the old one', async 
 t.test('a version that never takes tasks ends the old one after the time for the hand-over', async (t) => {
   let waits = 0
   const hasty = Object.create(clock, {
-    after: { value: (ms: number, run: () => void) => clock.after(ms === handOverMs ? ++waits : ms, run) },
+    after: { value: (ms: number, run: () => void) => clock.after(ms === handoffTimeoutMs ? ++waits : ms, run) },
   }) as typeof clock
   const quiet = 'setInterval(() => {}, 1000)'
   const { slot, stands } = await slotFor(t, { 1: echo('1'), 2: quiet, 3: quiet }, { clock: hasty })
   for (const hash of ['1', '2', '3']) {
     const want = order({ hash })
-    slot.follow(want, { isChosen: true })
+    slot.applyCommand(want, { isChosen: true })
     await stands(running(want))
     t.equal(
       slot.standing.notice,
@@ -49,7 +49,7 @@ const open = 'setInterval(() => {}, 1000)'
 const idle = `${open}; module.exports = (task) => task`
 
 /** The hand-over ends at once. */
-const impatient: typeof clock = { ...clock, after: (ms, run) => clock.after(ms === handOverMs ? 1 : ms, run) }
+const impatient: typeof clock = { ...clock, after: (ms, run) => clock.after(ms === handoffTimeoutMs ? 1 : ms, run) }
 
 for (const [kind, file, program, error] of [
   ['an undeclared handler beside a timer', 'w.cjs', idle, /add `export const telepathine/],
@@ -67,7 +67,7 @@ for (const [kind, file, program, error] of [
     const { slot, stands, ask, folder } = await slotFor(t, { 1: echo('1') }, { clock: impatient })
     await writeFiles(folder, { [`2/${file}`]: program })
     for (const hash of ['1', '2']) {
-      slot.follow(order({ hash }), { isChosen: true })
+      slot.applyCommand(order({ hash }), { isChosen: true })
       await stands(({ state }) => state === 'running' || state === 'failed')
     }
     t.match(slot.standing, error ? { state: 'failed', error, version: 1 } : { state: 'running', version: 2 })
@@ -77,11 +77,11 @@ for (const [kind, file, program, error] of [
 
 t.test('a peer without the old version refuses an idle handler only if the order replaces a worker', async (t) => {
   const { slot, stands } = await slotFor(t, { 2: idle }, { clock: impatient, waitForTurn: async () => true })
-  slot.follow(order({ hash: '2', replacesWorker: true }), { isChosen: true })
+  slot.applyCommand(order({ hash: '2', replacesWorker: true }), { isChosen: true })
   await stands(({ state }) => state === 'running' || state === 'failed')
   t.match(slot.standing, { state: 'failed', error: /`telepathine stop` before/ })
   const want = order({ hash: '2' })
-  slot.follow(want, { isChosen: true })
+  slot.applyCommand(want, { isChosen: true })
   await stands(running(want))
 })
 
@@ -90,7 +90,7 @@ t.test('an order replaces a worker unless the app was stopped before', async (t)
   await writeFiles(a.folder, { 'apps/zoo/w.cjs': echo('1') })
   const start = async () => {
     await settled([a], 'zoo/w', a.host.run('zoo/w'), ({ state }) => state === 'running')
-    return readWant(a.host.app('zoo/w')?.want, Date.now())?.replacesWorker
+    return parseDesiredState(a.host.app('zoo/w')?.want, Date.now())?.replacesWorker
   }
   t.strictSame([await start(), await start()], [undefined, true])
   a.host.halt('zoo/w')
@@ -106,7 +106,7 @@ t.test('an app that listens on a port is replaced', async (t) => {
   const { slot, stands, ask } = await slotFor(t, { 1: serving('1'), 2: serving('2') })
   for (const hash of ['1', '2']) {
     const want = order({ hash })
-    slot.follow(want, { isChosen: true })
+    slot.applyCommand(want, { isChosen: true })
     await stands(running(want))
     t.match(await ask(), { tag: hash })
   }
@@ -121,11 +121,11 @@ t.test('a version whose port a third program holds leaves the old one running', 
   const logging = `${listening}.on('error', (error) => (console.error(error), process.exit(1)))`
   const { slot, stands, ask } = await slotFor(t, { 1: echo('1'), 2: listening, 3: logging })
   const good = order({ hash: '1' })
-  slot.follow(good, { isChosen: true })
+  slot.applyCommand(good, { isChosen: true })
   await stands(running(good))
   const before = await ask()
   for (const hash of ['2', '3']) {
-    slot.follow(order({ hash }), { isChosen: true })
+    slot.applyCommand(order({ hash }), { isChosen: true })
     await stands(({ state }) => state === 'failed')
     t.strictSame(await ask(), before)
   }
@@ -134,7 +134,7 @@ t.test('a version whose port a third program holds leaves the old one running', 
 t.test('the status of an app names an export that gets no tasks', async (t) => {
   const { slot, stands } = await slotFor(t, { 1: 'module.exports = (n) => n; setInterval(() => {}, 1000)' })
   const want = order({ hash: '1' })
-  slot.follow(want, { isChosen: true })
+  slot.applyCommand(want, { isChosen: true })
   await stands(running(want))
   t.match(slot.standing, { error: undefined, notice: /telepathine = 'handler'/ })
 })
@@ -154,7 +154,7 @@ for (const type of ['commonjs', 'module']) {
       }
       if (tag) await writeFiles(folder, files)
       const want = order()
-      slot.follow(want, { isChosen: true })
+      slot.applyCommand(want, { isChosen: true })
       await stands(running(want))
       return ask()
     }
@@ -172,7 +172,7 @@ t.test('a process is replaced when a link to its modules has moved', async (t) =
     await rm(join(folder, 'current'), { force: true })
     await symlink(tag, join(folder, 'current'))
     const want = order()
-    slot.follow(want, { isChosen: true })
+    slot.applyCommand(want, { isChosen: true })
     await stands(running(want))
     t.match(await ask(), { tag })
   }

@@ -5,7 +5,7 @@ import { echo, order, running, slotFor } from '../fixtures/slots.js'
 t.test('follows the last of several orders', async (t) => {
   const { slot, standings, stands, ask } = await slotFor(t, { 1: echo('1'), 2: echo('2'), 3: echo('3') })
   const wants = ['1', '2', '3'].map((hash) => order({ hash, version: Number(hash) }))
-  for (const want of wants) slot.follow(want, { isChosen: true })
+  for (const want of wants) slot.applyCommand(want, { isChosen: true })
   const [, , last = order()] = wants
   await stands(running(last))
   t.match(await ask(), { tag: '3' })
@@ -14,7 +14,7 @@ t.test('follows the last of several orders', async (t) => {
     [last.order],
   )
   const halt = order({ run: false })
-  slot.follow(halt, { isChosen: false })
+  slot.applyCommand(halt, { isChosen: false })
   t.equal(slot.standing.order, last.order, 'the order is not followed yet')
   await stands((at) => at.order === halt.order)
   t.match(slot.standing, { state: 'stopped' })
@@ -24,11 +24,11 @@ t.test('follows the last of several orders', async (t) => {
 t.test('the state of an old version is never published for a new order', async (t) => {
   const { slot, standings, stands, ask } = await slotFor(t, { 1: echo('1'), 2: 'throw new Error("bad")' })
   const good = order({ hash: '1' })
-  slot.follow(good, { isChosen: true })
+  slot.applyCommand(good, { isChosen: true })
   await stands(running(good))
   const before = await ask()
   const bad = order({ hash: '2' })
-  slot.follow(bad, { isChosen: true })
+  slot.applyCommand(bad, { isChosen: true })
   t.match(slot.standing, { order: bad.order, state: 'starting' })
   await stands(({ state }) => state === 'failed')
   t.match(slot.standing, { order: bad.order, error: /bad/, tried: true, version: 1 })
@@ -60,9 +60,9 @@ t.test('another order ends the wait for a turn', async (t) => {
     },
   )
   const [waits, goes] = [order({ hash: '1' }), order({ hash: '2' })]
-  slot.follow(waits, { isChosen: true })
+  slot.applyCommand(waits, { isChosen: true })
   await stands(({ state }) => state === 'ready')
-  slot.follow(goes, { isChosen: true })
+  slot.applyCommand(goes, { isChosen: true })
   await stands(running(goes))
   t.strictSame(aborted, [waits.order])
   t.match(await ask(), { tag: '2' })
@@ -72,7 +72,7 @@ t.test('repeats a failed start of an app that ran before', async (t) => {
   const program = `if (!require('node:fs').existsSync('ready')) throw new Error('not ready'); ${echo('1')}`
   const { slot, stands, ask, folder } = await slotFor(t, { 1: program }, { isProven: () => true })
   const want = order({ hash: '1' })
-  slot.follow(want, { isChosen: true })
+  slot.applyCommand(want, { isChosen: true })
   await stands(({ state }) => state === 'failed')
   await writeFiles(folder, { '1/ready': '' })
   await stands(running(want))
@@ -82,14 +82,14 @@ t.test('repeats a failed start of an app that ran before', async (t) => {
 t.test('repeating an order changes nothing, and a peer that is no longer chosen stops', async (t) => {
   const { slot, standings, stands, ask } = await slotFor(t, { 1: echo('1') })
   const want = order({ hash: '1' })
-  slot.follow(want, { isChosen: true })
+  slot.applyCommand(want, { isChosen: true })
   await stands(running(want))
   const count = standings.length
-  slot.follow({ ...want }, { isChosen: true })
+  slot.applyCommand({ ...want }, { isChosen: true })
   t.equal(standings.length, count)
   t.ok(slot.isInUse)
   t.equal(slot.archive, '1')
-  slot.follow(want, { isChosen: false })
+  slot.applyCommand(want, { isChosen: false })
   await stands(({ state }) => state === 'stopped')
   t.equal(await ask(), undefined)
   t.notOk(slot.isInUse)

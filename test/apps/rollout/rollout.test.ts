@@ -1,5 +1,5 @@
 import t from 'tap'
-import { rolloutStep } from '../../../lib/apps/rollout/rollout.js'
+import { getRolloutStep } from '../../../lib/apps/rollout/rollout.js'
 import type { Standing } from '../../../lib/apps/rollout/wants.js'
 
 const order = '0'.repeat(16)
@@ -8,7 +8,7 @@ const at = (state: Standing['state'], more: Partial<Standing> = {}): Standing =>
 }
 const chosen = ['a', 'b', 'c']
 const turn = (me: string, standings: Record<string, Standing> = {}) =>
-  rolloutStep(me, order, chosen, (peer) => standings[peer])
+  getRolloutStep(me, order, chosen, (peer) => standings[peer])
 
 t.test('one peer tries a version first, and the others wait until it runs there', async (t) => {
   t.strictSame(turn('a'), { kind: 'first' })

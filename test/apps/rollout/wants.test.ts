@@ -1,64 +1,64 @@
 import t from 'tap'
 import {
-  chosenPeers,
-  isLater,
-  newOrder,
-  rankedPeers,
-  readStanding,
-  readWant,
+  selectPeers,
+  isNewerCommand,
+  createCommandStamp,
+  rankPeers,
+  parseStatus,
+  parseDesiredState,
   type Want,
-  wantedApp,
+  appNameFromKey,
 } from '../../../lib/apps/rollout/wants.js'
 
 const now = Date.UTC(2026, 0, 1)
 const want = (peers?: number): Want => {
-  return { run: true, ...newOrder(undefined, now), peers, hash: undefined, version: undefined }
+  return { run: true, ...createCommandStamp(undefined, now), peers, hash: undefined, version: undefined }
 }
 const hosts = Array.from({ length: 20 }, (_, n) => `10.0.0.${n}:1`)
 
 t.test('every peer chooses the same peers', async (t) => {
-  t.strictSame(chosenPeers('a/b', want(), hosts), hosts)
-  t.strictSame(chosenPeers('a/b', want(30), hosts), hosts)
-  const chosen = chosenPeers('a/b', want(5), hosts)
+  t.strictSame(selectPeers('a/b', want(), hosts), hosts)
+  t.strictSame(selectPeers('a/b', want(30), hosts), hosts)
+  const chosen = selectPeers('a/b', want(5), hosts)
   t.equal(new Set(chosen).size, 5)
-  t.strictSame(chosenPeers('a/b', want(5), hosts.toReversed()), chosen)
-  t.notSame(chosenPeers('a/c', want(5), hosts), chosen)
+  t.strictSame(selectPeers('a/b', want(5), hosts.toReversed()), chosen)
+  t.notSame(selectPeers('a/c', want(5), hosts), chosen)
 })
 
 t.test('a peer that joins or leaves changes few choices', async (t) => {
-  const chosen = chosenPeers('a/b', want(5), hosts)
-  const without = chosenPeers(
+  const chosen = selectPeers('a/b', want(5), hosts)
+  const without = selectPeers(
     'a/b',
     want(5),
     hosts.filter((peer) => peer !== chosen[0]),
   )
   t.strictSame(without.slice(0, 4), chosen.slice(1))
-  const more = chosenPeers('a/b', want(5), [...hosts, '10.0.1.1:1'])
+  const more = selectPeers('a/b', want(5), [...hosts, '10.0.1.1:1'])
   t.ok(more.filter((peer) => chosen.includes(peer)).length >= 4)
 })
 
 t.test('every peer ranks the peers in the same way', async (t) => {
-  t.strictSame(rankedPeers('a/b', hosts), rankedPeers('a/b', hosts.toReversed()))
-  t.strictSame(rankedPeers('a/b', hosts).slice(0, 5), chosenPeers('a/b', want(5), hosts))
+  t.strictSame(rankPeers('a/b', hosts), rankPeers('a/b', hosts.toReversed()))
+  t.strictSame(rankPeers('a/b', hosts).slice(0, 5), selectPeers('a/b', want(5), hosts))
 })
 
 t.test('the later of two orders wins, regardless of the clocks', async (t) => {
   const first = want()
-  const second = { ...first, ...newOrder(first, now - 60_000) }
-  t.ok(isLater(second, first), 'given by one whose clock is behind')
-  t.notOk(isLater(first, second))
-  t.notOk(isLater(first, first))
-  t.ok(isLater(first, undefined))
+  const second = { ...first, ...createCommandStamp(first, now - 60_000) }
+  t.ok(isNewerCommand(second, first), 'given by one whose clock is behind')
+  t.notOk(isNewerCommand(first, second))
+  t.notOk(isNewerCommand(first, first))
+  t.ok(isNewerCommand(first, undefined))
   const [a, b] = [
     { ...first, order: 'a' },
     { ...first, order: 'b' },
   ]
-  t.ok(isLater(b, a) && !isLater(a, b), 'of two at once it is the same one for all')
+  t.ok(isNewerCommand(b, a) && !isNewerCommand(a, b), 'of two at once it is the same one for all')
 })
 
 t.test('ignores malformed orders and statuses', async (t) => {
-  const { order, at } = newOrder(undefined, now)
-  t.strictSame(readWant({ run: true, order, at, more: 1 }, now), { ...want(), order, at })
+  const { order, at } = createCommandStamp(undefined, now)
+  t.strictSame(parseDesiredState({ run: true, order, at, more: 1 }, now), { ...want(), order, at })
   for (const value of [
     undefined,
     1,
@@ -72,13 +72,14 @@ t.test('ignores malformed orders and statuses', async (t) => {
     { run: true, order, at: 0 },
     { run: true, order, at: now + 86_400_001 },
   ])
-    t.equal(readWant(value, now), undefined)
-  t.match(readStanding({ state: 'failed', order, error: 'x'.repeat(9_999) }), { error: /^x{2000}$/, tried: false })
+    t.equal(parseDesiredState(value, now), undefined)
+  t.match(parseStatus({ state: 'failed', order, error: 'x'.repeat(9_999) }), { error: /^x{2000}$/, tried: false })
   const none = [null, {}, { state: 'great', order }, { state: 'running' }]
-  for (const value of none) t.equal(readStanding(value), undefined)
+  for (const value of none) t.equal(parseStatus(value), undefined)
 })
 
 t.test('reads the app from the key of an order', async (t) => {
-  t.equal(wantedApp('apps:want:zoo/echo'), 'zoo/echo')
-  for (const key of ['apps:want:', 'apps:want:../x', 'apps:at:zoo/echo', 'zoo/echo']) t.equal(wantedApp(key), undefined)
+  t.equal(appNameFromKey('apps:want:zoo/echo'), 'zoo/echo')
+  for (const key of ['apps:want:', 'apps:want:../x', 'apps:at:zoo/echo', 'zoo/echo'])
+    t.equal(appNameFromKey(key), undefined)
 })

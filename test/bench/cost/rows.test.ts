@@ -1,22 +1,22 @@
 import t from 'tap'
 import { ceilings } from '../../../bench/cost/ceilings.js'
-import { rowsOf } from '../../../bench/cost/rows.js'
+import { compareCosts } from '../../../bench/cost/rows.js'
 import type { Counts } from '../../../bench/cost/workload.js'
 import { workloads } from '../../../bench/cost/workloads.js'
 
-const against100 = (...present: Counts[]) => rowsOf({ released: [{ bytes: 100 }], present }, { bytes: 1.05 })
+const against100 = (...present: Counts[]) => compareCosts({ released: [{ bytes: 100 }], present }, { bytes: 1.05 })
 
 t.test('a row holds while the mean of its runs is at most its ceiling', async (t) => {
   t.strictSame(against100({ bytes: 100 }, { bytes: 110 }), [
-    { quantity: 'bytes', released: '100', present: '105 (100–110)', ratio: 1.05, ceiling: 1.05, holds: true },
+    { quantity: 'bytes', released: '100', present: '105 (100–110)', ratio: 1.05, ceiling: 1.05, passes: true },
   ])
-  t.match(against100({ bytes: 106 }), [{ ratio: 1.06, holds: false }])
+  t.match(against100({ bytes: 106 }), [{ ratio: 1.06, passes: false }])
 })
 
 t.test('a row fails without a count or a ceiling', async (t) => {
-  t.match(against100({}), [{ holds: false }])
-  t.match(against100({ bytes: 0 }), [{ holds: false }])
-  t.match(rowsOf({ released: [{ bytes: 1 }], present: [{ bytes: 1 }] }), [{ holds: false }])
+  t.match(against100({}), [{ passes: false }])
+  t.match(against100({ bytes: 0 }), [{ passes: false }])
+  t.match(compareCosts({ released: [{ bytes: 1 }], present: [{ bytes: 1 }] }), [{ passes: false }])
 })
 
 t.test('the ceilings name exactly the workloads', async (t) => {

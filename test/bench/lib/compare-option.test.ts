@@ -9,7 +9,7 @@ t.test('the order alternates, and alternatives are compared with the runs that u
   }
   const rivals = { tcp: async () => ({ time: 5 }) }
   const comparison = { part: 'link', units: { time: 'ms' }, rounds: 2, measure, rivals }
-  const figures = await compareOption({ wants: () => true }, comparison)
+  const figures = await compareOption({ includesSystem: () => true }, comparison)
   t.strictSame(order, [true, false, false, true])
   t.strictSame(
     figures.map(({ id, name, ours, rivals }) => [id, name, ours?.median, rivals?.tcp?.median]),

@@ -1,12 +1,12 @@
 import sinon from 'sinon'
 import t from 'tap'
-import { sample } from '../../../bench/lib/sample.js'
-import { groupsOf, measureGroup, outcomeOf } from '../../../bench/results/measure.js'
-import { writePage } from '../../../bench/results/pages.js'
+import { summarize } from '../../../bench/lib/sample.js'
+import { groupRows, measureGroup, extractOutcome } from '../../../bench/results/measure.js'
+import { renderResultsPage } from '../../../bench/results/pages.js'
 import { rows, type Row } from '../../../bench/results/rows.js'
 
 const row: Row = { id: 'row', words: '', rival: 'redis', script: 'join', part: 'silent', differs: '', buys: '' }
-const figure = { id: 'silent', name: 'time', unit: 'ms', ours: sample([1]) }
+const figure = { id: 'silent', name: 'time', unit: 'ms', ours: summarize([1]) }
 
 t.test('rows share a run if they have the same script and part, whatever their rivals', async (t) => {
   const others: Row[] = [
@@ -14,7 +14,7 @@ t.test('rows share a run if they have the same script and part, whatever their r
     { ...row, id: 'rival', rival: 'nats' },
     { ...row, id: 'script', script: 'events' },
   ]
-  const groups = groupsOf([row, ...others]).map((group) => group.map(({ id }) => id))
+  const groups = groupRows([row, ...others]).map((group) => group.map(({ id }) => id))
   t.strictSame(groups, [['row', 'rival'], ['part'], ['script']])
 })
 
@@ -23,17 +23,17 @@ t.test('each row has an id and a label of its own', async (t) => {
 })
 
 t.test('a rival that fails costs no row of another rival in its run', async (t) => {
-  const output = [{ ...figure, rivals: { redis: sample([2]) }, gaveUp: { nats: 'too slow' } }]
-  t.strictSame(outcomeOf(row, output).figure?.rivals, { redis: sample([2]) })
-  t.strictSame(outcomeOf({ ...row, rival: 'nats' }, output), { failure: 'the rival: too slow' })
+  const output = [{ ...figure, rivals: { redis: summarize([2]) }, gaveUp: { nats: 'too slow' } }]
+  t.strictSame(extractOutcome(row, output).figure?.rivals, { redis: summarize([2]) })
+  t.strictSame(extractOutcome({ ...row, rival: 'nats' }, output), { failure: 'the rival: too slow' })
 })
 
 t.test('a row has a figure only if both sides were measured', async (t) => {
-  const rivals = { redis: sample([2]), nats: sample([3]) }
-  t.strictSame(outcomeOf(row, [{ ...figure, rivals }]).figure?.rivals, { redis: sample([2]) })
-  t.strictSame(outcomeOf(row, [{ ...figure, gaveUp: { redis: 'too slow' } }]), { failure: 'the rival: too slow' })
-  t.strictSame(outcomeOf(row, [{ ...figure, id: 'other', rivals }]), { failure: 'the script has no such figure' })
-  t.strictSame(outcomeOf(row, 'it crashed'), { failure: 'it crashed' })
+  const rivals = { redis: summarize([2]), nats: summarize([3]) }
+  t.strictSame(extractOutcome(row, [{ ...figure, rivals }]).figure?.rivals, { redis: summarize([2]) })
+  t.strictSame(extractOutcome(row, [{ ...figure, gaveUp: { redis: 'too slow' } }]), { failure: 'the rival: too slow' })
+  t.strictSame(extractOutcome(row, [{ ...figure, id: 'other', rivals }]), { failure: 'the script has no such figure' })
+  t.strictSame(extractOutcome(row, 'it crashed'), { failure: 'it crashed' })
 })
 
 for (const [id, note] of [
@@ -46,6 +46,6 @@ for (const [id, note] of [
     getuid.restore()
     const results = await measuring
     t.ok(results[id].isLeftOut)
-    t.match(writePage(results), note)
+    t.match(renderResultsPage(results), note)
   })
 }

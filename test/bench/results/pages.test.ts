@@ -1,7 +1,7 @@
 import t from 'tap'
-import { sample } from '../../../bench/lib/sample.js'
+import { summarize } from '../../../bench/lib/sample.js'
 import { topics } from '../../../bench/results/notes.js'
-import { withFigures, writePage } from '../../../bench/results/pages.js'
+import { updateReadmeFigures, renderResultsPage } from '../../../bench/results/pages.js'
 import { rows } from '../../../bench/results/rows.js'
 import type { Result, Results } from '../../../bench/results/stored.js'
 
@@ -10,35 +10,46 @@ const results: Results = {
   events: {
     ...origin,
     load: { average: 0.4, busy: [1, 2] },
-    figure: { name: '', unit: '1/s', better: 'more', ours: sample([300]), rivals: { nats: sample([100]) } },
+    figure: { name: '', unit: '1/s', better: 'more', ours: summarize([300]), rivals: { nats: summarize([100]) } },
   },
-  'store-get': { ...origin, figure: { name: '', unit: 'ms', ours: sample([300]), rivals: { redis: sample([100]) } } },
+  'store-get': {
+    ...origin,
+    figure: { name: '', unit: 'ms', ours: summarize([300]), rivals: { redis: summarize([100]) } },
+  },
   locks: { ...origin, failure: 'it crashed' },
 }
 const readme = 'before\n<!-- figures: written by npm run bench -->\nold\n<!-- end of figures -->\nafter'
 
 t.test('both pages show wins, losses and failures', async (t) => {
-  for (const page of [writePage(results), withFigures(readme, results)]) {
+  for (const page of [renderResultsPage(results), updateReadmeFigures(readme, results)]) {
     t.match(page, '| 300/s | NATS: 100/s | telepathine, 3× |')
     t.match(page, '| 300 ms | Redis (no persistence): 100 ms | **Redis (no persistence), 3×** |')
   }
-  t.match(writePage(results), '| Redis (fsync always) | not measured: it crashed |')
-  t.match(withFigures(readme, { events: { ...origin, failure: 'it crashed' } }), '| NATS | not measured: it crashed |')
+  t.match(renderResultsPage(results), '| Redis (fsync always) | not measured: it crashed |')
+  t.match(
+    updateReadmeFigures(readme, { events: { ...origin, failure: 'it crashed' } }),
+    '| NATS | not measured: it crashed |',
+  )
 })
 
 t.test('figures have three significant digits, and only the full results show ranges', async (t) => {
-  const figure = { name: '', unit: '1/s', ours: sample([999.7, 231_990, 284_074]), rivals: { nats: sample([0.44]) } }
-  t.match(writePage({ events: { ...origin, figure } }), '| 232,000/s (1,000–284,000) | NATS: 0.440/s |')
-  t.match(withFigures(readme, { events: { ...origin, figure } }), '| 232,000/s | NATS: 0.440/s |')
+  const figure = {
+    name: '',
+    unit: '1/s',
+    ours: summarize([999.7, 231_990, 284_074]),
+    rivals: { nats: summarize([0.44]) },
+  }
+  t.match(renderResultsPage({ events: { ...origin, figure } }), '| 232,000/s (1,000–284,000) | NATS: 0.440/s |')
+  t.match(updateReadmeFigures(readme, { events: { ...origin, figure } }), '| 232,000/s | NATS: 0.440/s |')
 })
 
 /** The page for a run in which telepathine takes `ms` in every row, and each alternative takes 2 ms. */
 function pageAt(ms: number): string {
   const all = rows.map(({ id, rival }): [string, Result] => [
     id,
-    { ...origin, figure: { name: '', unit: 'ms', ours: sample([ms]), rivals: { [rival]: sample([2]) } } },
+    { ...origin, figure: { name: '', unit: 'ms', ours: summarize([ms]), rivals: { [rival]: summarize([2]) } } },
   ])
-  return writePage(Object.fromEntries(all))
+  return renderResultsPage(Object.fromEntries(all))
 }
 
 t.test('each lost row appears under its topic, which states its setup and trade-off once', async (t) => {
@@ -55,14 +66,14 @@ t.test('wins and ties show no trade-off', async (t) => {
 })
 
 t.test('the method has the load, and names rows of another commit', async (t) => {
-  t.match(writePage(results), '| 2026-01-02 03:04 | 0.4 | 1%, 2% |')
-  t.match(writePage(results), '- All rows: commit abc; two cores.')
-  const mixed = writePage({ ...results, locks: { ...origin, commit: 'def', failure: 'it crashed' } })
+  t.match(renderResultsPage(results), '| 2026-01-02 03:04 | 0.4 | 1%, 2% |')
+  t.match(renderResultsPage(results), '- All rows: commit abc; two cores.')
+  const mixed = renderResultsPage({ ...results, locks: { ...origin, commit: 'def', failure: 'it crashed' } })
   t.match(mixed, '- `events`, `store-get`: commit abc; two cores.\n- `locks`: commit def; two cores.')
 })
 
 t.test('the figures replace only the text between the marks of README.md', async (t) => {
-  t.match(withFigures(readme, results), /^before\n<!-- figures.*-->\n\| [^]*\n<!-- end of figures -->\nafter$/)
-  t.notMatch(withFigures(readme, results), 'old')
-  t.throws(() => withFigures('no marks', results), /must have the marks/)
+  t.match(updateReadmeFigures(readme, results), /^before\n<!-- figures.*-->\n\| [^]*\n<!-- end of figures -->\nafter$/)
+  t.notMatch(updateReadmeFigures(readme, results), 'old')
+  t.throws(() => updateReadmeFigures('no marks', results), /must have the marks/)
 })

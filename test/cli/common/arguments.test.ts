@@ -1,28 +1,34 @@
 import t from 'tap'
-import { appName, integer, jsonOrText, peerAddress, routesAddress } from '../../../lib/cli/common/arguments.js'
+import {
+  parseAppName,
+  integerInRange,
+  jsonOrText,
+  parsePeerAddress,
+  parseAddressWithPath,
+} from '../../../lib/cli/common/arguments.js'
 
 t.test('parses the address of a peer', async (t) => {
-  t.strictSame(peerAddress(':1111'), { name: '127.0.0.1:1111', host: '127.0.0.1', port: 1_111 })
-  t.strictSame(peerAddress('[::1]:80'), { name: '[::1]:80', host: '::1', port: 80 })
-  t.strictSame(peerAddress('db.example:80'), { name: 'db.example:80', host: 'db.example', port: 80 })
+  t.strictSame(parsePeerAddress(':1111'), { name: '127.0.0.1:1111', host: '127.0.0.1', port: 1_111 })
+  t.strictSame(parsePeerAddress('[::1]:80'), { name: '[::1]:80', host: '::1', port: 80 })
+  t.strictSame(parsePeerAddress('db.example:80'), { name: 'db.example:80', host: 'db.example', port: 80 })
   for (const text of ['', ':', '1111', 'a:b', '::1:80', 'a:70000', 'http://a:1']) {
-    t.throws(() => peerAddress(text), { code: 'commander.invalidArgument' }, text)
+    t.throws(() => parsePeerAddress(text), { code: 'commander.invalidArgument' }, text)
   }
 })
 
 t.test("parses the path of a peer's routes", async (t) => {
   const address = { name: '127.0.0.1:1111', host: '127.0.0.1', port: 1_111 }
-  t.strictSame(routesAddress(':1111'), address)
-  t.strictSame(routesAddress(':1111/'), address)
-  t.strictSame(routesAddress(':1111/my/cluster/'), { ...address, path: '/my/cluster' })
-  t.throws(() => routesAddress('http://a:1'), { code: 'commander.invalidArgument' })
+  t.strictSame(parseAddressWithPath(':1111'), address)
+  t.strictSame(parseAddressWithPath(':1111/'), address)
+  t.strictSame(parseAddressWithPath(':1111/my/cluster/'), { ...address, path: '/my/cluster' })
+  t.throws(() => parseAddressWithPath('http://a:1'), { code: 'commander.invalidArgument' })
 })
 
 t.test('names an app by its folder and its worker', async (t) => {
   const names = ['apps/wordcount/counter', 'wordcount/counter', './apps/wordcount/counter.js', '/a/wordcount/counter']
-  for (const text of names) t.equal(appName(text), 'wordcount/counter', text)
+  for (const text of names) t.equal(parseAppName(text), 'wordcount/counter', text)
   for (const text of ['counter', '', '/', 'apps/../counter', 'a/b c', 'a/.hidden']) {
-    t.throws(() => appName(text), { code: 'commander.invalidArgument' }, text)
+    t.throws(() => parseAppName(text), { code: 'commander.invalidArgument' }, text)
   }
 })
 
@@ -33,6 +39,6 @@ t.test('returns text that is not JSON unchanged', async (t) => {
 })
 
 t.test('checks the bounds of an integer', async (t) => {
-  t.equal(integer(1, 10)('10'), 10)
-  for (const text of ['0', '11', '-1', '1.5', '', 'x', '1e1']) t.throws(() => integer(1, 10)(text), text)
+  t.equal(integerInRange(1, 10)('10'), 10)
+  for (const text of ['0', '11', '-1', '1.5', '', 'x', '1e1']) t.throws(() => integerInRange(1, 10)(text), text)
 })

@@ -3,23 +3,23 @@ import { createServer, type RequestListener } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import t, { type Test } from 'tap'
-import { peerAddress } from '../../../lib/cli/common/arguments.js'
+import { parsePeerAddress } from '../../../lib/cli/common/arguments.js'
 import { PeerClient } from '../../../lib/cli/common/client.js'
 
 async function clientOf(t: Test, listener: RequestListener, silenceMs = 30): Promise<PeerClient> {
   const server = createServer(listener).listen(0, '127.0.0.1')
   t.teardown(() => server.close().closeAllConnections())
   await once(server, 'listening')
-  return new PeerClient(peerAddress(`:${(server.address() as AddressInfo).port}`), undefined, silenceMs)
+  return new PeerClient(parsePeerAddress(`:${(server.address() as AddressInfo).port}`), undefined, silenceMs)
 }
 
 t.test('a request fails if the peer does not begin or finish its answer', async (t) => {
   const remedy = /for 0.03 s: the peer may be stalled.*--answer-timeout/
   const mute = await clientOf(t, () => undefined)
-  await t.rejects(mute.ask('/peers'), remedy)
-  await t.rejects(mute.ask('/state/a', { method: 'PUT', json: 'x'.repeat(100_000) }), remedy)
-  await t.rejects(mute.follow('/events').next(), remedy)
-  await t.rejects((await clientOf(t, (_, response) => void response.write('['))).ask('/peers'), remedy)
+  await t.rejects(mute.request('/peers'), remedy)
+  await t.rejects(mute.request('/state/a', { method: 'PUT', json: 'x'.repeat(100_000) }), remedy)
+  await t.rejects(mute.stream('/events').next(), remedy)
+  await t.rejects((await clientOf(t, (_, response) => void response.write('['))).request('/peers'), remedy)
 })
 
 t.test('a stream that has begun may be silent for longer', async (t) => {
@@ -31,13 +31,13 @@ t.test('a stream that has begun may be silent for longer', async (t) => {
     },
     300,
   )
-  t.match(await client.follow('/events').next(), { value: { type: 'late' } })
+  t.match(await client.stream('/events').next(), { value: { type: 'late' } })
 })
 
 t.test("an interrupted stream doesn't blame the peer", async (t) => {
   const client = await clientOf(t, (_, response) => void response.write('{"type":"chunk"}\n'), 60_000)
   const interruption = new AbortController()
-  const lines = client.follow('/jobs/a', { signal: interruption.signal })
+  const lines = client.stream('/jobs/a', { signal: interruption.signal })
   await lines.next()
   interruption.abort()
   await t.rejects(lines.next(), { message: 'interrupted' })
@@ -46,7 +46,7 @@ t.test("an interrupted stream doesn't blame the peer", async (t) => {
 t.test('a request that is interrupted before its response says so', async (t) => {
   const interruption = new AbortController()
   const client = await clientOf(t, () => interruption.abort(), 60_000)
-  await t.rejects(client.follow('/jobs/a', { signal: interruption.signal }).next(), { message: 'interrupted' })
+  await t.rejects(client.stream('/jobs/a', { signal: interruption.signal }).next(), { message: 'interrupted' })
 })
 
 for (const status of [200, 500]) {
@@ -56,6 +56,6 @@ for (const status of [200, 500]) {
       (_, response) => void response.writeHead(status).write('{', () => response.destroy()),
       60_000,
     )
-    await t.rejects(client.ask('/peers'), /closed the connection/)
+    await t.rejects(client.request('/peers'), /closed the connection/)
   })
 }

@@ -1,7 +1,7 @@
 import { Command, Option } from 'commander'
 import t, { type Test } from 'tap'
-import { jsonOrText, repeatable, integer } from '../../../lib/cli/common/arguments.js'
-import { configurable } from '../../../lib/cli/common/config.js'
+import { jsonOrText, repeatable, integerInRange } from '../../../lib/cli/common/arguments.js'
+import { addConfigSources } from '../../../lib/cli/common/config.js'
 import { scriptFile } from '../../fixtures/script.js'
 
 async function options(
@@ -16,7 +16,7 @@ async function options(
     .exitOverride()
     .configureOutput({ writeErr: () => undefined })
     .option('--name <text>')
-    .option('--size <number>', '', integer(1, 9))
+    .option('--size <number>', '', integerInRange(1, 9))
     .option('--host <name>', '', repeatable)
     .option('--private')
     .option('--more <json>', '', jsonOrText)
@@ -35,7 +35,7 @@ async function options(
   }
   const path = file === undefined ? undefined : await scriptFile(t, JSON.stringify(file), 'json')
   const all = path === undefined ? args : [...args, '--config', path]
-  await configurable(command, env).parseAsync(all, { from: 'user' })
+  await addConfigSources(command, env).parseAsync(all, { from: 'user' })
   const { config: _, ...rest } = found as { config?: string }
   return rest
 }

@@ -9,14 +9,14 @@ import { schedules } from '../../../lib/cli/commands/schedules.js'
 import { send } from '../../../lib/cli/commands/send.js'
 import { simulate } from '../../../lib/cli/commands/simulate.js'
 import { start } from '../../../lib/cli/commands/start.js'
-import { warnOfIgnoredOptions } from '../../../lib/cli/common/ignored-options.js'
+import { warnAboutIgnoredOptions } from '../../../lib/cli/common/ignored-options.js'
 import { scriptFile } from '../../fixtures/script.js'
 
 /** Parses a command line without running the command, and returns its warnings without their common words. */
 async function warningsFor(line: string, env: NodeJS.ProcessEnv = {}): Promise<string[]> {
   const program = new Command().exitOverride()
   for (const add of [entities, keygen, peer, queue, schedules, send, simulate, start]) add(program)
-  for (const command of program.commands) command.action(() => warnOfIgnoredOptions(command))
+  for (const command of program.commands) command.action(() => warnAboutIgnoredOptions(command))
   const write = sinon.stub(process.stderr, 'write')
   Object.assign(process.env, env)
   try {

@@ -1,6 +1,6 @@
 import sinon from 'sinon'
 import t from 'tap'
-import { plain, printJSON, printTable, printValue } from '../../../lib/cli/common/output.js'
+import { sanitize, printJSON, printTable, printValue } from '../../../lib/cli/common/output.js'
 
 const text = 'a\u009b31m\u007f\u202e\u2066\u2028ü👩‍💻'
 
@@ -23,7 +23,7 @@ t.test('JSON keeps its meaning, without characters that steer a terminal', async
 })
 
 t.test('texts and tables show a change of direction as an escape, and keep emoji', async (t) => {
-  t.equal(plain(text), 'a \\u202e\\u2066\\u2028ü👩‍💻')
+  t.equal(sanitize(text), 'a \\u202e\\u2066\\u2028ü👩‍💻')
   t.equal(
     printed(() => printTable(['A'], [['\u202eb']])),
     'A\n\\u202eb\n',

@@ -5,7 +5,7 @@ import type { AddressInfo } from 'node:net'
 import { Readable } from 'node:stream'
 import { Command } from 'commander'
 import t, { type Test } from 'tap'
-import { rolloutClient } from '../../../lib/cli/common/rollout.js'
+import { createRolloutClient } from '../../../lib/cli/common/rollout.js'
 import { deferred } from '../../../lib/common/async/wait.js'
 import { Actor, Agent } from '../../../lib/nanite/index.js'
 import { fileMs } from '../../fixtures/limits.js'
@@ -174,10 +174,10 @@ t.test('--answer-timeout does not extend the wait for a rollout', async (t) => {
 t.test('an upload gets --answer-timeout in addition to --timeout', async (t) => {
   const port = Number((await stallingPeer(t, 'POST /deploy')).address.slice(1))
   const command = new Command().setOptionValue('timeout', 0.1).setOptionValueWithSource('answerTimeout', 0.4, 'default')
-  const client = rolloutClient({ name: 'peer', host: '127.0.0.1', port }, command)
+  const client = createRolloutClient({ name: 'peer', host: '127.0.0.1', port }, command)
   const upload = { type: 'text/plain', bytes: 1, from: Readable.from(['a']) }
-  await t.rejects(client.ask('/deploy', { method: 'POST', upload }), /no response for 0.5 s/)
-  await t.rejects(client.ask('/deploy', { method: 'POST' }), /no response for 0.1 s/)
+  await t.rejects(client.request('/deploy', { method: 'POST', upload }), /no response for 0.5 s/)
+  await t.rejects(client.request('/deploy', { method: 'POST' }), /no response for 0.1 s/)
 })
 
 t.test('send --wait prints the token if it is interrupted while the job is stored', posix, async (t) => {

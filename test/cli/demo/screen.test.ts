@@ -6,7 +6,7 @@ function written(isTTY: boolean, env: NodeJS.ProcessEnv): string {
   const screen = new Screen({ isTTY, write: (line: string | Uint8Array) => Boolean((text += String(line))) }, env)
   screen.step(1_234.5, 'kill', 'noticed')
   screen.step(2.34, 'set', 'known')
-  screen.more('details')
+  screen.detail('details')
   return text
 }
 

@@ -1,12 +1,12 @@
 import t from 'tap'
-import { mistakesIn } from '../../../lib/cli/settings/mistakes.js'
+import { findSettingWarnings } from '../../../lib/cli/settings/mistakes.js'
 
 const key = 'SECRET-0123456789'
 
 function warnings(name: string, value: unknown): string[] {
   const isList = ['network', 'appEnv', 'tag', 'seed'].includes(name)
   const shape = name === 'metadata' ? 'json' : isList ? 'list' : 'single'
-  return mistakesIn({ name, label: name, value, shape, isPath: name === 'data' || name === 'queue' })
+  return findSettingWarnings({ name, label: name, value, shape, isPath: name === 'data' || name === 'queue' })
 }
 
 t.test('each mistake gets one warning that names the setting but not its value', async (t) => {

@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import t from 'tap'
-import { bytesOf, compose, type Scene } from '../../../lib/cli/top/screen.js'
-import { draw } from '../../../lib/cli/top/style.js'
+import { formatBytes, renderScreen, type ScreenState } from '../../../lib/cli/top/screen.js'
+import { renderLine } from '../../../lib/cli/top/style.js'
 import { Mirror } from '../../../lib/http/live/mirror.js'
 import type { ActivityEntry, LiveSnapshot, Tables } from '../../../lib/http/live/protocol.js'
 import { holds } from '../../fixtures/holds.js'
@@ -62,9 +62,9 @@ function mirrorOf(tables: Partial<LiveSnapshot['tables']>): Mirror {
 
 const note = { text: 'live' }
 
-function shown(scene: Partial<Scene> & { mirror: Mirror }, rows = Infinity, columns = 200): string[] {
-  const whole = { activity: undefined, note, scrolled: 0, ...scene }
-  return compose(whole, rows).map((line) => draw(line, columns, false))
+function shown(scene: Partial<ScreenState> & { mirror: Mirror }, rows = Infinity, columns = 200): string[] {
+  const whole = { activity: undefined, note, scrollOffset: 0, ...scene }
+  return renderScreen(whole, rows).map((line) => renderLine(line, columns, false))
 }
 
 function entry(id: number): ActivityEntry {
@@ -145,7 +145,7 @@ t.test('the output always fits the rows and columns', async () => {
       fc.integer({ min: 1, max: 60 }),
       fc.integer({ min: 1, max: 120 }),
       fc.nat(80),
-      (peers, services, apps, rumours, events, rows, columns, scrolled) => {
+      (peers, services, apps, rumours, events, rows, columns, scrollOffset) => {
         const many = <T>(count: number, make: (i: number) => T): T[] => Array.from({ length: count }, (_, i) => make(i))
         const mirror = mirrorOf({
           peers: many(peers, (i) => peer(`${hostile}${i}`, { metadata: hostile })),
@@ -169,7 +169,7 @@ t.test('the output always fits the rows and columns', async () => {
           })),
         })
         const activity = many(events, (i) => ({ ...entry(i), peer: hostile, name: hostile, text: hostile }))
-        const lines = shown({ mirror, activity, scrolled }, rows, columns)
+        const lines = shown({ mirror, activity, scrollOffset }, rows, columns)
         if (lines.length > rows) throw new Error(`${lines.length} lines in ${rows}`)
         // eslint-disable-next-line no-control-regex
         if (lines.some((line) => /[\u0000-\u001f\u202e]/.test(line))) throw new Error('control characters')
@@ -191,7 +191,7 @@ t.test('hidden rows are counted and can be scrolled, and events keep their place
   t.match(lines.join('\n'), /… \d+ more\n/)
   t.match(lines.join('\n'), /\ns +1 /)
   t.match(lines.at(-1), /event 49 +\{\}$/)
-  const scrolled = shown({ mirror, activity, scrolled: 99 }, 30).join('\n')
+  const scrolled = shown({ mirror, activity, scrollOffset: 99 }, 30).join('\n')
   t.match(scrolled, /p99:1/)
   t.match(scrolled, /… \d+ more, \d+ of them above/)
   const small = shown({ mirror, activity }, 14).join('\n')
@@ -200,7 +200,7 @@ t.test('hidden rows are counted and can be scrolled, and events keep their place
 
 t.test('formats bytes', async (t) => {
   const values = [0, 999, 1_000, 1_234, 99_949, 99_950, 999_499, 999_500, 12_345_678, 1e15]
-  t.strictSame(values.map(bytesOf), [
+  t.strictSame(values.map(formatBytes), [
     '0 B',
     '999 B',
     '1.0 kB',

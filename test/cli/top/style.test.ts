@@ -1,28 +1,28 @@
 import t from 'tap'
-import { clean, draw, fit, table, widthOf } from '../../../lib/cli/top/style.js'
+import { sanitizeText, renderLine, fitToWidth, table, widthOf } from '../../../lib/cli/top/style.js'
 
 t.test('cuts and pads texts of any script to a width', async (t) => {
-  t.equal(fit('abc', 5), 'abc  ')
-  t.equal(fit('abc', 5, 'right'), '  abc')
-  t.equal(fit('abcdef', 4), 'abc…')
-  t.equal(fit('abc', 0), '')
+  t.equal(fitToWidth('abc', 5), 'abc  ')
+  t.equal(fitToWidth('abc', 5, 'right'), '  abc')
+  t.equal(fitToWidth('abcdef', 4), 'abc…')
+  t.equal(fitToWidth('abc', 0), '')
   t.equal(widthOf('漢字'), 4)
   t.equal(widthOf('✅⚡⭐'), 6)
   t.equal(widthOf('▁█…φ'), 4)
-  t.equal(fit('漢字漢字', 4), '漢… ')
-  t.equal(fit('👍👍', 3), '👍…')
+  t.equal(fitToWidth('漢字漢字', 4), '漢… ')
+  t.equal(fitToWidth('👍👍', 3), '👍…')
   t.equal(widthOf('e\u0301'), 1)
   for (const text of ['abcdef', '漢字漢字', 'a漢b字', '👍👍👍']) {
-    for (let width = 1; width < 10; width++) t.equal(widthOf(fit(text, width)), width, `${text} in ${width}`)
+    for (let width = 1; width < 10; width++) t.equal(widthOf(fitToWidth(text, width)), width, `${text} in ${width}`)
   }
 })
 
 t.test('removes control and misleading characters', async (t) => {
-  t.equal(clean('\u001b[31mred\u001b[0m'), 'red')
-  t.equal(clean('\u001b]0;title\u0007x'), 'x')
-  t.equal(clean('a\r\nb\tc\u0007\u009b1m'), 'a  b c ')
-  t.equal(clean('10.0.0.1\u202e:0009\u200b\u2066\ufeff\u00ad'), '10.0.0.1:0009')
-  t.equal(clean('Zoë 漢字 👍'), 'Zoë 漢字 👍')
+  t.equal(sanitizeText('\u001b[31mred\u001b[0m'), 'red')
+  t.equal(sanitizeText('\u001b]0;title\u0007x'), 'x')
+  t.equal(sanitizeText('a\r\nb\tc\u0007\u009b1m'), 'a  b c ')
+  t.equal(sanitizeText('10.0.0.1\u202e:0009\u200b\u2066\ufeff\u00ad'), '10.0.0.1:0009')
+  t.equal(sanitizeText('Zoë 漢字 👍'), 'Zoë 漢字 👍')
 })
 
 t.test('a line fits the columns, with and without colours', async (t) => {
@@ -30,10 +30,10 @@ t.test('a line fits the columns, with and without colours', async (t) => {
     { text: 'alive', look: 'good' as const },
     { text: ' and well', look: 'usual' as const },
   ]
-  t.equal(draw(line, 80, false), 'alive and well')
-  t.equal(draw(line, 80, true), '\u001b[32malive\u001b[0m and well')
-  t.equal(draw(line, 8, false), 'alive a…')
-  t.equal(draw(line, 3, true), '\u001b[32mal…\u001b[0m')
+  t.equal(renderLine(line, 80, false), 'alive and well')
+  t.equal(renderLine(line, 80, true), '\u001b[32malive\u001b[0m and well')
+  t.equal(renderLine(line, 8, false), 'alive a…')
+  t.equal(renderLine(line, 3, true), '\u001b[32mal…\u001b[0m')
 })
 
 t.test('columns of a table are as wide as their cells', async (t) => {
@@ -42,7 +42,7 @@ t.test('columns of a table are as wide as their cells', async (t) => {
     [[{ text: '漢字漢字' }, { text: '1' }], [{ text: 'a' }, { text: '100' }], []],
   )
   t.strictSame(
-    lines.map((line) => draw(line, 80, false)),
+    lines.map((line) => renderLine(line, 80, false)),
     ['NAME        N', '漢字漢字    1', 'a         100', ''],
   )
 })

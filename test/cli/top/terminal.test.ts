@@ -1,7 +1,7 @@
 import { EventEmitter } from 'node:events'
 import type { ReadStream, WriteStream } from 'node:tty'
 import t from 'tap'
-import { Terminal, type Key } from '../../../lib/cli/top/terminal.js'
+import { Terminal, type KeyAction } from '../../../lib/cli/top/terminal.js'
 
 /** A terminal that somebody else has. */
 function streams() {
@@ -26,7 +26,7 @@ function streams() {
   return { input, output, modes }
 }
 
-function terminal(keys: Key[] = [], resized: () => void = () => undefined) {
+function terminal(keys: KeyAction[] = [], resized: () => void = () => undefined) {
   const { input, output, modes } = streams()
   const as = new Terminal(input as unknown as ReadStream, output as unknown as WriteStream, false, {
     key: (key) => void keys.push(key),
@@ -62,7 +62,7 @@ t.test('restores the terminal', async (t) => {
 })
 
 t.test('recognises keys, several in one chunk, and ignores others', async (t) => {
-  const keys: Key[] = []
+  const keys: KeyAction[] = []
   const { input, as } = terminal(keys)
   as.open()
   input.emit('data', Buffer.from('jk \u001b[B\u001bOA\u001b[6~x\u001b[1;5C漢q\u0003'))

@@ -1,13 +1,13 @@
 import t from 'tap'
-import { draw } from '../../../lib/cli/top/style.js'
-import { compose, type Shot } from '../../../lib/cli/watch/screen.js'
+import { renderLine } from '../../../lib/cli/top/style.js'
+import { renderFrame, type FrameSpec } from '../../../lib/cli/watch/screen.js'
 import type { Film } from '../../../simulation/watch/film.js'
 import { madeUpFilm } from '../../simulation/fixtures/films.js'
 
 /** A frame on 80×24, less the heading and the footer. Lines that are too long are not cut. */
-function frame(film: Film, shot: Partial<Shot> = {}): string[] {
-  const lines = compose({ film, atMs: 500, caption: 1, firstCaption: 0, columns: 80, rows: 21, ...shot })
-  return lines.map((line) => draw(line, Infinity, false))
+function frame(film: Film, shot: Partial<FrameSpec> = {}): string[] {
+  const lines = renderFrame({ film, atMs: 500, caption: 1, firstCaption: 0, columns: 80, rows: 21, ...shot })
+  return lines.map((line) => renderLine(line, Infinity, false))
 }
 
 t.test('a small cluster has numbered cells, and the caption has the running time', async (t) => {

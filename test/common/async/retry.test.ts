@@ -1,14 +1,14 @@
 import t from 'tap'
 import { retry } from '../../../lib/common/async/retry.js'
 
-function policyOf(failed: (error: unknown) => void) {
+function policyOf(onError: (error: unknown) => void) {
   const pauses: number[] = []
   const after = (ms: number, run: () => void) => {
     pauses.push(ms)
     const immediate = setImmediate(run)
     return () => clearImmediate(immediate)
   }
-  return { pauses, timers: { after }, pauseMs: 10, pauseMsMax: 35, failed }
+  return { pauses, timers: { after }, delayMs: 10, maxDelayMs: 35, onError }
 }
 
 t.test('pauses double up to their limit, until the step succeeds', async (t) => {

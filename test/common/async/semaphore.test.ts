@@ -17,21 +17,21 @@ function holders(semaphore: Semaphore, weights: number[]) {
 }
 
 t.test('a semaphore admits a limited number of holders, in the order of their arrival', async (t) => {
-  const { begun, end } = holders(new Semaphore({ holdersMax: 2 }), [0, 0, 0, 0])
+  const { begun, end } = holders(new Semaphore({ maxHolders: 2 }), [0, 0, 0, 0])
   t.strictSame(begun, [0, 1])
   t.strictSame(await end(1), [0, 1, 2])
   t.strictSame(await end(0), [0, 1, 2, 3])
 })
 
 t.test('a semaphore admits any weight while there is room, and none behind it', async (t) => {
-  const { begun, end } = holders(new Semaphore({ weightMax: 10 }), [9, 500, 4, 6, 1])
+  const { begun, end } = holders(new Semaphore({ maxWeight: 10 }), [9, 500, 4, 6, 1])
   t.strictSame(begun, [0, 1])
   t.strictSame(await end(0), [0, 1])
   t.strictSame(await end(1), [0, 1, 2, 3])
 })
 
 t.test('a failed holder and rejected waiters leave the semaphore idle', async (t) => {
-  const semaphore = new Semaphore({ holdersMax: 1 })
+  const semaphore = new Semaphore({ maxHolders: 1 })
   const { begun, gates, outcomes } = holders(semaphore, [1, 1])
   semaphore.rejectWaiting('outage')
   t.equal(semaphore.isIdle, false)

@@ -1,11 +1,11 @@
 import t from 'tap'
 import { TimeLimit } from '../../../lib/common/async/time-limit.js'
-import { portOf } from '../../../lib/peer/port.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
 import { Simulation } from '../../../simulation/index.js'
 
 t.test('the earliest end wins, also for a wait that has begun', async (t) => {
   const sim = new Simulation({ peers: 1 })
-  const limit = new TimeLimit(portOf(sim.peers[0]).clock)
+  const limit = new TimeLimit(getPeerPort(sim.peers[0]).clock)
   const beganAt = sim.now()
   const never = new Promise(() => undefined)
   const waits = [limit.wait([Promise.reject(new Error('no'))]), limit.wait([never]), limit.wait([never], 50)]

@@ -1,7 +1,7 @@
 import { getEventListeners } from 'node:events'
 import { setImmediate as turn } from 'node:timers/promises'
 import t from 'tap'
-import { deferred, settledWithin, sleep, within } from '../../../lib/common/async/wait.js'
+import { deferred, settledWithin, sleep, raceTimeout } from '../../../lib/common/async/wait.js'
 import { ManualTimers } from '../fixtures/manual-timers.js'
 
 t.test('a sleep ends after its time, also one that no single timer holds', async (t) => {
@@ -24,7 +24,7 @@ t.test('each end of a wait has its result, and leaves nothing behind', async (t)
     ['signal', undefined],
   ]) {
     const [timers, abort, step] = [new ManualTimers(), new AbortController(), deferred<number>()]
-    const waiting = within(timers, 10, step.promise, abort.signal).catch((error: unknown) => error)
+    const waiting = raceTimeout(timers, 10, step.promise, abort.signal).catch((error: unknown) => error)
     if (end === 'result') step.resolve(7)
     else if (end === 'time') timers.fire()
     else if (end === 'signal') abort.abort()

@@ -9,10 +9,10 @@ import { holds } from '../../fixtures/holds.js'
 import { World } from '../../fixtures/world.js'
 import { queued } from '../../http/fixtures/queued.js'
 
-const bytesMax = 1 << 20
+const maxBytes = 1 << 20
 
 function roundTrip(value: unknown): unknown {
-  return decodeValue(Uint8Array.from(encodeValue(value, bytesMax)))
+  return decodeValue(Uint8Array.from(encodeValue(value, maxBytes)))
 }
 
 class Reported extends Error {
@@ -68,7 +68,7 @@ t.test('the writer accepts a nested value exactly if the reader reads it', async
       let levels = leafLevels
       const used = given.filter((wrapper) => levels < goal && (levels += wrapper.levels) >= 0)
       const value = used.reduce((inner, { wrap }) => wrap(inner), leaf)
-      if (levels > 100) throws(() => encodeValue(value, bytesMax), { code: 'ERR_VALUE', message: /nested deeper/ })
+      if (levels > 100) throws(() => encodeValue(value, maxBytes), { code: 'ERR_VALUE', message: /nested deeper/ })
       else
         deepStrictEqual(
           used.reduceRight((outer, { unwrap }) => unwrap(outer as never), roundTrip(value)),

@@ -1,8 +1,8 @@
 import { runInNewContext } from 'node:vm'
 import t from 'tap'
-import { encodeValue, ownBytes } from '../../../lib/common/codec/values.js'
+import { encodeValue, toOwnedBytes } from '../../../lib/common/codec/values.js'
 
-const bytesOf = (value: unknown) => Buffer.from(ownBytes(encodeValue(value, 1_000))).toString('hex')
+const bytesOf = (value: unknown) => Buffer.from(toOwnedBytes(encodeValue(value, 1_000))).toString('hex')
 
 for (const [code, local] of [
   ['new Date(5)', new Date(5)],

@@ -3,17 +3,17 @@ import { isDeepStrictEqual, promisify } from 'node:util'
 import fc from 'fast-check'
 import { Packr } from 'msgpackr'
 import t from 'tap'
-import { forOneCall } from '../../../lib/common/pure/borrowed.js'
+import { asTransientBytes } from '../../../lib/common/pure/borrowed.js'
 import { TelepathineError } from '../../../lib/common/errors.js'
 import { decodeValue, encodeValue } from '../../../lib/common/codec/values.js'
 import { tune } from '../../fixtures/checks.js'
 import { holds } from '../../fixtures/holds.js'
 import { transpiled } from '../../fixtures/script.js'
 
-const bytesMax = 1 << 20
+const maxBytes = 1 << 20
 
 function roundTrip(value: unknown): unknown {
-  return decodeValue(Uint8Array.from(encodeValue(value, bytesMax)))
+  return decodeValue(Uint8Array.from(encodeValue(value, maxBytes)))
 }
 
 t.test('values keep their types', async (t) => {
@@ -71,7 +71,7 @@ t.test('a text of any length and characters has the bytes of MessagePack', async
   for (const character of ['x', 'é', '語', '💬', '\ud800']) {
     for (const count of [1, 31, 32, 63, 64, 85, 86, 127, 128, 255, 256, 4_095, 4_096, 4_097, 21_845, 65_535, 65_536]) {
       const text = character.repeat(count)
-      const bytes = Uint8Array.from(encodeValue(text, bytesMax, 7)).subarray(7)
+      const bytes = Uint8Array.from(encodeValue(text, maxBytes, 7)).subarray(7)
       t.ok(packr.pack(text.toWellFormed()).equals(bytes), `${count} times ${JSON.stringify(character)}`)
       t.equal(decodeValue(bytes), text.toWellFormed())
     }
@@ -85,7 +85,8 @@ t.test('a text has the same bytes alone and in a list, at each border of its siz
     for (const letter of ['a', 'ä', '€', '😀', '\ud800']) {
       const counts = [border, Math.floor(border / Buffer.byteLength(letter))].flatMap((n) => [n - 1, n, n + 1])
       const texts = counts.map((count) => letter.repeat(count))
-      const bytesOf = (value: unknown): string => Buffer.from(forOneCall(encodeValue(value, bytesMax))).toString('hex')
+      const bytesOf = (value: unknown): string =>
+        Buffer.from(asTransientBytes(encodeValue(value, maxBytes))).toString('hex')
       t.ok(texts.every((text) => `91${bytesOf(text)}` === bytesOf([text])))
     }
   }
@@ -112,7 +113,7 @@ t.test('it does so too without the native addition of the decoder, as in the pac
 
 t.test('a text among other bytes is decoded only from its exact range', async (t) => {
   for (const text of ['', 'é', 'x'.repeat(100), '語'.repeat(100)]) {
-    const encoded = Uint8Array.from(encodeValue(text, bytesMax))
+    const encoded = Uint8Array.from(encodeValue(text, maxBytes))
     const memory = Uint8Array.of(0xa1, 0xa1, 0xa1, ...encoded, 0x78, 0x78)
     const end = 2 + encoded.length
     for (const bytes of [memory.subarray(1), Buffer.from(memory.buffer, 1)]) {
@@ -186,7 +187,7 @@ t.test('a value that cannot be encoded is refused with its position', async (t) 
     [new WeakMap(), /a WeakMap/],
     [Object(5), /a Number/],
   ]
-  for (const [value, message] of refused) t.throws(() => encodeValue(value, bytesMax), { code: 'ERR_VALUE', message })
+  for (const [value, message] of refused) t.throws(() => encodeValue(value, maxBytes), { code: 'ERR_VALUE', message })
 })
 
 t.test('a value over the limit is refused', async (t) => {
@@ -197,23 +198,23 @@ t.test('a value over the limit is refused', async (t) => {
   })
   let many: unknown = 'x'
   for (let i = 0; i < 40; i++) many = [many, many]
-  t.throws(() => encodeValue(many, bytesMax), { code: 'ERR_TOO_LARGE' })
+  t.throws(() => encodeValue(many, maxBytes), { code: 'ERR_TOO_LARGE' })
 })
 
 t.test('the encoder releases its buffer after a large value', async (t) => {
   tune(t, false)
   encodeValue('x'.repeat(4 << 20), 8 << 20)
-  t.ok(forOneCall(encodeValue('small', bytesMax)).buffer.byteLength <= 1 << 20)
+  t.ok(asTransientBytes(encodeValue('small', maxBytes)).buffer.byteLength <= 1 << 20)
 })
 
 t.test('the encoder leaves the requested bytes free', async (t) => {
-  const bytes = encodeValue({ a: 1 }, bytesMax, 7)
-  t.equal(bytes.length, 7 + encodeValue({ a: 1 }, bytesMax).length)
-  t.strictSame(decodeValue(Uint8Array.from(encodeValue({ a: 1 }, bytesMax, 7)), 7), { a: 1 })
+  const bytes = encodeValue({ a: 1 }, maxBytes, 7)
+  t.equal(bytes.length, 7 + encodeValue({ a: 1 }, maxBytes).length)
+  t.strictSame(decodeValue(Uint8Array.from(encodeValue({ a: 1 }, maxBytes, 7)), 7), { a: 1 })
 })
 
 t.test('decoded buffers are copies', async (t) => {
-  const bytes = Uint8Array.from(encodeValue(Buffer.from('abc'), bytesMax))
+  const bytes = Uint8Array.from(encodeValue(Buffer.from('abc'), maxBytes))
   const before = Uint8Array.from(bytes)
   ;(decodeValue(bytes) as Buffer).fill(0)
   t.strictSame(bytes, before)

@@ -4,7 +4,7 @@ import { syncBuiltinESMExports } from 'node:module'
 import { join } from 'node:path'
 import { stub } from 'sinon'
 import t, { type Test } from 'tap'
-import { createDurable } from '../../../lib/common/disk/durable-file.js'
+import { createDurableFile } from '../../../lib/common/disk/durable-file.js'
 import { isWindows } from '../../fixtures/platform.js'
 
 /** Lets `open` return handles on which these methods throw. */
@@ -28,7 +28,7 @@ async function writesAll(t: Test): Promise<void> {
     ['wx', 'the longer text'],
     ['w', 'text'],
   ] as const) {
-    const file = await createDurable(path, flags, 0o600)
+    const file = await createDurableFile(path, flags, 0o600)
     await file.chmod(0o664)
     await file.writeFile(text)
     await file.utimes(5, 7.25)
@@ -38,7 +38,7 @@ async function writesAll(t: Test): Promise<void> {
   const { mode, mtimeMs } = statSync(path)
   t.strictSame([readFileSync(path, 'utf8'), mtimeMs], ['text', 7_250])
   if (!isWindows) t.equal(mode & 0o777, 0o664)
-  await t.rejects(createDurable(path, 'wx', 0o600), { code: 'EEXIST' })
+  await t.rejects(createDurableFile(path, 'wx', 0o600), { code: 'EEXIST' })
 }
 
 t.test("a file gets content, mode and time with the handles of Plug'n'Play", async (t) => {

@@ -1,11 +1,11 @@
 import { resolve } from 'node:path'
 import t from 'tap'
-import { mistakeInPath } from '../../../lib/common/disk/mistaken-path.js'
-import { textOf } from '../../../lib/common/warnings.js'
+import { getPathWarning } from '../../../lib/common/disk/mistaken-path.js'
+import { formatReport } from '../../../lib/common/warnings.js'
 
 function warningFor(path: string): string | undefined {
-  const mistake = mistakeInPath('option data', path)
-  return mistake && textOf(mistake)
+  const mistake = getPathWarning('option data', path)
+  return mistake && formatReport(mistake)
 }
 
 t.test('a warning names the setting, the directory in use and the remedy', async (t) => {
@@ -53,5 +53,5 @@ t.test('a warning hides a misplaced secret', async (t) => {
 })
 
 t.test('the parts that other peers see do not contain the path', async (t) => {
-  t.notMatch(JSON.stringify({ ...mistakeInPath('option data', '"/private"'), detail: '' }), 'private')
+  t.notMatch(JSON.stringify({ ...getPathWarning('option data', '"/private"'), detail: '' }), 'private')
 })

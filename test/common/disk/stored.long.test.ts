@@ -5,8 +5,8 @@ import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { x as extract } from 'tar'
 import { ManifestVerifier } from '../../../lib/apps/bundle/manifest.js'
-import { Orders } from '../../../lib/apps/rollout/orders.js'
-import { Store } from '../../../lib/apps/bundle/store.js'
+import { CommandStore } from '../../../lib/apps/rollout/orders.js'
+import { VersionStore } from '../../../lib/apps/bundle/store.js'
 import { defineEntity, Entities } from '../../../lib/entities/index.js'
 import { Snapshot } from '../../../lib/host/snapshot.js'
 import * as telepathine from '../../../lib/index.js'
@@ -128,16 +128,16 @@ for (const { version, commit } of releases) {
     t.match(await snapshot.load(), { incarnation: /^17\d{11}$/, peers: ['127.0.0.1:21901'] })
 
     const verifier = new ManifestVerifier([await readFile(join(folder, 'deploy.key.pub'), 'utf8')], 'telepathine')
-    const store = new Store(join(folder, 'apps'), verifier, () => false)
+    const store = new VersionStore(join(folder, 'apps'), verifier, () => false)
     await store.open()
     t.strictSame(
       store.versions('wordcount').map(({ manifest }) => manifest.version),
       [2, 1],
     )
     const [last] = store.all
-    t.match(await readFile(join(await store.unpacked(last!.manifest), 'counter.js'), 'utf8'), 'version: 2')
+    t.match(await readFile(join(await store.ensureUnpacked(last!.manifest), 'counter.js'), 'utf8'), 'version: 2')
 
-    const orders = new Orders(join(folder, 'apps/orders.json'))
+    const orders = new CommandStore(join(folder, 'apps/orders.json'))
     await orders.load(Date.UTC(2026))
     t.match(orders.all.get('wordcount/counter'), { want: { run: true, version: 2, hash: last!.hash }, isProven: true })
   })
@@ -187,8 +187,8 @@ for (const { version, commit } of releases) {
     const old = {
       ...(await releasedModule<{ Snapshot: typeof Snapshot }>(commit, 'host', 'snapshot.js')),
       ...(await releasedModule<Record<'Trust' | 'ManifestVerifier', Verifier>>(commit, 'apps', 'manifest.js')),
-      ...(await releasedModule<{ Store: typeof Store }>(commit, 'apps', 'store.js')),
-      ...(await releasedModule<{ Orders: typeof Orders }>(commit, 'apps', 'orders.js')),
+      ...(await releasedModule<{ Store: typeof VersionStore }>(commit, 'apps', 'store.js')),
+      ...(await releasedModule<{ Orders: typeof CommandStore }>(commit, 'apps', 'orders.js')),
     }
     const folder = t.testdir()
     const memory = { incarnation: 1_800_000_000_000, peers: ['127.0.0.1:9000', '[::1]:9001'] }
@@ -198,24 +198,28 @@ for (const { version, commit } of releases) {
     t.strictSame(await snapshotOf(old.Snapshot).load(), memory)
 
     const keys = deployKeys()
-    const store = new Store(join(folder, 'apps'), new ManifestVerifier([keys.publicKey], 'telepathine'), () => false)
+    const store = new VersionStore(
+      join(folder, 'apps'),
+      new ManifestVerifier([keys.publicKey], 'telepathine'),
+      () => false,
+    )
     const { signed, archive } = await signedApp(t, { 'w.js': 'a worker' }, 'zoo', 1, keys.privateKey)
     const kept = store.verify(signed)
     await using receiver = await store.receive(kept.manifest)
     await receiver.write(archive)
     await receiver.finish()
-    await store.keep(kept)
+    await store.save(kept)
     const OldVerifier = commit === firstRelease.commit ? old.Trust : old.ManifestVerifier
     const oldStore = new old.Store(join(folder, 'apps'), new OldVerifier([keys.publicKey], 'telepathine'), () => false)
     await oldStore.open()
     t.match(oldStore.all, [{ hash: kept.hash, manifest: kept.manifest }])
-    t.equal(await readFile(join(await oldStore.unpacked(kept.manifest), 'w.js'), 'utf8'), 'a worker')
+    t.equal(await readFile(join(await oldStore.ensureUnpacked(kept.manifest), 'w.js'), 'utf8'), 'a worker')
 
     const want = { run: true, order: '0'.repeat(16), at: 1, peers: 2, hash: kept.hash, version: 1 }
-    const orders = new Orders(join(folder, 'orders.json'))
+    const orders = new CommandStore(join(folder, 'orders.json'))
     await orders.load(1)
-    t.ok(orders.take('zoo/w', want))
-    orders.prove('zoo/w', want.order)
+    t.ok(orders.setIfNewer('zoo/w', want))
+    orders.markProven('zoo/w', want.order)
     await orders.close()
     const oldOrders = new old.Orders(join(folder, 'orders.json'))
     await oldOrders.load(1)

@@ -3,10 +3,10 @@ import { cp, mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
 import { ManifestVerifier } from '../../../lib/apps/bundle/manifest.js'
-import { Orders } from '../../../lib/apps/rollout/orders.js'
-import { Store } from '../../../lib/apps/bundle/store.js'
+import { CommandStore } from '../../../lib/apps/rollout/orders.js'
+import { VersionStore } from '../../../lib/apps/bundle/store.js'
 import { Snapshot } from '../../../lib/host/snapshot.js'
-import { checkFormat, formatOf, StoredFile } from '../../../lib/common/disk/stored.js'
+import { checkFormat, currentFormat, StoredFile } from '../../../lib/common/disk/stored.js'
 import { until } from '../../fixtures/until.js'
 import { World } from '../../fixtures/world.js'
 import { contentOf, Disks, hour } from '../../maps/fixtures/persistent.js'
@@ -19,11 +19,11 @@ t.test('a file of a later release is refused and stays unchanged', async (t) => 
   const snapshot = new Snapshot(path, new World().clock, unwritten, t.error)
   await t.rejects(snapshot.load(), { code: 'ERR_OPTION', message: message('snapshot') })
   await writeFile(path, `[${text}]`)
-  const orders = new Orders(path)
+  const orders = new CommandStore(path)
   const want = { run: true, order: '0'.repeat(16), at: 1, peers: undefined, hash: undefined, version: undefined }
-  orders.take('zoo/early', want)
+  orders.setIfNewer('zoo/early', want)
   await t.rejects(orders.load(1), { code: 'ERR_OPTION', message: message('orders') })
-  orders.take('zoo/late', want)
+  orders.setIfNewer('zoo/late', want)
   await orders.close()
   t.equal(await readFile(path, 'utf8'), `[${text}]`)
 })
@@ -42,7 +42,10 @@ t.test('an app store of a later release is refused, and nothing in it is removed
     const before = await readdir(join(folder, 'apps'), { recursive: true })
     const kind = name === 'format.json' ? 'app store' : 'manifest'
     const message = `${kind} ${join(folder, 'apps', name)} must have format 1, got 2: use telepathine 1.4.0 or later`
-    await t.rejects(new Store(join(folder, 'apps'), verifier, () => false).open(), { code: 'ERR_OPTION', message })
+    await t.rejects(new VersionStore(join(folder, 'apps'), verifier, () => false).open(), {
+      code: 'ERR_OPTION',
+      message,
+    })
     const after = await readdir(join(folder, 'apps'), { recursive: true })
     t.strictSame(
       before.filter((path) => !after.includes(path) && !path.startsWith('incoming')),
@@ -54,7 +57,7 @@ t.test('an app store of a later release is refused, and nothing in it is removed
 t.test('an invalid format is refused without repeating its text', async (t) => {
   const remedy = /got "x": use the release of telepathine that wrote it$/
   t.throws(() => checkFormat('orders', 'a', { format: 'x', release: '\u001b[31m' }), { message: remedy })
-  for (const content of [undefined, null, 7, {}, [], formatOf('orders')]) checkFormat('orders', 'a', content)
+  for (const content of [undefined, null, 7, {}, [], currentFormat('orders')]) checkFormat('orders', 'a', content)
 })
 
 t.test('a failed write is reported once, with the file, and repeated until it succeeds', async (t) => {
@@ -63,8 +66,8 @@ t.test('a failed write is reported once, with the file, and repeated until it su
   const world = new World()
   const errors: Error[] = []
   let text = 'before'
-  const failed = (error: Error): unknown => errors.push(error)
-  const file = new StoredFile({ kind: 'orders', path, text: () => text, failed, clock: world.clock })
+  const onError = (error: Error): unknown => errors.push(error)
+  const file = new StoredFile({ kind: 'orders', path, text: () => text, onError, clock: world.clock })
   await file.flush()
   await file.flush()
   t.match(errors, [{ code: 'ENOENT', path }])

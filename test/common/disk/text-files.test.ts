@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
-import { plainPEM, readPEM, unwrapped } from '../../../lib/common/disk/text-files.js'
+import { normalizePEM, readPEM, trimAndUnquote } from '../../../lib/common/disk/text-files.js'
 
 const tls = join(import.meta.dirname, '../../fixtures/tls')
 const key = readFileSync(join(tls, 'one.key'), 'utf8')
@@ -22,22 +22,22 @@ t.test('a key is the same in every form that editors and shells save', async (t)
     indented: key.replaceAll(/^/gm, '    '),
     'notes beside it': `Name: one\n${key}\n`,
   }
-  for (const [form, text] of Object.entries(forms)) t.equal(fingerprint(plainPEM(text)), fingerprint(key), form)
+  for (const [form, text] of Object.entries(forms)) t.equal(fingerprint(normalizePEM(text)), fingerprint(key), form)
   const file = join(t.testdir(), 'key')
   const files = { 'UTF-8': Buffer.from(key), 'UTF-16': Buffer.from(`\uFEFF${key}`, 'utf16le') }
   for (const [form, bytes] of Object.entries(files)) {
-    t.equal(fingerprint(plainPEM(bytes)), fingerprint(key), form)
+    t.equal(fingerprint(normalizePEM(bytes)), fingerprint(key), form)
     await writeFile(file, bytes)
     t.equal(await readPEM(file), key, `${form} in a file`)
   }
   await writeFile(file, Buffer.from(`Büro\n${key}`, 'latin1'))
-  t.equal(fingerprint(plainPEM(await readPEM(file))), fingerprint(key), 'notes in another encoding')
+  t.equal(fingerprint(normalizePEM(await readPEM(file))), fingerprint(key), 'notes in another encoding')
 })
 
 t.test('certificates in one text stay apart', async (t) => {
   const both = ['one.pem', 'authority.pem'].map((name) => readFileSync(join(tls, name), 'utf8')).join('')
-  t.equal(plainPEM(both.replaceAll('\n', '\r')), both)
-  t.equal(plainPEM(both.replaceAll('\n', ' ')), both)
+  t.equal(normalizePEM(both.replaceAll('\n', '\r')), both)
+  t.equal(normalizePEM(both.replaceAll('\n', ' ')), both)
 })
 
 t.test('an authority that OpenSSL would not have read is not trusted beside others', async (t) => {
@@ -45,19 +45,19 @@ t.test('an authority that OpenSSL would not have read is not trusted beside othe
   const [one, other] = [read('one.pem'), read('authority.pem')]
   for (const mark of ['# ', '#', '  ', '// ']) {
     const given = one + other.replaceAll(/^(?=.)/gm, mark)
-    t.equal(plainPEM(given), given, JSON.stringify(mark))
-    if (mark.trim() !== '') t.equal(plainPEM(given.replaceAll('\n', '\r')), one)
+    t.equal(normalizePEM(given), given, JSON.stringify(mark))
+    if (mark.trim() !== '') t.equal(normalizePEM(given.replaceAll('\n', '\r')), one)
   }
 })
 
 t.test('a clean PEM and other text stay unchanged', async (t) => {
   const der = createPrivateKey(key).export({ type: 'pkcs8', format: 'der' })
-  for (const given of [key, Buffer.from(key), der, '', 'no key']) t.equal(plainPEM(given), given)
+  for (const given of [key, Buffer.from(key), der, '', 'no key']) t.equal(normalizePEM(given), given)
 })
 
 t.test('only matching quotes are removed, and only once', async (t) => {
   for (const text of ['"a b"', ' a b\r\n', '\uFEFFa b', "'a b'\n"]) {
-    t.equal(unwrapped(text), 'a b', JSON.stringify(text))
+    t.equal(trimAndUnquote(text), 'a b', JSON.stringify(text))
   }
-  for (const text of ['"a', "a'", '"a\'', '']) t.equal(unwrapped(text), text)
+  for (const text of ['"a', "a'", '"a\'', '']) t.equal(trimAndUnquote(text), text)
 })

@@ -1,7 +1,7 @@
 import t from 'tap'
-import { type BorrowedBytes, forOneCall } from '../../../lib/common/pure/borrowed.js'
+import { type BorrowedBytes, asTransientBytes } from '../../../lib/common/pure/borrowed.js'
 import { Writer } from '../../../lib/gossip/wire/bytes.js'
-import { decodeValue, encodeValue, ownBytes } from '../../../lib/common/codec/values.js'
+import { decodeValue, encodeValue, toOwnedBytes } from '../../../lib/common/codec/values.js'
 import { tune } from '../../fixtures/checks.js'
 
 const isOverwritten = (bytes: BorrowedBytes): boolean => Array.from(bytes).every((byte) => byte === 0xc1)
@@ -31,11 +31,11 @@ t.test('a writer overwrites the bytes that it lent at its next loan', async (t) 
 })
 
 for (const isOn of [false, true]) {
-  for (const scratchBytesMax of [1_024, 8_192, 1 << 20]) {
-    t.test(`owned bytes stay valid: checks ${isOn}, buffers released above ${scratchBytesMax}`, async (t) => {
-      tune(t, isOn, { scratchBytesMax })
+  for (const maxScratchBytes of [1_024, 8_192, 1 << 20]) {
+    t.test(`owned bytes stay valid: checks ${isOn}, buffers released above ${maxScratchBytes}`, async (t) => {
+      tune(t, isOn, { maxScratchBytes })
       const all = [...values, 'y'.repeat(3_000), 'z'.repeat(20_000), 'w'.repeat(20_000), 1]
-      const owned = all.map((value) => ownBytes(encodeValue(value, 30_000)))
+      const owned = all.map((value) => toOwnedBytes(encodeValue(value, 30_000)))
       await Promise.resolve()
       t.strictSame(
         owned.map((bytes) => decodeValue(bytes)),
@@ -48,7 +48,7 @@ for (const isOn of [false, true]) {
 t.test('a decoded value shares no memory with its bytes', async (t) => {
   const value = [Buffer.from('abc'), Uint8Array.of(1), Float64Array.of(1.5), Uint8Array.of(2).buffer]
   const bytes = encodeValue(value, 1_000)
-  const [decoded, expected] = [decodeValue(bytes), decodeValue(ownBytes(bytes))]
-  forOneCall(bytes).fill(0)
+  const [decoded, expected] = [decodeValue(bytes), decodeValue(toOwnedBytes(bytes))]
+  asTransientBytes(bytes).fill(0)
   t.strictSame(decoded, expected)
 })

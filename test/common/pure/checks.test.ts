@@ -1,10 +1,10 @@
 import t from 'tap'
 import { copyBytes, writeText } from '../../../lib/gossip/wire/bytes.js'
-import { changed } from '../../../lib/common/pure/checks.js'
+import { checkAfterChange } from '../../../lib/common/pure/checks.js'
 import { Entry, Kind } from '../../../lib/gossip/state/entry.js'
 import { EventLog } from '../../../lib/gossip/state/event-log.js'
 import { Expiry } from '../../../lib/gossip/state/expiry.js'
-import { identify } from '../../../lib/gossip/identity.js'
+import { getIdentity } from '../../../lib/gossip/identity.js'
 import { KeyTable } from '../../../lib/gossip/state/key-table.js'
 import { Member } from '../../../lib/gossip/membership/member.js'
 import { MemberIndex } from '../../../lib/gossip/membership/member-index.js'
@@ -26,7 +26,7 @@ function checkedItems(changes: number): number {
     return size
   }
   const table = { changesUntilCheck: 0, check }
-  while (++size <= changes) changed(table)
+  while (++size <= changes) checkAfterChange(table)
   return items
 }
 
@@ -69,10 +69,10 @@ const damages: Record<string, () => (i: number) => unknown> = {
   },
   'each member is found by its hash': () => {
     const memberIndex = new MemberIndex()
-    const member = new Member(identify('10.0.0.1:1', 1))
+    const member = new Member(getIdentity('10.0.0.1:1', 1))
     memberIndex.add(member)
-    Object.assign(member, { identity: identify('10.0.0.2:1', 1) })
-    const other = new Member(identify('10.0.0.3:1', 1))
+    Object.assign(member, { identity: getIdentity('10.0.0.2:1', 1) })
+    const other = new Member(getIdentity('10.0.0.3:1', 1))
     return (i) => (i % 2 === 1 ? memberIndex.add(other) : memberIndex.remove(other))
   },
   'a table counts its values': () => {

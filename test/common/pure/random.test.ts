@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
-import { happens, pick, seededRandom, shuffle } from '../../../lib/common/pure/random.js'
+import { randomChance, pick, seededRandom, shuffle } from '../../../lib/common/pure/random.js'
 import { holds } from '../../fixtures/holds.js'
 
 const numbers = (seed: number, count = 20): number[] => {
@@ -48,10 +48,10 @@ t.test('forks are independent', async (t) => {
 t.test('chance 0 never happens and chance 1 always does', async (t) => {
   const random = seededRandom(3)
   for (let i = 0; i < 100; i++) {
-    assert.equal(happens(random, 0), false)
-    assert.equal(happens(random, 1), true)
+    assert.equal(randomChance(random, 0), false)
+    assert.equal(randomChance(random, 1), true)
   }
-  const often = Array.from({ length: 10_000 }, () => happens(random, 0.3)).filter(Boolean).length
+  const often = Array.from({ length: 10_000 }, () => randomChance(random, 0.3)).filter(Boolean).length
   t.ok(Math.abs(often - 3_000) < 150, String(often))
 })
 

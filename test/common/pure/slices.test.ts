@@ -21,7 +21,7 @@ t.test('a small task is done at once, and a large one in slices, before the next
   t.strictSame([done.splice(0), slices.has('subject')], [['b2', 'b3', 'b4'], true])
   slices.run()
   t.strictSame([done.splice(0), slices.has('subject')], [['b5', 'c0', 'c1'], false])
-  slices.finish()
+  slices.runToCompletion()
   t.strictSame([done, slices.isIdle], [['c2', 'c3'], true])
 })
 
@@ -39,7 +39,7 @@ t.test('work that comes faster than a slice in each turn does not pile up', asyn
 t.test('input from before a task does not enlarge its slices', async (t) => {
   tune(t, true, { sliceSteps: 2 })
   const [slices, done] = [new Slices(), [] as string[]]
-  slices.enlarge(100)
+  slices.extendNextSlice(100)
   slices.add(counting(done, 'a', 20))
   slices.run()
   t.equal(done.length, 4)

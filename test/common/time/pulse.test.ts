@@ -1,5 +1,5 @@
 import t from 'tap'
-import { Pulse } from '../../../lib/common/time/pulse.js'
+import { TimerCoalescer } from '../../../lib/common/time/pulse.js'
 
 /** A pulse on a clock that only `pass` advances. */
 function setUp() {
@@ -12,12 +12,12 @@ function setUp() {
     timersSet++
     return () => void timers.delete(timer)
   }
-  const pulse = new Pulse({ now: () => now, wall: () => now, after, soon: (run) => after(0, run) })
+  const pulse = new TimerCoalescer({ now: () => now, wall: () => now, after, soon: (run) => after(0, run) })
   const seen = { ranAt: [] as number[], ownWakes: 0 }
   const repeat = (ms: number): (() => void) => pulse.after(ms, () => (seen.ranAt.push(now), repeat(ms)))
   const pass = (ms: number, beatEveryMs: number, promises = false): void => {
     for (const end = now + ms; now < end;) {
-      if (++now % beatEveryMs === 0) pulse.beat(now, promises ? now + beatEveryMs : Infinity)
+      if (++now % beatEveryMs === 0) pulse.notifyAwake(now, promises ? now + beatEveryMs : Infinity)
       for (const timer of timers) {
         if (timer.at > now) continue
         timers.delete(timer)
@@ -61,7 +61,7 @@ t.test('a cancelled check never runs', async (t) => {
 t.test('checks set no timer while beats are promised in time', async (t) => {
   for (const beatEveryMs of [475, 500, 525]) {
     const { pulse, seen, repeat, pass, timersSet } = setUp()
-    pulse.beat(0, beatEveryMs)
+    pulse.notifyAwake(0, beatEveryMs)
     repeat(500)
     pass(10_500, beatEveryMs, true)
     t.equal(timersSet(), 0)
@@ -72,10 +72,10 @@ t.test('checks set no timer while beats are promised in time', async (t) => {
 t.test('a check runs in time if the promised beat is too late, or is withdrawn', async (t) => {
   for (const withdraws of [false, true]) {
     const { pulse, seen, repeat, pass } = setUp()
-    pulse.beat(0, 500)
+    pulse.notifyAwake(0, 500)
     repeat(1_000)
     if (withdraws) pulse.stop()
-    else pulse.beat(0, 2_000)
+    else pulse.notifyAwake(0, 2_000)
     pass(1_400, Infinity)
     t.strictSame(seen.ranAt, [1_280])
   }

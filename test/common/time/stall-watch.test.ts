@@ -1,6 +1,6 @@
 import t from 'tap'
-import { Pulse } from '../../../lib/common/time/pulse.js'
-import { StallWatch } from '../../../lib/common/time/stall-watch.js'
+import { TimerCoalescer } from '../../../lib/common/time/pulse.js'
+import { StallDetector } from '../../../lib/common/time/stall-watch.js'
 
 t.test('a recovery ends although the process stalls before each timer', async (t) => {
   let now = 0
@@ -9,7 +9,9 @@ t.test('a recovery ends although the process stalls before each timer', async (t
     due = run
     return () => undefined
   }
-  const watch = new StallWatch(new Pulse({ now: () => now, wall: () => now, after, soon: (run) => after(0, run) }))
+  const watch = new StallDetector(
+    new TimerCoalescer({ now: () => now, wall: () => now, after, soon: (run) => after(0, run) }),
+  )
   watch.start()
   t.equal(watch.recovery(), undefined)
   now += 2_000

@@ -1,14 +1,18 @@
 import t from 'tap'
-import { checkDuration, checkMoment } from '../../../lib/common/time/times.js'
+import { checkDuration, checkTimestamp } from '../../../lib/common/time/times.js'
 
 const now = 1_766_000_000_000
 
 t.test('a time must be unix milliseconds, not a duration, seconds or another type', async (t) => {
-  for (const value of [now + 60_000, now - 60_000, Infinity]) t.equal(checkMoment('at', value, now, 'ERR_VALUE'), value)
+  for (const value of [now + 60_000, now - 60_000, Infinity])
+    t.equal(checkTimestamp('at', value, now, 'ERR_VALUE'), value)
   for (const value of [60_000, now / 1_000, 0, -1, NaN, String(now), new Date(now), null]) {
-    t.throws(() => checkMoment('at', value, now, 'ERR_VALUE'), { code: 'ERR_VALUE', message: /^at must be unix time/ })
+    t.throws(() => checkTimestamp('at', value, now, 'ERR_VALUE'), {
+      code: 'ERR_VALUE',
+      message: /^at must be unix time/,
+    })
   }
-  t.equal(checkMoment('at', 60_000, 1_000, 'ERR_VALUE'), 60_000, "a clock of one's own may begin at 0")
+  t.equal(checkTimestamp('at', 60_000, 1_000, 'ERR_VALUE'), 60_000, "a clock of one's own may begin at 0")
 })
 
 t.test('a duration must be milliseconds from 0, not a time or another type', async (t) => {

@@ -1,13 +1,13 @@
 import t from 'tap'
-import { timetableOf, timeText, whenOf } from '../../../lib/common/time/timetable.js'
+import { createTimetable, toISOTime, parseSchedule } from '../../../lib/common/time/timetable.js'
 
 const now = Date.parse('2026-01-01T00:00Z')
 
 async function next(value: unknown, timeZone: string | undefined, from: string, count: number): Promise<string[]> {
-  const timetable = await timetableOf(await whenOf(value, timeZone, now))
+  const timetable = await createTimetable(await parseSchedule(value, timeZone, now))
   const times: string[] = []
   for (let at = timetable.next(Date.parse(from)); at !== undefined && times.length < count; at = timetable.next(at)) {
-    times.push(timeText(at).slice(0, 16))
+    times.push(toISOTime(at).slice(0, 16))
   }
   return times
 }
@@ -28,9 +28,9 @@ t.test('an interval has the same times in every process, and a date one time', a
 
 t.test('invalid times are refused', async (t) => {
   const invalid = ['nope', '', '61 * * * *', '2026-01-01T00:00:00', 5, 1.5e3 + 0.5, Infinity, null, new Date(NaN), {}]
-  for (const value of invalid) await t.rejects(whenOf(value, undefined, now), { code: 'ERR_OPTION' })
-  await t.rejects(whenOf('* * * * *', 'Mars/Olympus', now), { code: 'ERR_OPTION', message: /^timeZone must be/ })
-  await t.rejects(whenOf(60_000, 'Europe/Berlin', now), { code: 'ERR_OPTION', message: /^timeZone must be/ })
+  for (const value of invalid) await t.rejects(parseSchedule(value, undefined, now), { code: 'ERR_OPTION' })
+  await t.rejects(parseSchedule('* * * * *', 'Mars/Olympus', now), { code: 'ERR_OPTION', message: /^timeZone must be/ })
+  await t.rejects(parseSchedule(60_000, 'Europe/Berlin', now), { code: 'ERR_OPTION', message: /^timeZone must be/ })
 })
 
 t.test('lists and ranges of hours are neither skipped nor repeated when the clock changes', async (t) => {
@@ -50,17 +50,17 @@ t.test('a step with only a first value runs to the end of its field', async (t) 
     '0 0 0 1 1 * 2030/2': '0 0 0 1 1 * 2030-9999/2',
   }
   for (const [written, cron] of Object.entries(spellings)) {
-    t.strictSame(await whenOf(written, undefined, now), { cron, timeZone: 'UTC', written })
+    t.strictSame(await parseSchedule(written, undefined, now), { cron, timeZone: 'UTC', written })
   }
-  t.strictSame(await whenOf('*/5 1-9/2 * * *', undefined, now), { cron: '*/5 1-9/2 * * *', timeZone: 'UTC' })
+  t.strictSame(await parseSchedule('*/5 1-9/2 * * *', undefined, now), { cron: '*/5 1-9/2 * * *', timeZone: 'UTC' })
   const times = ['2026-01-01T00:20', '2026-01-01T00:35', '2026-01-01T00:50', '2026-01-01T01:05']
   t.strictSame(await next('5/15 * * * *', undefined, '2026-01-01T00:10Z', 4), times)
-  await t.rejects(whenOf('60/5 * * * *', undefined, now), { code: 'ERR_OPTION', message: /got "60\/5 / })
+  await t.rejects(parseSchedule('60/5 * * * *', undefined, now), { code: 'ERR_OPTION', message: /got "60\/5 / })
 })
 
 t.test('an expression without any time is refused', async (t) => {
   for (const cron of ['0 0 31 4 *', '0 0 30 2 *', '0 0 0 29 2 * 2027']) {
-    await t.rejects(whenOf(cron, undefined, now), { code: 'ERR_OPTION', message: /an existing date/ }, cron)
+    await t.rejects(parseSchedule(cron, undefined, now), { code: 'ERR_OPTION', message: /an existing date/ }, cron)
   }
-  await t.resolves(whenOf('0 0 0 1 1 * 2025', undefined, now), 'one that had its time stays valid')
+  await t.resolves(parseSchedule('0 0 0 1 1 * 2025', undefined, now), 'one that had its time stays valid')
 })

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { defineEntity } from '../../../lib/entities/index.js'
-import { groupsOf } from '../../../lib/entities/store/formats.js'
+import { getGroupNames } from '../../../lib/entities/store/formats.js'
 import { Cluster, counter } from '../fixtures/cluster.js'
 
 t.test('a listener gets the events of its key alone, follows moves, and learns of them', async (t) => {
@@ -24,7 +24,7 @@ t.test('a listener gets the events of its key alone, follows moves, and learns o
 t.test('an earlier owner cannot store a change that a connected listener would miss', async (t) => {
   const cluster = await Cluster.of(counter)
   const values = cluster.queue.engine.values!
-  const { states } = groupsOf('counter')
+  const { states } = getGroupNames('counter')
   await cluster.until(cluster.at(0).get('tea').add())
   const owner = await cluster.until(cluster.at(0).get('tea').where())
   const { revision, bytes } = (await cluster.until(values.get(states, 'tea')))!

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { Routes } from '../../../lib/entities/client/routes.js'
+import { ShardRouter } from '../../../lib/entities/client/routes.js'
 import type { Placement } from '../../../lib/entities/placement.js'
 import type { PeerPort } from '../../../lib/peer/port.js'
 import type { Caller } from '../../../lib/work/client/caller.js'
@@ -7,13 +7,13 @@ import type { Caller } from '../../../lib/work/client/caller.js'
 t.test('a route is not known before the calls that waited for it have gone on', async (t) => {
   const port = { clock: { now: () => 0, after: () => () => undefined } } as unknown as PeerPort
   const caller = { request: async () => 7 } as unknown as Caller
-  const placement = { proposed: () => 'owner', isHost: () => true } as unknown as Placement
-  const routes = new Routes(port, caller, 'type', placement)
+  const placement = { getAssignedHost: () => 'owner', isHost: () => true } as unknown as Placement
+  const routes = new ShardRouter(port, caller, 'type', placement)
   const order: string[] = []
   const found = routes.find(0, { serial: 1, dueAt: 1_000, signal: undefined, delayMs: 0 })
   void found.then(() => order.push('waited'))
   const look = async (): Promise<void> => {
-    while (routes.known(0) === undefined) await Promise.resolve()
+    while (routes.getCached(0) === undefined) await Promise.resolve()
     order.push('new')
   }
   await look()

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { defineEntity } from '../../../lib/entities/index.js'
-import type { Turn } from '../../../lib/entities/turn.js'
+import type { Invocation } from '../../../lib/entities/turn.js'
 import { TelepathineError } from '../../../lib/index.js'
 import { currentHandler } from '../../../lib/work/server/handler.js'
 import type { CallError } from '../../../lib/work/index.js'
@@ -159,7 +159,7 @@ t.test('the async context of a finished method, which timers keep, holds neither
   const cluster = await Cluster.of(define, { peers: 1 })
   const tea = cluster.at(0).get('tea')
   await cluster.until(Promise.allSettled([tea.change(false), tea.change(true)]))
-  const held = (contexts as Turn[]).map(({ copy, initial, events }) => copy ?? initial ?? events)
+  const held = (contexts as Invocation[]).map(({ copy, initial, events }) => copy ?? initial ?? events)
   t.strictSame(held, [undefined, undefined])
 })
 

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { defineEntity } from '../../../lib/entities/index.js'
-import { groupsOf } from '../../../lib/entities/store/formats.js'
+import { getGroupNames } from '../../../lib/entities/store/formats.js'
 import { long } from '../../fixtures/long.js'
 import { Cluster, counter, keysOf, type Place } from '../fixtures/cluster.js'
 
@@ -60,7 +60,7 @@ t.test('entities that are no longer kept leave no marks, and cost the next host 
     Promise.all([entities.get(few[0]!).keep(false), entities.get(few[1]!).remove(), entities.delete(few[2]!)]),
   )
   await cluster.sim.run(6_000)
-  t.equal((await cluster.until(cluster.valuesOf(0).all(groupsOf('counter').keptShards))).size, 1)
+  t.equal((await cluster.until(cluster.valuesOf(0).all(getGroupNames('counter').keptShards))).size, 1)
   const next = cluster.install(cluster.sim.restart(0)).entities
   await cluster.sim.run(1_000)
   t.match(next.stats, { open: 1, shards: 1 })

@@ -2,7 +2,7 @@ import { AsyncResource } from 'node:async_hooks'
 import { compileFunction } from 'node:vm'
 import t from 'tap'
 import { defineEntity, Entities, type Entity } from '../../../lib/entities/index.js'
-import { portOf } from '../../../lib/peer/port.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
 import { Dispatcher } from '../../../lib/work/index.js'
 import { Cluster, counter } from '../fixtures/cluster.js'
 
@@ -249,7 +249,7 @@ t.test('a callback reads and clones the state without the changes of the method,
 t.test('the host warns if a callback gets the state without a change of its method', async (t) => {
   const { cluster, stub } = await withCallback()
   const causes: string[] = []
-  portOf(cluster.members[0]!.peer).reporter.report = ({ cause }) => void causes.push(cause)
+  getPeerPort(cluster.members[0]!.peer).reporter.report = ({ cause }) => void causes.push(cause)
   for (const [own, code, count] of [
     ['n', 'n', 0],
     ['n++', 'n', 1],

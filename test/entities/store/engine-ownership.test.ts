@@ -1,13 +1,13 @@
 import t from 'tap'
 import { systemClock } from '../../../lib/common/time/clock.js'
 import { EngineOwnership, type EngineDeps } from '../../../lib/entities/store/engine-ownership.js'
-import { decodeState, encodeOwner, encodeState, groupsOf } from '../../../lib/entities/store/formats.js'
-import type { Lease } from '../../../lib/entities/store/lease.js'
+import { decodeState, encodeOwner, encodeState, getGroupNames } from '../../../lib/entities/store/formats.js'
+import type { HostLease } from '../../../lib/entities/store/lease.js'
 import type { StoredState, StoreEvents } from '../../../lib/entities/store/store.js'
 import { Semaphore } from '../../../lib/common/async/semaphore.js'
 import { openQueue } from '../../../lib/work/index.js'
 
-const groups = groupsOf('type')
+const groups = getGroupNames('type')
 
 function stateOf(n: number): StoredState {
   return { version: 1, isKept: false, bytes: Uint8Array.of(n) }
@@ -17,13 +17,13 @@ function stateOf(n: number): StoredState {
 async function shard() {
   const queue = await openQueue('memory:')
   const values = queue.engine.values!
-  const events = { outdated: () => undefined } as Partial<StoreEvents> as StoreEvents
+  const events = { superseded: () => undefined } as Partial<StoreEvents> as StoreEvents
   const writes = new Semaphore({})
   const deps: EngineDeps = { clock: systemClock, values, writes, groups, events, failed: () => undefined }
   let [token, revision] = [0, 0]
   const take = async (): Promise<EngineOwnership> => {
     revision = (await values.replace(groups.owners, '0', revision, encodeOwner({ token: ++token, lease: 'any' })))!
-    return new EngineOwnership(deps, { isValid: () => true } as Lease, 0, token, revision)
+    return new EngineOwnership(deps, { isValid: () => true } as HostLease, 0, token, revision)
   }
   const stored = async (): Promise<unknown> => {
     const found = await values.get(groups.states, 'key')

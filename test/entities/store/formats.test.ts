@@ -1,11 +1,11 @@
 import t from 'tap'
 import { shardOf } from '../../../lib/entities/placement.js'
-import { decodeLease, decodeOwner, decodeState, decodeText } from '../../../lib/entities/store/formats.js'
+import { decodeLease, decodeOwner, decodeState, decodeString } from '../../../lib/entities/store/formats.js'
 
 const bytesOf = (hex: string): Buffer => Buffer.from(hex, 'hex')
 
 t.test('values of the first format stay readable', async (t) => {
-  t.equal(decodeText(bytesOf('9201a178')), 'x')
+  t.equal(decodeString(bytesOf('9201a178')), 'x')
   t.strictSame(decodeLease(bytesOf('9501a170a168cd1388c2')), {
     peer: 'p',
     host: 'h',

@@ -1,6 +1,6 @@
 import t from 'tap'
-import { timelyValues } from '../../../lib/entities/store/timely-values.js'
-import { portOf } from '../../../lib/peer/port.js'
+import { withTimeout } from '../../../lib/entities/store/timely-values.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
 import type { EngineValues } from '../../../lib/queue/engine.js'
 import { Crew } from '../../work/fixtures/crew.js'
 
@@ -8,7 +8,7 @@ import { Crew } from '../../work/fixtures/crew.js'
 async function engine() {
   const crew = await Crew.of(1)
   const get = (_: string, key: string) => crew.sleep(0, Number(key))
-  const values = timelyValues({ get } as unknown as EngineValues, portOf(crew.peer(0)).clock, 1_000)
+  const values = withTimeout({ get } as unknown as EngineValues, getPeerPort(crew.peer(0)).clock, 1_000)
   return { crew, get: (ms: number, group = 'states') => crew.watch(values.get(group, String(ms))) }
 }
 

@@ -1,8 +1,8 @@
 import t from 'tap'
 import { LegacyMode } from '../../../lib/gossip/bulk/legacy-mode.js'
-import { unsolicitedBytesMax } from '../../../lib/gossip/bulk/offers.js'
+import { maxUnsolicitedBytes } from '../../../lib/gossip/bulk/offers.js'
 import { chooseRepairMode, shouldSwitchToOffer } from '../../../lib/gossip/bulk/repair-mode.js'
-import { ownCapabilities } from '../../../lib/gossip/capabilities.js'
+import { localCapabilities } from '../../../lib/gossip/capabilities.js'
 import { Kind } from '../../../lib/gossip/state/entry.js'
 import { bytesOf, Home, nameOf, type Speaker } from '../fixtures/members.js'
 
@@ -13,17 +13,17 @@ const push = (extent: string) => ({ kind: 'push', extent })
 function setting() {
   const { memberList } = new Home()
   const self = memberList.self as Speaker
-  for (const key of ['a', 'b']) self.space.write(Kind.set, key, new Uint8Array(unsolicitedBytesMax), Infinity, 0, true)
+  for (const key of ['a', 'b']) self.log.write(Kind.set, key, new Uint8Array(maxUnsolicitedBytes), Infinity, 0, true)
   const meet = (i: number) => {
     const member = memberList.getOrAdd(nameOf(i), 1, 0, undefined, 0)!
     memberList.introduce(member, bytesOf(''))
     return member
   }
   const receiver = meet(1)
-  memberList.setCapabilities(receiver, ownCapabilities.bytes)
+  memberList.setCapabilities(receiver, localCapabilities.bytes)
   const deps = { memberList, legacyMode: new LegacyMode(memberList) }
   const after = (from: number) => [{ member: self, from }]
-  const usual = { receiver, needs: after(0), fitsDatagram: false, canPull: true, owesLocalLog: false }
+  const usual = { receiver, needs: after(0), fitsDatagram: false, canPull: true, mustPushLocalLog: false }
   const choose = (situation = {}) => chooseRepairMode(deps, { ...usual, ...situation })
   return { deps, self, receiver, after, choose, meetLegacyPeer: () => meet(2) }
 }
@@ -31,7 +31,7 @@ function setting() {
 t.test('entries that fit in a datagram are always sent inline', async (t) => {
   const { choose, meetLegacyPeer } = setting()
   meetLegacyPeer()
-  t.strictSame(choose({ fitsDatagram: true, canPull: false, owesLocalLog: true }), { kind: 'inline' })
+  t.strictSame(choose({ fitsDatagram: true, canPull: false, mustPushLocalLog: true }), { kind: 'inline' })
 })
 
 t.test('a larger repair is offered only if the receiver can pull', async (t) => {
@@ -41,15 +41,15 @@ t.test('a larger repair is offered only if the receiver can pull', async (t) => 
 
 t.test('a joining peer pushes its log to a receiver that has none of it', async (t) => {
   const { choose, after } = setting()
-  t.strictSame(choose({ owesLocalLog: true }), push('localLog'))
-  t.strictSame(choose({ owesLocalLog: true, needs: after(1) }), offer)
+  t.strictSame(choose({ mustPushLocalLog: true }), push('localLog'))
+  t.strictSame(choose({ mustPushLocalLog: true, needs: after(1) }), offer)
 })
 
 t.test('everything is pushed until the last legacy peer has left or been forgotten', async (t) => {
   for (const how of ['dead', 'left'] as const) {
     const { deps, choose, meetLegacyPeer } = setting()
     const legacy = meetLegacyPeer()
-    t.strictSame(choose({ owesLocalLog: true }), push('all'))
+    t.strictSame(choose({ mustPushLocalLog: true }), push('all'))
     deps.memberList.stop(legacy, how, 0)
     t.strictSame(choose(), how === 'dead' ? push('all') : offer)
     deps.memberList.forget(legacy, 0)

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { defaultConfig } from '../../../lib/gossip/config.js'
 import type { Telepathine } from '../../../lib/index.js'
-import { present, releaseIn } from '../../../simulation/release.js'
+import { present, loadRelease } from '../../../simulation/release.js'
 import { fileMs } from '../../fixtures/limits.js'
 import { firstRelease, releasedPackage, releases } from '../../fixtures/release.js'
 import { Arrivals, formed, range, runUntil, throttle } from '../fixtures/narrow.js'
@@ -41,7 +41,7 @@ class Account {
 }
 
 t.test('a rolling upgrade from the last release without pulls loses nothing in silence under overload', async (t) => {
-  const released = await releaseIn(await releasedPackage(lastWithoutPulls.commit))
+  const released = await loadRelease(await releasedPackage(lastWithoutPulls.commit))
   const upgraded = new Set<number>()
   const sim = await formed(t, { peers: size, releaseOf: (index) => (upgraded.has(index) ? present : released) })
   throttle(sim, range(size), 100_000)
@@ -103,7 +103,7 @@ t.test('a rolling upgrade from the last release without pulls loses nothing in s
 
 for (const { version, commit } of [firstRelease, lastWithoutPulls]) {
   t.test(`repairs are pushed for as long as a peer of ${version} may run, and pulled afterwards`, async (t) => {
-    const released = await releaseIn(await releasedPackage(commit))
+    const released = await loadRelease(await releasedPackage(commit))
     const sim = await formed(t, { peers: 3, releaseOf: (index) => (index === 2 ? released : present) })
     const [writer, reader] = sim.peers as [Telepathine, Telepathine]
     const arrivals = new Arrivals(t)
@@ -131,7 +131,7 @@ for (const { version, commit } of [firstRelease, lastWithoutPulls]) {
 }
 
 t.test('a slow reader loses no more events than on 1.6.0 when a peer of that release returns', async (t) => {
-  const released = await releaseIn(await releasedPackage(lastWithoutPulls.commit))
+  const released = await loadRelease(await releasedPackage(lastWithoutPulls.commit))
   const lostEvents = async (isEarlier: (index: number) => boolean, seed: number): Promise<number> => {
     const releaseOf = (index: number) => (isEarlier(index) ? released : present)
     const sim = await formed(t, { peers: 3, seed, latencyMs: [5, 10], releaseOf })
@@ -171,7 +171,7 @@ const endings = [
 ]
 for (const { name, last, isReplaced, scale } of endings) {
   t.test(`the last peer of 1.6.0 ends in an overload: ${name}`, async (t) => {
-    const released = await releaseIn(await releasedPackage(lastWithoutPulls.commit))
+    const released = await loadRelease(await releasedPackage(lastWithoutPulls.commit))
     const value = 'x'.repeat(2_500 * scale)
     const overload = async (isUpgraded: boolean, seed: number) => {
       let hasEnded = false
@@ -222,7 +222,7 @@ for (const { name, last, isReplaced, scale } of endings) {
 }
 
 t.test('a newcomer beside one peer of 1.6.0 joins as fast as in a cluster of that release', async (t) => {
-  const released = await releaseIn(await releasedPackage(lastWithoutPulls.commit))
+  const released = await loadRelease(await releasedPackage(lastWithoutPulls.commit))
   const joinMs = async (isEarlier: (index: number) => boolean): Promise<number> => {
     const sim = await formed(t, { peers: 4, releaseOf: (index) => (isEarlier(index) ? released : present) })
     for (const i of range(1_000)) sim.peers[i % 4]!.set(`k${i}`, text + text)
@@ -236,7 +236,7 @@ t.test('a newcomer beside one peer of 1.6.0 joins as fast as in a cluster of tha
 })
 
 t.test('a pull ends with its window when a peer of 1.6.0 joins', async (t) => {
-  const released = await releaseIn(await releasedPackage(lastWithoutPulls.commit))
+  const released = await loadRelease(await releasedPackage(lastWithoutPulls.commit))
   const sim = await formed(t, { peers: 1, releaseOf: (index) => (index === 2 ? released : present) })
   const writer = sim.peers[0]!
   for (const i of range(1_000)) writer.set(`k${i}`, text)

@@ -1,13 +1,13 @@
 /** What a source does for pulls that no honest receiver sends. */
 import t from 'tap'
-import { sumBytes, sumStart } from '../../../lib/common/pure/hash.js'
-import { windowBytesMax } from '../../../lib/gossip/bulk/window.js'
+import { updateChecksum, initialChecksum } from '../../../lib/common/pure/hash.js'
+import { maxWindowBytes } from '../../../lib/gossip/bulk/window.js'
 import { defaultConfig } from '../../../lib/gossip/config.js'
-import { identify } from '../../../lib/gossip/identity.js'
+import { getIdentity } from '../../../lib/gossip/identity.js'
 import { Reader, Writer } from '../../../lib/gossip/wire/bytes.js'
-import { writeUnknown } from '../../../lib/gossip/wire/digest.js'
+import { writeUnknownEntry } from '../../../lib/gossip/wire/digest.js'
 import { clusterTag, Message, readHeader, writeHeader } from '../../../lib/gossip/wire/message.js'
-import { listedLogsMax, readPartHead } from '../../../lib/gossip/wire/pull.js'
+import { maxListedLogs, readPartHead } from '../../../lib/gossip/wire/pull.js'
 import { Cluster } from '../fixtures/cluster.js'
 
 const tag = clusterTag(defaultConfig.cluster)
@@ -24,12 +24,12 @@ function source(sizes: readonly number[]) {
     const writer = new Writer()
     writeHeader(writer, Message.pull, tag, { name: stranger, incarnation: 1, beat: 1 })
     for (const number of [1, bytes, held, logs]) writer.varint(number)
-    writer.u48(identify(peer.name, 1).id)
+    writer.u48(getIdentity(peer.name, 1).id)
     for (const number of [from, 0]) writer.varint(number)
-    for (let i = 1; i < logs; i++) writeUnknown(writer, i)
+    for (let i = 1; i < logs; i++) writeUnknownEntry(writer, i)
     const message = writer.take()
     writer.raw(message)
-    if (via === 'datagram') writer.u32(sumBytes(sumStart, message) >>> 0)
+    if (via === 'datagram') writer.u32(updateChecksum(initialChecksum, message) >>> 0)
     gossip.receive(writer.take(), via, stranger, cluster.now)
     const parts: { offset: number; bytes: number }[] = []
     for (let before = -1; parts.length > before;) {
@@ -50,16 +50,16 @@ function source(sizes: readonly number[]) {
 
 t.test('a pull gets no more than the largest window, even if it asks for more', async (t) => {
   const { bytes } = source(Array.from({ length: 24 }, () => 1e6)).pull({ bytes: 2 ** 48 })
-  t.ok(bytes >= windowBytesMax - 4_096 && bytes < windowBytesMax + 1.1e6, `${bytes} bytes`)
+  t.ok(bytes >= maxWindowBytes - 4_096 && bytes < maxWindowBytes + 1.1e6, `${bytes} bytes`)
 })
 
 t.test('a pull by datagram gets no answer, and one of too many logs is rejected', async (t) => {
   const { gossip, pull } = source([10_000])
   t.equal(pull({ via: 'datagram' }).parts.length, 0)
   t.equal(gossip.view.stats.rejected, 0)
-  t.equal(pull({ logs: listedLogsMax + 1 }).parts.length, 0)
+  t.equal(pull({ logs: maxListedLogs + 1 }).parts.length, 0)
   t.equal(gossip.view.stats.rejected, 1)
-  t.ok(pull({ logs: listedLogsMax }).bytes > 10_000)
+  t.ok(pull({ logs: maxListedLogs }).bytes > 10_000)
 })
 
 t.test('a small pull gets one part of a large value', async (t) => {

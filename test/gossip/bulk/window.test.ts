@@ -1,11 +1,11 @@
 import t from 'tap'
-import { PullWindow, windowBytesMax } from '../../../lib/gossip/bulk/window.js'
+import { PullWindow, maxWindowBytes } from '../../../lib/gossip/bulk/window.js'
 
 /** The answer begins after a long wait, which must not count for the size. */
 function answered(window: PullWindow, bytes: number, ms: number, waitMs = 500): number {
   window.open(0)
-  window.arrived(500, waitMs)
-  window.arrived(bytes, waitMs + ms)
+  window.recordPart(500, waitMs)
+  window.recordPart(bytes, waitMs + ms)
   window.close(waitMs + ms)
   return window.open(0)
 }
@@ -25,7 +25,7 @@ t.test('the window of a distant source lasts ten round trips, up to 2 s', async 
 t.test('a window grows at most sixteenfold, and up to its limit', async (t) => {
   const window = new PullWindow(10_000)
   t.equal(answered(window, 10_000, 0), 160_000)
-  t.equal(answered(window, 10e6, 1), windowBytesMax)
+  t.equal(answered(window, 10e6, 1), maxWindowBytes)
 })
 
 t.test('the speed counts the wait for each window', async (t) => {

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { releaseIn } from '../../../simulation/release.js'
+import { loadRelease } from '../../../simulation/release.js'
 import { fileMs } from '../../fixtures/limits.js'
 import { besideReleases, releasedPackage } from '../../fixtures/release.js'
 import { Cluster, Peer } from '../fixtures/cluster.js'
@@ -8,7 +8,7 @@ t.setTimeout(fileMs)
 
 for (const { version, commit } of besideReleases) {
   t.test(`a new peer has joined a cluster of ${version} when it holds all keys`, async (t) => {
-    const { Gossip, defaultConfig } = await releaseIn(await releasedPackage(commit))
+    const { Gossip, defaultConfig } = await loadRelease(await releasedPackage(commit))
     for (const streamBytesPerMs of [100_000, 20]) {
       const cluster = new Cluster()
       for (let i = 1; i <= 5; i++) {

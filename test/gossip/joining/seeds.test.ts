@@ -2,9 +2,9 @@ import t from 'tap'
 import { seededRandom } from '../../../lib/common/pure/random.js'
 import { defaultConfig } from '../../../lib/gossip/config.js'
 import { EffectQueue } from '../../../lib/gossip/effect-queue.js'
-import { functionSeed, Seeds } from '../../../lib/gossip/joining/seeds.js'
+import { seedFunctionName, Seeds } from '../../../lib/gossip/joining/seeds.js'
 import type { Member } from '../../../lib/gossip/membership/member.js'
-import type { Requests } from '../../../lib/gossip/spread/requests.js'
+import type { ExchangeRequests } from '../../../lib/gossip/spread/requests.js'
 import { Cluster, type Peer } from '../fixtures/cluster.js'
 import { bytesOf, Home, nameOf } from '../fixtures/members.js'
 
@@ -19,7 +19,7 @@ function setting() {
     probe: () => {},
     get: () => ({ purpose: 'probe', partner: nameOf(1) }),
     close: () => {},
-  } as unknown as Requests
+  } as unknown as ExchangeRequests
   const deps = { config: defaultConfig, memberList, random: seededRandom(1), effects: new EffectQueue(), requests }
   const seeds = new Seeds({ ...deps, tables: undefined as never })
   const meet = (i: number, incarnation = 1): Member => {
@@ -36,11 +36,11 @@ function setting() {
   /** Lets the next dial to peer 1 fail. */
   const refuse = (): void => {
     while (dials(world.now + 50).length === 0);
-    seeds.failed(nameOf(1), world.now)
+    seeds.onDialFailed(nameOf(1), world.now)
   }
   /** Delivers a probe response from peer 1, and returns whether that reported it as blocked. */
   const respond = (): boolean => {
-    seeds.takeProbeAnswer(1, undefined, 'datagram')
+    seeds.consumeProbeResponse(1, undefined, 'datagram')
     return deps.effects.take().notices.some(({ kind }) => kind === 'rejected')
   }
   return { memberList, world, seeds, meet, dials, names, called, refuse, respond }
@@ -75,7 +75,7 @@ t.test('a seed is not dialled while the incarnation lives that has answered ther
   const { memberList, seeds, meet, names } = setting()
   for (const seed of ['seed.example.com:9000', nameOf(0), nameOf(2)]) seeds.add(seed, 'given')
   const named = meet(2)
-  seeds.answered('seed.example.com:9000', meet(1))
+  seeds.onResponse('seed.example.com:9000', meet(1))
   t.strictSame([names(10_000), seeds.nextWake], [[], Infinity])
   meet(1, 2)
   memberList.stop(named, 'dead', 10_000)
@@ -85,9 +85,9 @@ t.test('a seed is not dialled while the incarnation lives that has answered ther
 t.test('all listed addresses have their turn before one has a second, three at a time', async (t) => {
   const { seeds, dials } = setting()
   const addresses = Array.from({ length: 91 }, (_, i) => nameOf(i + 1))
-  seeds.list(functionSeed, addresses, 0)
+  seeds.list(seedFunctionName, addresses, 0)
   const early = dials(5_000)
-  seeds.list(functionSeed, addresses, 5_000)
+  seeds.list(seedFunctionName, addresses, 5_000)
   const all = [...early, ...dials(7_550)]
   t.strictSame(all.map(([, address]) => address).sort(), addresses.toSorted())
   t.strictSame(
@@ -120,7 +120,7 @@ t.test('a host name stands for its addresses, unless it is the name of a peer', 
 t.test('listed addresses wait while the peer copies its cluster', async (t) => {
   const { world, seeds, meet, names } = setting()
   seeds.add('peers:9000', 'given')
-  seeds.answered('peers:9000', meet(2))
+  seeds.onResponse('peers:9000', meet(2))
   seeds.list('peers:9000', [nameOf(1)], 0)
   world.isCopying = true
   t.strictSame(names(1_000), [])
@@ -179,10 +179,10 @@ t.test('a probe response that arrives after the connection opened is not held ag
   const { memberList, seeds, meet, refuse, respond } = setting()
   seeds.add(nameOf(1), 'given')
   refuse()
-  seeds.connected(nameOf(1))
+  seeds.onConnected(nameOf(1))
   respond()
   const member = meet(1)
-  seeds.answered(nameOf(1), member)
+  seeds.onResponse(nameOf(1), member)
   memberList.stop(member, 'left', 0)
   refuse()
   t.notOk(respond())

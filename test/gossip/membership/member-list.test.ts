@@ -1,6 +1,6 @@
 import t from 'tap'
 import { Kind } from '../../../lib/gossip/state/entry.js'
-import { identify } from '../../../lib/gossip/identity.js'
+import { getIdentity } from '../../../lib/gossip/identity.js'
 import { Member } from '../../../lib/gossip/membership/member.js'
 import { Cluster, type Peer } from '../fixtures/cluster.js'
 import { bytesOf, Home, nameOf } from '../fixtures/members.js'
@@ -11,7 +11,7 @@ const dead = { how: 'dead', agoMs: 0 } as const
 const met = (home: Home, incarnation = 1, now = 1_000): Member => {
   const member = home.memberList.getOrAdd(nameOf(1), incarnation, 5, undefined, now) as Member
   home.memberList.introduce(member, bytesOf('metadata'))
-  home.memberList.spaceOf(member, now).append(Kind.set, 'key', bytesOf('value'), Infinity, now)
+  home.memberList.getOrCreateLog(member, now).append(Kind.set, 'key', bytesOf('value'), Infinity, now)
   return member
 }
 
@@ -19,8 +19,8 @@ const kinds = (home: Home): string[] => home.notices().map(({ kind }) => kind)
 
 t.test('the local peer is a member from the beginning, on both rings', async (t) => {
   const { memberList } = new Home()
-  t.equal(memberList.named(nameOf(0)), memberList.self)
-  t.equal(memberList.withId(memberList.self.identity.id), memberList.self)
+  t.equal(memberList.getByName(nameOf(0)), memberList.self)
+  t.equal(memberList.getById(memberList.self.identity.id), memberList.self)
   t.same([memberList.size, memberList.liveCount, memberList.rings[1].size], [1, 0, 1])
 })
 
@@ -41,12 +41,12 @@ t.test('a member is visible to users once its metadata has arrived', async (t) =
 t.test('getOrAdd returns a known member', async (t) => {
   const home = new Home()
   t.equal(met(home), home.memberList.getOrAdd(nameOf(1), 1, 9, dead, 2_000))
-  t.equal(home.memberList.named(nameOf(1))?.state, 'alive')
+  t.equal(home.memberList.getByName(nameOf(1))?.state, 'alive')
 })
 
 t.test('the peers of one process hold an identity once, and only while it is that of a member', async (t) => {
   const isHeld = (name: string, incarnation: number): boolean => {
-    const [first, second] = [identify(name, incarnation), identify(name, incarnation)]
+    const [first, second] = [getIdentity(name, incarnation), getIdentity(name, incarnation)]
     return first === second
   }
   const [home, other] = [new Home(), new Home()]
@@ -56,7 +56,7 @@ t.test('the peers of one process hold an identity once, and only while it is tha
   t.ok(isHeld(nameOf(1), 7), 'a rumour of an older incarnation changes nothing')
 
   const newer = met(home, 8)
-  other.memberList.forget(other.memberList.named(nameOf(1)) as Member, 2_000)
+  other.memberList.forget(other.memberList.getByName(nameOf(1)) as Member, 2_000)
   t.ok(isHeld(nameOf(1), 8), 'nor does the end of an older one')
   home.memberList.forget(newer, 2_000)
   t.notOk(isHeld(nameOf(1), 8), 'forgotten')
@@ -74,9 +74,9 @@ t.test('a newer incarnation replaces the older one and its keys at once', async 
     { kind: 'peer:stop', peer: nameOf(1), reason: 'failed' },
     { kind: 'delete', peer: nameOf(1), key: 'key' },
   ])
-  t.equal(home.memberList.named(nameOf(1)), newer)
-  t.equal(home.memberList.withId(older.identity.id), undefined)
-  t.same(newer.space?.keys(2_000) ?? [], [])
+  t.equal(home.memberList.getByName(nameOf(1)), newer)
+  t.equal(home.memberList.getById(older.identity.id), undefined)
+  t.same(newer.log?.keys(2_000) ?? [], [])
   t.same([home.memberList.size, home.memberList.liveCount], [2, 0])
 })
 
@@ -84,13 +84,13 @@ t.test('an older incarnation never replaces a newer one', async (t) => {
   const home = new Home()
   const newer = met(home, 2)
   t.equal(home.memberList.getOrAdd(nameOf(1), 1, 1e6, undefined, 2_000), undefined)
-  t.equal(home.memberList.named(nameOf(1)), newer)
+  t.equal(home.memberList.getByName(nameOf(1)), newer)
 })
 
 t.test('other peers cannot replace the local peer', async (t) => {
   const { memberList } = new Home()
   t.equal(memberList.getOrAdd(nameOf(0), 9, 1, undefined, 1_000), undefined)
-  t.equal(memberList.named(nameOf(0)), memberList.self)
+  t.equal(memberList.getByName(nameOf(0)), memberList.self)
 })
 
 t.test('a member that is added as dead is not reported as started', async (t) => {
@@ -135,7 +135,7 @@ t.test('a forgotten member returns only with a higher heartbeat or incarnation',
     { kind: 'delete', peer: nameOf(1), key: 'key' },
     { kind: 'peer:forgotten', peer: nameOf(1) },
   ])
-  t.equal(home.memberList.named(nameOf(1)), undefined)
+  t.equal(home.memberList.getByName(nameOf(1)), undefined)
   for (const beat of [0, 4, 5]) t.equal(home.memberList.getOrAdd(nameOf(1), 1, beat, dead, 3_000), undefined)
   t.ok(home.memberList.getOrAdd(nameOf(1), 1, 6, undefined, 3_000))
 
@@ -151,8 +151,8 @@ t.test('an incarnation before a forgotten one is not added', async (t) => {
   for (const incarnation of [1, 4]) {
     t.equal(home.memberList.getOrAdd(nameOf(1), incarnation, 1e6, undefined, 2_000), undefined)
   }
-  t.ok(home.memberList.isPast(identify(nameOf(1), 5).id))
-  t.notOk(home.memberList.isPast(identify(nameOf(1), 6).id))
+  t.ok(home.memberList.isIgnored(getIdentity(nameOf(1), 5).id))
+  t.notOk(home.memberList.isIgnored(getIdentity(nameOf(1), 6).id))
 })
 
 t.test('a member that died too long ago to be shared is not added', async (t) => {
@@ -171,7 +171,7 @@ t.test('the number of remembered forgotten members is bounded', async (t) => {
   }
   const remembered = names.filter((name) => home.memberList.isForgotten(name, 1, 1)).length
   t.equal(remembered, 4_096)
-  t.equal(names.filter((name) => home.memberList.isPast(identify(name, 1).id)).length, 4_096)
+  t.equal(names.filter((name) => home.memberList.isIgnored(getIdentity(name, 1).id)).length, 4_096)
   t.equal(home.memberList.size, 1)
 })
 
@@ -180,7 +180,7 @@ t.test('at most maxPeers others are members, and a member can still be replaced 
   for (let i = 1; i <= 10; i++) home.memberList.getOrAdd(nameOf(i), 1, 0, undefined, 1_000)
   t.equal(home.memberList.size, 4)
   t.ok(home.memberList.getOrAdd(nameOf(2), 2, 0, undefined, 1_000))
-  home.memberList.forget(home.memberList.named(nameOf(3)) as Member, 2_000)
+  home.memberList.forget(home.memberList.getByName(nameOf(3)) as Member, 2_000)
   t.ok(home.memberList.getOrAdd(nameOf(9), 1, 0, undefined, 1_000))
 })
 
@@ -216,11 +216,11 @@ t.test('dead members are shared and summed for half of forgetAfterMs', async (t)
   const withDead = home.memberList.summaryValue(2_000)
   t.not(withDead, both)
   t.not(withDead, alone)
-  t.ok(home.memberList.isShared(member, 2_499))
-  t.notOk(home.memberList.isShared(member, 2_500))
-  home.memberList.summary.touch(member)
+  t.ok(home.memberList.isAdvertised(member, 2_499))
+  t.notOk(home.memberList.isAdvertised(member, 2_500))
+  home.memberList.summary.invalidate(member)
   t.equal(home.memberList.summaryValue(2_499), withDead)
-  home.memberList.summary.touch(member)
+  home.memberList.summary.invalidate(member)
   t.equal(home.memberList.summaryValue(2_500), alone)
 })
 
@@ -228,7 +228,7 @@ t.test('a forgotten member leaves nothing in the expiry queue or the summary', a
   const home = new Home()
   const alone = home.memberList.summaryValue(1_000)
   const member = met(home)
-  member.space?.append(Kind.set, 'timed', bytesOf('x'), 2_000, 1_000)
+  member.log?.append(Kind.set, 'timed', bytesOf('x'), 2_000, 1_000)
   home.memberList.markChanged(member, 1_000)
   home.memberList.summaryValue(1_000)
   home.notices()
@@ -243,9 +243,9 @@ t.test('a forgotten member leaves nothing in the expiry queue or the summary', a
 t.test('a new incarnation of the local peer replaces the previous one', async (t) => {
   const home = new Home()
   const { self } = home.memberList
-  home.memberList.setSelf(new Member({ ...self.identity, incarnation: 2, id: self.identity.id + 1 }, self.space))
+  home.memberList.setSelf(new Member({ ...self.identity, incarnation: 2, id: self.identity.id + 1 }, self.log))
   t.not(home.memberList.self, self)
-  t.equal(home.memberList.withId(self.identity.id), undefined)
+  t.equal(home.memberList.getById(self.identity.id), undefined)
   t.same(
     [home.memberList.size, home.memberList.rings[0].size, home.memberList.rings[0].at(0)],
     [1, 1, home.memberList.self],
@@ -264,8 +264,8 @@ t.test('at maxPeers a live peer takes the place of the member that stopped first
     'a dead peer does not',
   )
   t.ok(home.memberList.getOrAdd(nameOf(3), 1, 1, undefined, 3_000))
-  t.equal(home.memberList.named(second.name), undefined)
-  t.ok(home.memberList.named(first.name))
+  t.equal(home.memberList.getByName(second.name), undefined)
+  t.ok(home.memberList.getByName(first.name))
   t.ok(home.memberList.getOrAdd(nameOf(4), 1, 1, undefined, 3_000))
   home.notices()
   t.equal(home.memberList.getOrAdd(nameOf(5), 1, 1, undefined, 3_000), undefined, 'all members are alive')
@@ -306,6 +306,6 @@ t.test('a joining peer remembers a whole list of logs that it need not wait for,
   const { memberList } = new Home({ maxPeers: 6_000 })
   memberList.isJoining = true
   const ids = Array.from({ length: 11_000 }, (_, id) => id)
-  for (const id of ids) memberList.addPast(id)
-  t.equal(ids.filter((id) => memberList.isPast(id)).length, 4_096 + 6_000)
+  for (const id of ids) memberList.ignoreLog(id)
+  t.equal(ids.filter((id) => memberList.isIgnored(id)).length, 4_096 + 6_000)
 })

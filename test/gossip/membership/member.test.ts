@@ -1,7 +1,7 @@
 import t from 'tap'
 import { thresholds } from '../../../lib/common/pure/thresholds.js'
-import { ownCapabilities } from '../../../lib/gossip/capabilities.js'
-import { identify } from '../../../lib/gossip/identity.js'
+import { localCapabilities } from '../../../lib/gossip/capabilities.js'
+import { getIdentity } from '../../../lib/gossip/identity.js'
 import { Member } from '../../../lib/gossip/membership/member.js'
 import { ConnectionState } from '../../../lib/gossip/membership/member-state/connection-state.js'
 import { LivenessState } from '../../../lib/gossip/membership/member-state/liveness-state.js'
@@ -19,18 +19,18 @@ t.test('a suspect is live; dead peers and peers that left are not', async (t) =>
 })
 
 t.test('metadata and capabilities count as entries before a member has a log', async (t) => {
-  const member = new Member(identify(nameOf(1), 1))
+  const member = new Member(getIdentity(nameOf(1), 1))
   t.same([member.introduced, member.maxVersion, member.gcVersion], [false, 0, 0])
   member.metadata = new Uint8Array(0)
-  t.same([member.introduced, member.maxVersion, member.gcVersion, member.space], [true, 1, 0, undefined])
-  member.capabilities = ownCapabilities
+  t.same([member.introduced, member.maxVersion, member.gcVersion, member.log], [true, 1, 0, undefined])
+  member.capabilities = localCapabilities
   t.equal(member.maxVersion, 2)
 })
 
 t.test('members share each initial state until their first write to it', async (t) => {
   const writes = {
     liveness: (member: Member) => LivenessState.markProbed(member, 7),
-    connection: (member: Member) => ConnectionState.addToBacklog(member, thresholds.queuedBytesHigh),
+    connection: (member: Member) => ConnectionState.addToBacklog(member, thresholds.highWaterMarkBytes),
     replication: (member: Member) => ReplicationState.ack(member, 7),
   }
   const groups = ['liveness', 'connection', 'replication'] as const
@@ -64,7 +64,7 @@ t.test('only a new incarnation lowers the acknowledged version', async (t) => {
 })
 
 t.test('a backlog is ignored below the size at which the transport reports a drain', async (t) => {
-  const high = thresholds.queuedBytesHigh
+  const high = thresholds.highWaterMarkBytes
   const levels = [high / 2 - 1, high / 2, high, 4 * high, 4 * high + 1].map((bytes) => {
     const member = stranger(nameOf(1))
     ConnectionState.reportBacklog(member, bytes)

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
-import { PhiAccrualDetector, phiOfNormal } from '../../../lib/gossip/membership/phi.js'
+import { PhiAccrualDetector, zScoreToPhi } from '../../../lib/gossip/membership/phi.js'
 import { holds } from '../../fixtures/holds.js'
 
 /** -log10 of the upper normal tail, by Simpson's rule. The peak is factored out, so that nothing underflows. */
@@ -20,12 +20,12 @@ function phiBySumming(z: number): number {
 
 t.test('phiOfNormal matches the normal distribution to six digits, for large deviations too', async (t) => {
   for (const z of [-6, -3, -1, -0.1, 0, 0.1, 0.5, 1, 2, 3, 5, 8, 12, 20, 30]) {
-    const [phi, reference] = [phiOfNormal(z), phiBySumming(z)]
+    const [phi, reference] = [zScoreToPhi(z), phiBySumming(z)]
     t.ok(Math.abs(phi - reference) <= 1e-6 * Math.max(1, reference), `${z}: ${phi} and ${reference}`)
   }
-  t.ok(Math.abs(phiOfNormal(0) - Math.log10(2)) < 1e-7)
-  t.ok(Math.abs(phiOfNormal(1.2815515655446004) - 1) < 1e-6, 'one in ten')
-  t.ok(Number.isFinite(phiOfNormal(1e6)))
+  t.ok(Math.abs(zScoreToPhi(0) - Math.log10(2)) < 1e-7)
+  t.ok(Math.abs(zScoreToPhi(1.2815515655446004) - 1) < 1e-6, 'one in ten')
+  t.ok(Number.isFinite(zScoreToPhi(1e6)))
 })
 
 t.test('phi never falls during a silence', async () => {

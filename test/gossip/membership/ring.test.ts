@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
-import { identify } from '../../../lib/gossip/identity.js'
+import { getIdentity } from '../../../lib/gossip/identity.js'
 import { Member } from '../../../lib/gossip/membership/member.js'
 import { Ring, type Arc } from '../../../lib/gossip/membership/ring.js'
 import { holds } from '../../fixtures/holds.js'
@@ -37,7 +37,7 @@ function broadcast(
       relay(head, end)
     }
   }
-  relay(origin, origin.identity.places[which])
+  relay(origin, origin.identity.positions[which])
   return got
 }
 
@@ -49,8 +49,10 @@ t.test('arcs without some members reach each of the others exactly once', async 
       const excluded = new Set(others.filter((_, i) => picks.some((pick) => pick % others.length === i)))
       const isKept = (member: Member): boolean => !excluded.has(member)
       const covered = ({ head, until }: Arc): Member[] =>
-        until === head.identity.places[which] ? [head] : [head, ...ring.arcs(head, until, count, all).flatMap(covered)]
-      const arcs = ring.arcs(origin, origin.identity.places[which], count, isKept)
+        until === head.identity.positions[which]
+          ? [head]
+          : [head, ...ring.arcs(head, until, count, all).flatMap(covered)]
+      const arcs = ring.arcs(origin, origin.identity.positions[which], count, isKept)
       const reached = arcs.flatMap((arc) => ring.without(arc, excluded, isKept)).flatMap(covered)
       const names = (list: Member[]): string[] => list.map(({ name }) => name).sort()
       assert.deepEqual(names(reached), names(others.filter(isKept)))
@@ -78,7 +80,7 @@ t.test('a broadcast needs a logarithmic number of hops', async (t) => {
     deepest = Math.max(deepest, hops)
     for (const arc of ring.arcs(member, until, 8, all)) relay(arc.head, arc.until, hops + 1)
   }
-  relay(everybody[0] as Member, everybody[0]!.identity.places[0], 0)
+  relay(everybody[0] as Member, everybody[0]!.identity.positions[0], 0)
   t.equal(deepest, 3, '8 + 64 + 512 > 300')
 })
 
@@ -111,11 +113,11 @@ t.test('an arc has an unreachable head only if all its members are unreachable',
       const [origin] = members as [Member]
       const ring = ringOf(which, members)
       const reachable = (member: Member): boolean => coin(member.name)
-      const from = origin.identity.places[which]
+      const from = origin.identity.positions[which]
       const after = (place: number): number => (place - from - 1) >>> 0
       let start = 0
       for (const { head, until } of ring.arcs(origin, from, count, reachable)) {
-        const places = members.map((member) => [member, after(member.identity.places[which])] as const)
+        const places = members.map((member) => [member, after(member.identity.positions[which])] as const)
         const arc = places.filter(([member, at]) => member !== origin && at >= start && at < after(until))
         assert.ok(arc.some(([member]) => member === head))
         assert.equal(
@@ -129,7 +131,7 @@ t.test('an arc has an unreachable head only if all its members are unreachable',
 })
 
 t.test('names order members with equal positions', async (t) => {
-  const [a, b] = [1, 2].map((i) => new Member({ ...identify(nameOf(i), 1), places: [7, 7] })) as [Member, Member]
+  const [a, b] = [1, 2].map((i) => new Member({ ...getIdentity(nameOf(i), 1), positions: [7, 7] })) as [Member, Member]
   for (const members of [
     [a, b],
     [b, a],
@@ -198,7 +200,7 @@ t.test('members are ordered by position, regardless of the order of additions an
       const places = Array.from({ length: ring.size }, (_, i) => ring.at(i) as Member)
       assert.deepEqual(new Set(places), left)
       for (let i = 1; i < places.length; i++)
-        assert.ok(places[i - 1]!.identity.places[which] < places[i]!.identity.places[which])
+        assert.ok(places[i - 1]!.identity.positions[which] < places[i]!.identity.positions[which])
     }),
   )
 })
@@ -208,6 +210,6 @@ t.test('a ring of one has no neighbours and no arcs', async (t) => {
   const ring = ringOf(0, [self])
   t.same(ring.following(self, 8), [])
   t.same(ring.preceding(self, 8), [])
-  t.same(ring.arcs(self, self.identity.places[0], 8, all), [])
+  t.same(ring.arcs(self, self.identity.positions[0], 8, all), [])
   t.same(new Ring(0).arcs(self, 17, 8, all), [])
 })

@@ -1,13 +1,13 @@
 import t from 'tap'
 import { Simulation } from '../../../simulation/index.js'
-import { present, releaseIn } from '../../../simulation/release.js'
+import { present, loadRelease } from '../../../simulation/release.js'
 import { besideReleases, releasedPackage } from '../../fixtures/release.js'
 import { dropsOf, from, isWhole, refuseAll } from '../fixtures/refusals.js'
 
 for (const { version, commit } of besideReleases) {
   /** The peers 0, 1 and 2 are of the release. */
   const formed = async (): Promise<Simulation> => {
-    const release = await releaseIn(await releasedPackage(commit))
+    const release = await loadRelease(await releasedPackage(commit))
     const sim = new Simulation({ peers: 8, releaseOf: (index) => (index < 3 ? release : present) })
     await sim.run(5_000)
     return sim

@@ -4,11 +4,11 @@ import t from 'tap'
 import { LivenessState } from '../../../lib/gossip/membership/member-state/liveness-state.js'
 import { Malformed, Writer } from '../../../lib/gossip/wire/bytes.js'
 import { Kind, type Entry } from '../../../lib/gossip/state/entry.js'
-import type { KeySpace } from '../../../lib/gossip/state/keyspace.js'
+import type { KeyLog } from '../../../lib/gossip/state/keyspace.js'
 import type { Member } from '../../../lib/gossip/membership/member.js'
 import type { Signer } from '../../../lib/gossip/signing/signature-provider.js'
 import { thresholds } from '../../../lib/common/pure/thresholds.js'
-import { valueOf } from '../../../lib/gossip/state/value-heap.js'
+import { viewValue } from '../../../lib/gossip/state/value-heap.js'
 import { VirtualSignatureProvider } from '../../../simulation/peers/signature-provider.js'
 import { holds } from '../../fixtures/holds.js'
 import { bytesOf, nameOf, textOf } from '../fixtures/members.js'
@@ -56,12 +56,12 @@ class Scene {
   }
 
   /** The hostile holder's copy, to be manipulated. */
-  get loot(): Member & { space: KeySpace } {
-    return this.hostile.owner as Member & { space: KeySpace }
+  get loot(): Member & { log: KeyLog } {
+    return this.hostile.owner as Member & { log: KeyLog }
   }
 
   entry(key: string): Entry {
-    return this.loot.space.get(key, now) as Entry
+    return this.loot.log.get(key, now) as Entry
   }
 
   /** Continues the owner's log in its name, without the owner's key. */
@@ -113,39 +113,39 @@ const attacks: Readonly<Record<string, (scene: Scene) => Uint8Array>> = {
     return scene.passOn(0)
   },
   'a longer log': (scene) => {
-    scene.loot.space.maxVersion = 2 ** 40
+    scene.loot.log.maxVersion = 2 ** 40
     return scene.passOn(0)
   },
   'a higher number of events': (scene) => {
     scene.owner.write(Kind.set, 'next', '', Infinity, now)
     scene.hostile.take(scene.owner.delta(5, 10_000, true, now) as Uint8Array, now)
-    scene.loot.space.eventSequence = 1_000
+    scene.loot.log.eventSequence = 1_000
     scene.honest.take(scene.owner.delta(5, 10_000, true, now) as Uint8Array, now)
     return scene.passOn(0)
   },
   'the collection of all keys': (scene) => {
     scene.owner.write(Kind.set, 'next', '', Infinity, now)
     scene.hostile.take(scene.owner.delta(5, 10_000, true, now) as Uint8Array, now)
-    const { space } = scene.loot
-    const write = space.writeRecords.bind(space)
+    const { log } = scene.loot
+    const write = log.writeRecords.bind(log)
     // Leaves out all records but the newest. Its version is written relative to 5, and must be to 0.
-    space.writeRecords = (writer, _from, ...rest) => {
+    log.writeRecords = (writer, _from, ...rest) => {
       const records = new Writer()
       const to = write(records, 5, ...rest)
       writer.raw(records.take().with(1, to))
       return to
     }
-    space.gcVersion = space.maxVersion
+    log.gcVersion = log.maxVersion
     return scene.passOn(0)
   },
   'collected tombstones beyond the log': (scene) => {
-    scene.loot.space.gcVersion = 2 ** 40
+    scene.loot.log.gcVersion = 2 ** 40
     return scene.passOn(0)
   },
   'a value in a relayed entry': (scene) => {
     scene.owner.write(Kind.set, 'next', 'true', Infinity, now)
     scene.hostile.take(scene.owner.delta(5, 10_000, true, now) as Uint8Array, now)
-    valueOf(scene.entry('next')).set(bytesOf('lies'))
+    viewValue(scene.entry('next')).set(bytesOf('lies'))
     return scene.passOn(5)
   },
 }
@@ -229,12 +229,12 @@ t.test('a peer that missed a collected tombstone resyncs only with the owner', a
   for (const holder of [owner, hostile]) holder.home.expire(later)
   t.equal(owner.position.gc, owner.position.max)
   const [outcome] = honest.take(hostile.delta(0, 10_000, true, later) as Uint8Array, later, nameOfHostile)
-  t.match(outcome, { gap: true, onlyOwner: true, advanced: false })
+  t.match(outcome, { gap: true, requiresOwner: true, advanced: false })
   t.equal(honest.visible(later).get('colour')?.value, 'green')
   honest.take(owner.delta(0, 120, true, later) as Uint8Array, later)
   t.ok(honest.space?.isResyncing, 'half of the log')
   const [rest] = honest.take(hostile.delta(1, 10_000, true, later) as Uint8Array, later, nameOfHostile)
-  t.match(rest, { onlyOwner: true })
+  t.match(rest, { requiresOwner: true })
   honest.take(owner.delta(honest.position.max, 10_000, true, later) as Uint8Array, later)
   t.strictSame([...honest.visible(later).keys()], ['shape', 'mood'])
 })
@@ -326,7 +326,7 @@ t.test('a relay cannot change the kind or lifetime of an entry', async (t) => {
     const { owner, hostile, newcomer } = new Scene(true)
     owner.write(Kind.suspect, '', 'somebody', now + 60_000, now)
     let kept: Entry | undefined
-    hostile.home.witness.aboutPeer = (_space, entry) => (kept = entry)
+    hostile.home.witness.peerEntry = (_space, entry) => (kept = entry)
     hostile.take(owner.delta(5, 10_000, true, now) as Uint8Array, now)
     const { chunk, offset, length } = kept as unknown as Entry
     const bytes = chunk?.bytes as Uint8Array
@@ -362,7 +362,7 @@ t.test('a signature is worthless for another incarnation, name or cluster', asyn
 
 t.test('a relay cannot claim collected tombstones beyond the signed head', async (t) => {
   const scene = new Scene(true)
-  scene.loot.space.gcVersion = 2 ** 40
+  scene.loot.log.gcVersion = 2 ** 40
   t.throws(() => scene.newcomer.take(scene.passOn(0), now, nameOfHostile), { message: /beyond what its owner signed/ })
   scene.newcomer.take(scene.owner.delta(0, 10_000, true, now) as Uint8Array, now)
   t.strictSame(scene.newcomer.visible(now), scene.owner.visible(now))
@@ -388,14 +388,14 @@ t.test('one signature covers a batch, and most entries need about one hash', asy
   const signer = provider.signer()
   provider.signer = () => ({ ...signer, sign: (statement) => (signatures++, signer.sign(statement)) })
   const owner = new Owner({}, provider)
-  const batchMax = thresholds.signedBatchMax
-  for (let i = 1; i < 4 * batchMax; i++) owner.write(Kind.set, `k${i}`, 'value', Infinity, now)
+  const maxBatch = thresholds.maxSignedBatch
+  for (let i = 1; i < 4 * maxBatch; i++) owner.write(Kind.set, `k${i}`, 'value', Infinity, now)
   const signed = owner.delta(0, 10 ** 6, true, now) as Uint8Array
   t.equal(signatures, 4)
   const plain = new Owner()
-  for (let i = 1; i < 4 * batchMax; i++) plain.write(Kind.set, `k${i}`, 'value', Infinity, now)
+  for (let i = 1; i < 4 * maxBatch; i++) plain.write(Kind.set, `k${i}`, 'value', Infinity, now)
   const overhead = signed.length - (plain.delta(0, 10 ** 6, true, now) as Uint8Array).length
-  t.ok(overhead < 18 * 4 * batchMax, `${overhead / (4 * batchMax)} bytes for each entry`)
+  t.ok(overhead < 18 * 4 * maxBatch, `${overhead / (4 * maxBatch)} bytes for each entry`)
 })
 
 function byKey([a]: [string, unknown], [b]: [string, unknown]): number {

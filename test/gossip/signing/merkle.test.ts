@@ -5,8 +5,8 @@ import { Reader, Writer } from '../../../lib/gossip/wire/bytes.js'
 import {
   areEqual,
   AuditPaths,
-  depthOf,
-  leafMark,
+  treeDepth,
+  leafPrefix,
   MerkleTree,
   siblingsBelow,
 } from '../../../lib/gossip/signing/merkle.js'
@@ -44,7 +44,7 @@ t.test('the paths of any leaves lead to the root, and can be restored completely
         assert.ok(paths.read(reader, index, leafOf(index), provider))
         assert.ok(areEqual(paths.root, tree.root))
         assert.deepEqual(paths.siblings, tree.siblings(index))
-        assert.equal(paths.siblings.length, siblingsBelow(depthOf(count), index, count))
+        assert.equal(paths.siblings.length, siblingsBelow(treeDepth(count), index, count))
       }
       assert.equal(reader.left, 0)
       const passing = new Reader(bytes)
@@ -83,7 +83,7 @@ t.test('inner nodes are hashed with a prefix of their own, so that none can pass
   const leaves = [leafOf(0), leafOf(1)] as const
   const { root } = new MerkleTree(leaves, provider)
   t.same(root, provider.hash(Buffer.concat([Uint8Array.of(1), ...leaves]), new Uint8Array(0)))
-  t.not(leafMark, 1)
+  t.not(leafPrefix, 1)
 })
 
 t.test('consecutive leaves need about one hash each', async (t) => {

@@ -2,7 +2,7 @@ import t from 'tap'
 import { Reader } from '../../../lib/gossip/wire/bytes.js'
 import { clusterTag, Message, readHeader } from '../../../lib/gossip/wire/message.js'
 import { defaultConfig } from '../../../lib/gossip/config.js'
-import { sumBytes, sumStart } from '../../../lib/common/pure/hash.js'
+import { updateChecksum, initialChecksum } from '../../../lib/common/pure/hash.js'
 import { Simulation } from '../../../simulation/index.js'
 import { Cluster, type Peer } from '../fixtures/cluster.js'
 import { fail, ringOf } from '../fixtures/failures.js'
@@ -166,7 +166,7 @@ t.test('the larger datagram of an earlier release is accepted, and relayed over 
   // The arc reaches around the ring, up to the writer.
   new DataView(batch.buffer).setUint32(reader.at + 1, writer.gossip.view.peer(writer.name)!.place)
   const datagram = new Uint8Array([...batch, 0, 0, 0, 0])
-  new DataView(datagram.buffer).setUint32(batch.length, sumBytes(sumStart, batch, 0, batch.length))
+  new DataView(datagram.buffer).setUint32(batch.length, updateChecksum(initialChecksum, batch, 0, batch.length))
   relay.receive(datagram, 'datagram', writer.name)
   t.strictSame(
     cluster.messages.map(({ via }) => via),

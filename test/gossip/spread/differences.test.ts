@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import t from 'tap'
 import { defaultConfig } from '../../../lib/gossip/config.js'
-import { identify } from '../../../lib/gossip/identity.js'
+import { getIdentity } from '../../../lib/gossip/identity.js'
 import { Member } from '../../../lib/gossip/membership/member.js'
-import { Differences } from '../../../lib/gossip/spread/differences.js'
+import { GapDetector } from '../../../lib/gossip/spread/differences.js'
 import { kindName } from '../../../lib/gossip/wire/message.js'
 import { Cluster, type Peer } from '../fixtures/cluster.js'
 import { bytesOf } from '../fixtures/members.js'
@@ -49,10 +49,10 @@ for (const kind of ['heartbeat', 'digest']) {
 
 t.test('a broadcast of known entries delays a repair only beside an earlier release', async (t) => {
   const isIncoming = (isOn: boolean): boolean => {
-    const member = new Member(identify('127.0.0.1:1', 1))
+    const member = new Member(getIdentity('127.0.0.1:1', 1))
     const deps = { config: defaultConfig, legacyMode: { isOn }, lagReports: { heard: () => undefined } }
     const repeated = { member, gap: false, advanced: false, reached: 5, latest: 9 }
-    new Differences(deps as never).expectMore(repeated as never, 'stream', 0)
+    new GapDetector(deps as never).expectMore(repeated as never, 'stream', 0)
     return member.isIncoming(1)
   }
   t.strictSame([isIncoming(false), isIncoming(true)], [false, true])

@@ -8,8 +8,8 @@ import { holds } from '../../fixtures/holds.js'
 import { long } from '../../fixtures/long.js'
 import { Cluster, type Peer } from '../fixtures/cluster.js'
 
-const rateMin = 4 << 10
-const rateMax = 512 << 20
+const minRate = 4 << 10
+const maxRate = 512 << 20
 const rateFirst = 128 << 20
 
 const mega = 1 << 20
@@ -17,15 +17,15 @@ const mega = 1 << 20
 /** A peer that has just sent `bytesPerSecond`. Version 2 is one and a half seconds old at `now`. */
 const sending = (bytesPerSecond: number, now = 10_000): FlowControl => {
   const flow = new FlowControl()
-  flow.leaving(1, now - 3_000)
-  flow.leaving(2, now - 1_500)
+  flow.recordSentVersion(1, now - 3_000)
+  flow.recordSentVersion(2, now - 1_500)
   flow.spend(2 * bytesPerSecond, now)
   return flow
 }
 
 /** Two reports, half a second apart, that `partners` lack everything after version 1. */
 const hearsBehind = (flow: FlowControl, partners: readonly string[], now = 10_000): void => {
-  for (const at of [now, now + 500]) for (const partner of partners) flow.reported(partner, 1, at)
+  for (const at of [now, now + 500]) for (const partner of partners) flow.recordReceipt(partner, 1, at)
 }
 
 /** A peer whose rate fell at about time 0, to three quarters of what it had sent. */
@@ -39,11 +39,11 @@ const about = (actual: number, expected: number): boolean => Math.abs(actual - e
 
 t.test('the rate falls when most partners lack an update older than a second, twice in a row', async (t) => {
   const flow = sending(10 * mega)
-  flow.reported('a', 1, 10_000)
+  flow.recordReceipt('a', 1, 10_000)
   t.ok(flow.rate >= rateFirst, 'one report can be chance')
-  flow.reported('a', 1, 10_400)
+  flow.recordReceipt('a', 1, 10_400)
   t.ok(flow.rate >= rateFirst, 'too soon for the next adjustment')
-  flow.reported('a', 1, 10_500)
+  flow.recordReceipt('a', 1, 10_500)
   t.ok(about(flow.rate, 7.5 * mega * Math.exp(-0.25)), String(flow.rate / mega))
 })
 
@@ -51,15 +51,15 @@ t.test('one slow partner among several does not change the rate', async (t) => {
   for (const others of [['b', 'c'], ['b']]) {
     const flow = sending(10 * mega)
     for (let now = 10_000; now <= 12_000; now += 500) {
-      for (const other of others) flow.reported(other, 2, now)
-      flow.reported('a', 1, now)
+      for (const other of others) flow.recordReceipt(other, 2, now)
+      flow.recordReceipt('a', 1, now)
     }
     t.ok(flow.rate >= rateFirst)
   }
   const young = new FlowControl()
-  young.leaving(1, 9_500)
+  young.recordSentVersion(1, 9_500)
   young.spend(mega, 10_000)
-  for (const at of [10_000, 10_400]) young.reported('a', 0, at)
+  for (const at of [10_000, 10_400]) young.recordReceipt('a', 0, at)
   t.ok(young.rate >= rateFirst, 'the missing update is less than a second old')
 })
 
@@ -67,13 +67,13 @@ t.test('reports about an idle peer do not change its rate', async (t) => {
   const flow = slowed(10 * mega)
   const { rate } = flow
   t.ok(flow.isIdle(60_000))
-  flow.reported('a', 2, 60_000)
+  flow.recordReceipt('a', 2, 60_000)
   t.equal(flow.rate, rate)
 })
 
 t.test('old reports do not count', async (t) => {
   const flow = sending(10 * mega)
-  for (const other of ['b', 'c', 'd']) flow.reported(other, 2, 6_000)
+  for (const other of ['b', 'c', 'd']) flow.recordReceipt(other, 2, 6_000)
   hearsBehind(flow, ['a'])
   t.ok(flow.rate < 10 * mega)
 })
@@ -82,14 +82,14 @@ t.test('the rate grows in doubling steps until partners fall behind', async (t) 
   const flow = slowed(10 * mega)
   const { rate } = flow
   const grown = [1, 2, 3].map((i) => {
-    flow.reported('a', 2, i * 500)
+    flow.recordReceipt('a', 2, i * 500)
     return flow.rate - rate
   })
   t.same(grown, [8 << 10, 24 << 10, 56 << 10])
   hearsBehind(flow, ['a'], 2_000)
-  flow.reported('a', 2, 3_000)
+  flow.recordReceipt('a', 2, 3_000)
   const after = flow.rate
-  flow.reported('a', 2, 3_500)
+  flow.recordReceipt('a', 2, 3_500)
   t.equal(flow.rate - after, 16 << 10, 'the second step')
 })
 
@@ -103,14 +103,14 @@ t.test('the rate stays within its bounds', async (t) => {
   const flow = sending(mega)
   for (let now = 10_000; now < 40_000; now += 500) {
     flow.spend(mega, now)
-    flow.reported('a', 1, now)
+    flow.recordReceipt('a', 1, now)
   }
-  t.equal(flow.rate, rateMin)
+  t.equal(flow.rate, minRate)
   for (let now = 40_000; now < 80_000; now += 500) {
     flow.spend(mega, now)
-    flow.reported('a', 2, now)
+    flow.recordReceipt('a', 2, now)
   }
-  t.equal(flow.rate, rateMax)
+  t.equal(flow.rate, maxRate)
 })
 
 t.test("a peer whose rate never fell does not take over a slow partner's", async (t) => {
@@ -128,13 +128,13 @@ t.test('partners share the total rate by demand, and the total stays the same', 
     fc.property(bytes, bytes, bytes, bytes, (beforeA, beforeB, madeA, madeB) => {
       const [a, b] = [slowed(beforeA), slowed(beforeB)]
       const now = 60_000
-      a.made(madeA, now)
-      b.made(madeB, now)
+      a.recordWrite(madeA, now)
+      b.recordWrite(madeB, now)
       const [demandA, demandB, rateA, rateB] = [a.demand(now), b.demand(now), a.rate, b.rate]
       const total = rateA + rateB
       a.share(demandB, rateB, now)
       b.share(demandA, rateA, now)
-      const least = Math.max(rateMin, total / 16)
+      const least = Math.max(minRate, total / 16)
       assert.ok(a.rate >= least && b.rate >= least, 'each keeps a minimum')
       const above = a.rate + b.rate - total
       assert.ok(above > -1 && above <= (a.rate === least || b.rate === least ? least : 0) + 1, 'the total stays')
@@ -161,7 +161,7 @@ t.test('after a decrease, partners cannot raise the rate for five seconds', asyn
 
 t.test('demand decays', async (t) => {
   const flow = new FlowControl()
-  flow.made(2_000, 0)
+  flow.recordWrite(2_000, 0)
   t.equal(flow.demand(0), 1_000)
   t.ok(Math.abs(flow.demand(2_000) - 1_000 / Math.E) < 0.001)
   t.ok(flow.demand(60_000) < 1e-6)
@@ -169,7 +169,7 @@ t.test('demand decays', async (t) => {
 
 t.test('a steady flow has its rate as demand', async (t) => {
   const flow = new FlowControl()
-  for (let now = 0; now <= 20_000; now += 10) flow.made(1_000, now)
+  for (let now = 0; now <= 20_000; now += 10) flow.recordWrite(1_000, now)
   t.ok(Math.abs(flow.demand(20_000) - 100_000) < 2_000, String(flow.demand(20_000)))
 })
 
@@ -200,7 +200,7 @@ t.test('readyAt returns when an overdraft is paid back', async (t) => {
   const flow = slowed(5_000)
   const allowed = flow.allowance(1_000)
   t.equal(flow.readyAt(1_000), 1_000)
-  flow.spend(allowed + rateMin / 2, 1_000)
+  flow.spend(allowed + minRate / 2, 1_000)
   t.equal(flow.readyAt(1_000), 1_500)
   t.equal(flow.readyAt(1_400), 1_500, 'the time does not change while waiting')
   t.ok(flow.allowance(1_499) <= 0)
@@ -221,30 +221,30 @@ t.test('a message is at most one burst, within the limit', async (t) => {
 })
 
 t.test('the backlog can take one second to send, within the limit', async (t) => {
-  t.ok(about(slowed(10 * mega).patience(100 * mega), 7.5 * mega))
-  t.equal(slowed(10 * mega).patience(mega), mega)
-  t.equal(slowed(5_000).patience(mega), 16 << 10)
+  t.ok(about(slowed(10 * mega).backlogBudget(100 * mega), 7.5 * mega))
+  t.equal(slowed(10 * mega).backlogBudget(mega), mega)
+  t.equal(slowed(5_000).backlogBudget(mega), 16 << 10)
 })
 
 t.test("a partner's claimed rate is limited to the maximum", async (t) => {
   const [flow, honest] = [new FlowControl(), new FlowControl()]
   flow.share(0, Number.MAX_SAFE_INTEGER, 0)
-  honest.share(0, rateMax, 0)
+  honest.share(0, maxRate, 0)
   t.equal(flow.rate, honest.rate)
   flow.share(Number.MAX_SAFE_INTEGER, 1, 0)
-  t.ok(flow.rate >= rateMin)
+  t.ok(flow.rate >= minRate)
 })
 
 t.test('lagMs is the age of the oldest update that any partner lacked lately', async (t) => {
   const flow = sending(10 * mega)
   t.equal(flow.lagMs(10_000), 0)
-  flow.reported('a', 2, 10_000)
+  flow.recordReceipt('a', 2, 10_000)
   t.equal(flow.lagMs(10_000), 0, 'it lacks nothing')
-  flow.reported('b', 1, 10_000)
+  flow.recordReceipt('b', 1, 10_000)
   t.equal(flow.lagMs(10_000), 1_500)
-  flow.reported('c', 0, 10_000)
+  flow.recordReceipt('c', 0, 10_000)
   t.equal(flow.lagMs(10_000), 3_000)
-  flow.reported('c', 2, 10_100)
+  flow.recordReceipt('c', 2, 10_100)
   t.equal(flow.lagMs(10_100), 1_500)
   t.equal(flow.lagMs(13_050), 0)
 })
@@ -256,13 +256,13 @@ t.test('the wait for the own rate limit does not lower that limit', async (t) =>
     cluster.streamBytesPerMs = streamBytesPerMs
     for (let i = 0, until = cluster.now + ms; cluster.now < until; cluster.run(50)) {
       // Three seconds of writes wait all the time.
-      const { bytesPerSecondMax } = writer.gossip.view.stats
-      while (writer.gossip.view.stats.pendingBytes < Math.min(3 * bytesPerSecondMax, 600_000)) {
+      const { maxBytesPerSecond } = writer.gossip.view.stats
+      while (writer.gossip.view.stats.pendingBytes < Math.min(3 * maxBytesPerSecond, 600_000)) {
         writer.gossip.say('event', new Uint8Array(5_000 + (i++ % 2)), 60_000, 'immediate', cluster.now)
       }
       writer.tick()
     }
-    return writer.gossip.view.stats.bytesPerSecondMax
+    return writer.gossip.view.stats.maxBytesPerSecond
   }
   const congested = rateAfter(50, 13_000)
   t.ok(congested < 100_000, `${congested} bytes a second`)

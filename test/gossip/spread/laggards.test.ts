@@ -165,7 +165,7 @@ function behindMembers(lacksSince: (now: number) => number) {
     connection: {},
   }))
   const named = (name: string) => members[Number(name)]
-  const memberList = { liveCount: 100, named }
+  const memberList = { liveCount: 100, getByName: named }
   const legacyMode = { allowsPulls: () => true }
   const flow = { isOverrun: () => true, ageAfter: (_: number, now: number) => now - lacksSince(now) }
   return {
@@ -176,13 +176,13 @@ function behindMembers(lacksSince: (now: number) => number) {
 
 t.test('at most 64 members lag', async (t) => {
   const { members, laggards } = behindMembers(() => -1_000)
-  for (const now of [0, 1_000]) for (const member of members) laggards.reported(member as never, now)
+  for (const now of [0, 1_000]) for (const member of members) laggards.recordReceipt(member as never, now)
   t.strictSame([...laggards.current(1_000)], members.slice(0, 64))
 })
 
 t.test('a member that catches up between its pauses does not lag', async (t) => {
   const { members, laggards } = behindMembers((now) => now - 1_500)
-  for (const now of [0, 2_000, 4_000]) laggards.reported(members[0] as never, now)
+  for (const now of [0, 2_000, 4_000]) laggards.recordReceipt(members[0] as never, now)
   t.equal(laggards.current(4_000).size, 0)
 })
 

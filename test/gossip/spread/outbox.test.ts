@@ -5,8 +5,8 @@ import { thresholds } from '../../../lib/common/pure/thresholds.js'
 import type { Send } from '../../../lib/gossip/effects.js'
 import type { Member } from '../../../lib/gossip/membership/member.js'
 import { Message, readHeader } from '../../../lib/gossip/wire/message.js'
-import { open, Outbox } from '../../../lib/gossip/spread/outbox.js'
-import { sealBytes } from '../../../lib/net/auth/seal.js'
+import { openMessage, Outbox } from '../../../lib/gossip/spread/outbox.js'
+import { sealOverheadBytes } from '../../../lib/net/auth/seal.js'
 import { holds } from '../../fixtures/holds.js'
 import { Home, nameOf } from '../fixtures/members.js'
 
@@ -35,32 +35,32 @@ class Office {
 
 t.test('small messages are sent as datagrams, large ones over connections', async (t) => {
   const office = new Office()
-  t.equal(office.send(office.outbox.datagramBytesMax), 'datagram')
-  t.equal(office.send(office.outbox.datagramBytesMax + 1), 'stream')
+  t.equal(office.send(office.outbox.maxDatagramBytes), 'datagram')
+  t.equal(office.send(office.outbox.maxDatagramBytes + 1), 'stream')
   t.equal(new Office(false).send(10), 'stream')
 })
 
 t.test('the largest datagram fills an MTU of 1,280, with a seal and the headers of IPv6 and UDP', async (t) => {
   const office = new Office()
-  office.outbox.send('news', office.member, [new Uint8Array(office.outbox.datagramBytesMax)])
-  t.equal(office.sent()!.bytes.length + sealBytes + 40 + 8, 1_280)
+  office.outbox.send('news', office.member, [new Uint8Array(office.outbox.maxDatagramBytes)])
+  t.equal(office.sent()!.bytes.length + sealOverheadBytes + 40 + 8, 1_280)
 })
 
 t.test('after three unanswered datagrams, small messages use the connection until one is answered', async (t) => {
   const office = new Office()
   for (const _ of [1, 2, 3]) {
     t.equal(office.send(10), 'datagram')
-    office.outbox.asked(office.member)
+    office.outbox.recordDatagramRequest(office.member)
   }
   t.equal(office.send(10), 'stream')
-  office.outbox.answered(office.member, 5_000)
+  office.outbox.recordDatagramResponse(office.member, 5_000)
   t.equal(office.send(10), 'datagram')
-  t.equal(office.member.connection.datagramAnsweredAt, 5_000)
+  t.equal(office.member.connection.datagramResponseAt, 5_000)
 })
 
 t.test('bytes sent over a connection count as queued until the host reports otherwise', async (t) => {
   const office = new Office()
-  office.outbox.stream('repair', nameOf(1), [new Uint8Array(thresholds.queuedBytesHigh - 21), new Uint8Array(20)])
+  office.outbox.stream('repair', nameOf(1), [new Uint8Array(thresholds.highWaterMarkBytes - 21), new Uint8Array(20)])
   office.outbox.datagram('repair', nameOf(1), [new Uint8Array(100)])
   office.outbox.stream('repair', 'stranger:1', [new Uint8Array(100)])
   t.notOk(office.member.connection.isCongested, 'one byte short')
@@ -71,7 +71,7 @@ t.test('bytes sent over a connection count as queued until the host reports othe
 t.test('a message names its sender', async (t) => {
   const { home, outbox } = new Office()
   home.memberList.self.beat = 7
-  const reader = open(outbox.begin(Message.digest).take(), 'stream')
+  const reader = openMessage(outbox.startMessage(Message.digest).take(), 'stream')
   t.same(reader && readHeader(reader, outbox.tag), { kind: Message.digest, name: nameOf(0), incarnation: 1, beat: 7 })
 })
 
@@ -82,14 +82,14 @@ t.test('a datagram opens unchanged, and not with any one byte changed', async ()
     fc.property(body, fc.nat(10), fc.nat(), fc.integer({ min: 1, max: 255 }), (body, cut, place, change) => {
       outbox.datagram('news', nameOf(1), [body.subarray(0, cut), body.subarray(cut)])
       const bytes = new Uint8Array(Buffer.concat(home.effects.take().sends[0]?.parts ?? []))
-      const reader = open(bytes, 'datagram')
+      const reader = openMessage(bytes, 'datagram')
       assert.deepEqual(reader?.source.slice(reader.at, reader.end), body)
       bytes[place % bytes.length]! ^= change
-      assert.equal(open(bytes, 'datagram'), undefined)
+      assert.equal(openMessage(bytes, 'datagram'), undefined)
     }),
   )
 })
 
 t.test('a datagram too short for a checksum does not open', async (t) => {
-  for (const length of [0, 1, 3]) t.equal(open(new Uint8Array(length), 'datagram'), undefined)
+  for (const length of [0, 1, 3]) t.equal(openMessage(new Uint8Array(length), 'datagram'), undefined)
 })

@@ -11,8 +11,8 @@ const trio = (): Speaker[] => [1, 2, 3].map((i) => stranger(nameOf(i)))
 
 /** Sets a member's version and has it summed again. */
 const move = (summary: Summary, member: Member, version: number): void => {
-  ;(member as Speaker).space.maxVersion = version
-  summary.touch(member)
+  ;(member as Speaker).log.maxVersion = version
+  summary.invalidate(member)
 }
 
 /** The summary of a peer with these versions. */
@@ -30,7 +30,7 @@ t.test('the summary depends on the versions, not on the order of changes', async
     fc.property(moves, (moves) => {
       const summary = new Summary()
       const members = trio()
-      for (const member of members) summary.touch(member)
+      for (const member of members) summary.invalidate(member)
       for (const { who, by, look } of moves) {
         const member = members[who] as Member
         move(summary, member, member.maxVersion + by)
@@ -68,10 +68,10 @@ t.test('the summary includes whether a member is alive', async (t) => {
   move(summary, a, 3)
   const alive = summary.value(all)
   a.state = 'suspect'
-  summary.touch(a)
+  summary.invalidate(a)
   t.equal(summary.value(all), alive)
   a.state = 'dead'
-  summary.touch(a)
+  summary.invalidate(a)
   t.not(summary.value(all), alive)
 })
 
@@ -82,13 +82,13 @@ t.test('an excluded member leaves no trace, and can be included again', async (t
   const without = summary.value(all)
   move(summary, b, 4)
   const both = summary.value(all)
-  summary.touch(b)
+  summary.invalidate(b)
   t.equal(
     summary.value((member) => member !== b),
     without,
   )
   t.equal(summary.value(all), without, 'members without a change are not checked')
-  summary.touch(b)
+  summary.invalidate(b)
   t.equal(summary.value(all), both)
 })
 
@@ -105,8 +105,8 @@ t.test('the latest 64 summaries are remembered', async (t) => {
     move(summary, a, version)
     numbers.push(summary.value(all))
   }
-  t.ok(summary.passed(numbers.at(-1) as number))
-  t.ok(summary.passed(numbers.at(-64) as number))
-  t.notOk(summary.passed(numbers.at(-65) as number))
-  t.notOk(summary.passed(numberOf([101, 0, 0])))
+  t.ok(summary.wasRecent(numbers.at(-1) as number))
+  t.ok(summary.wasRecent(numbers.at(-64) as number))
+  t.notOk(summary.wasRecent(numbers.at(-65) as number))
+  t.notOk(summary.wasRecent(numberOf([101, 0, 0])))
 })

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { Telepathine } from '../../../lib/index.js'
-import { portOf } from '../../../lib/peer/port.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
 
 for (const host of ['127.0.0.1', 'localhost']) {
   t.test(`a newcomer joins through a seed at ${host} that has closed its port`, async (t) => {
@@ -8,7 +8,7 @@ for (const host of ['127.0.0.1', 'localhost']) {
     const newcomer = new Telepathine(0, [`${host}:${seed.port}`])
     t.teardown(() => Promise.all([seed.stop(), newcomer.stop()]))
     seed.map('settings').set('mode', 'chosen')
-    await portOf(seed).stopListening()
+    await getPeerPort(seed).stopListening()
     await newcomer.start().joined()
     t.strictSame(
       [newcomer.map('settings').get('mode'), newcomer.isComplete, newcomer.isFounder],

@@ -1,6 +1,6 @@
 import t, { type Test } from 'tap'
 import { seededRandom } from '../../../lib/common/pure/random.js'
-import { mixedReleases, releaseIn } from '../../../simulation/release.js'
+import { mixedReleases, loadRelease } from '../../../simulation/release.js'
 import { Simulation } from '../../../simulation/simulation.js'
 import { fileMs } from '../../fixtures/limits.js'
 import { besideReleases, firstRelease, type PublishedRelease, releasedPackage } from '../../fixtures/release.js'
@@ -12,7 +12,7 @@ t.setTimeout(fileMs)
  * simulation's own checks find events that arrive twice, in the wrong order, or not at all.
  */
 async function sayToPresentPeers(t: Test, release: PublishedRelease): Promise<void> {
-  const released = await releaseIn(await releasedPackage(release.commit))
+  const released = await loadRelease(await releasedPackage(release.commit))
   for (let seed = 1; seed <= 10; seed++) {
     const releaseOf = mixedReleases(seed, seed % 3 === 0 ? undefined : released)
     const sim = new Simulation({ peers: 6, seed, loss: 0.1, releaseOf })

@@ -4,7 +4,7 @@ import t from 'tap'
 import { entryOverheadBytes } from '../../../lib/gossip/config.js'
 import { Entry, Kind } from '../../../lib/gossip/state/entry.js'
 import { EventLog } from '../../../lib/gossip/state/event-log.js'
-import { copyOfValue, valueOf } from '../../../lib/gossip/state/value-heap.js'
+import { copyValue, viewValue } from '../../../lib/gossip/state/value-heap.js'
 import { holds } from '../../fixtures/holds.js'
 import '../../fixtures/checks.js'
 import { long } from '../../fixtures/long.js'
@@ -36,7 +36,7 @@ class Model {
       const entry = new Entry(Kind.event, event.key, event.version, event.deadline)
       if (isReceived) this.log.appendReceived(entry, message, i * size, (i + 1) * size)
       else this.log.append(entry, message, i * size, (i + 1) * size)
-      assert.deepEqual(copyOfValue(entry), event.value)
+      assert.deepEqual(copyValue(entry), event.value)
       this.events.push(event)
     }
     this.log.endMessage()
@@ -44,9 +44,9 @@ class Model {
     if (!isReceived) message.fill(0)
   }
 
-  dropOldest(bytesMax: number): void {
-    this.log.dropOldest(bytesMax)
-    while (this.events.length > 1 && this.#bytes > bytesMax) this.events.shift()
+  dropOldest(maxBytes: number): void {
+    this.log.dropOldest(maxBytes)
+    while (this.events.length > 1 && this.#bytes > maxBytes) this.events.shift()
   }
 
   expire(now: number): void {
@@ -70,7 +70,7 @@ class Model {
     const read: Event[] = []
     for (let entry = next(); entry !== undefined; entry = next()) {
       const { version, key, deadline } = entry
-      read.push({ version, key, deadline, value: copyOfValue(entry) })
+      read.push({ version, key, deadline, value: copyValue(entry) })
     }
     assert.deepEqual(
       read,
@@ -110,20 +110,20 @@ t.test('a few events do not keep the memory of a large message', async (t) => {
   const append = (version: number): void => {
     log.appendReceived(new Entry(Kind.event, 'e', version, Infinity), message, version * 100, version * 100 + 100)
   }
-  const memory = (): number => valueOf(log.after(0)() as Entry).buffer.byteLength
+  const memory = (): number => viewValue(log.after(0)() as Entry).buffer.byteLength
   for (let version = 1; version <= 500; version++) {
     append(version)
     log.endMessage()
   }
   t.ok(memory() <= 64 << 10)
-  const buffers = new Set(log.ofKinds(Kind.event, Kind.event).map((entry) => valueOf(entry).buffer))
+  const buffers = new Set(log.ofKinds(Kind.event, Kind.event).map((entry) => viewValue(entry).buffer))
   t.equal(buffers.size, 1, 'those of several messages share a block')
   const whole = new EventLog()
   for (let i = 0; i < 500; i++) {
     whole.appendReceived(new Entry(Kind.event, 'e', i + 1, Infinity), message, i * 100, i * 100 + 100)
   }
   whole.endMessage()
-  t.equal(valueOf(whole.after(0)() as Entry).buffer, message.buffer, 'many events are not copied')
+  t.equal(viewValue(whole.after(0)() as Entry).buffer, message.buffer, 'many events are not copied')
 })
 
 t.test('events that outlive their neighbours do not keep the memory of these', async (t) => {
@@ -133,7 +133,7 @@ t.test('events that outlive their neighbours do not keep the memory of these', a
     log.append(new Entry(Kind.event, 'e', i + 1, i % 100 === 0 ? Infinity : 10), value, 0, value.length)
   }
   log.expire(10)
-  const buffers = new Set(log.ofKinds(Kind.event, Kind.event).map((entry) => valueOf(entry).buffer))
+  const buffers = new Set(log.ofKinds(Kind.event, Kind.event).map((entry) => viewValue(entry).buffer))
   const held = [...buffers].reduce((sum, { byteLength }) => sum + byteLength, 0)
   t.ok(held <= 10_000 + (64 << 10), `${held} bytes are held for 10 values of 1,000`)
 })
@@ -145,7 +145,7 @@ t.test('the memory of the events stays close to what they count, whatever else t
       log.appendReceived(new Entry(Kind.event, 'event', version, Infinity), new Uint8Array(58_000), 0, 58_000 * share)
       log.endMessage()
     }
-    const buffers = new Set(log.ofKinds(Kind.event, Kind.event).map((entry) => valueOf(entry).buffer))
+    const buffers = new Set(log.ofKinds(Kind.event, Kind.event).map((entry) => viewValue(entry).buffer))
     const held = [...buffers].reduce((sum, { byteLength }) => sum + byteLength, 0)
     t.ok(held < 1.4 * log.bytes, `${held} bytes for ${log.bytes}, at a share of ${share}`)
   }

@@ -1,6 +1,6 @@
 import t from 'tap'
-import { HeardEvents } from '../../../lib/gossip/state/heard-events.js'
-import { identify } from '../../../lib/gossip/identity.js'
+import { DeliveredEvents } from '../../../lib/gossip/state/heard-events.js'
+import { getIdentity } from '../../../lib/gossip/identity.js'
 import type { Telepathine } from '../../../lib/index.js'
 import type { Simulation } from '../../../simulation/index.js'
 import { Cluster, type Peer } from '../fixtures/cluster.js'
@@ -70,11 +70,11 @@ t.test('the events of a sender whose clock went back are heard once, whoever rem
 })
 
 t.test('senders whose events have ended are forgotten first', async (t) => {
-  const heard = new HeardEvents(20_000)
-  heard.remember(identify(nameOf(0), 1).id, 7, hourMs, 0)
-  for (let i = 1; i <= 20_000; i++) heard.remember(identify(nameOf(i), 1).id, 3, i, i)
+  const heard = new DeliveredEvents(20_000)
+  heard.remember(getIdentity(nameOf(0), 1).id, 7, hourMs, 0)
+  for (let i = 1; i <= 20_000; i++) heard.remember(getIdentity(nameOf(i), 1).id, 3, i, i)
   t.strictSame(
-    [0, 1, 20_000].map((i) => heard.latest(nameOf(i), [1])),
+    [0, 1, 20_000].map((i) => heard.latestSequence(nameOf(i), [1])),
     [7, 0, 3],
   )
 })

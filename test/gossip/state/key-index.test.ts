@@ -4,7 +4,7 @@ import t from 'tap'
 import { seededRandom } from '../../../lib/common/pure/random.js'
 import { Column } from '../../../lib/gossip/state/columns.js'
 import { Slices } from '../../../lib/common/pure/slices.js'
-import { keyBytesMax } from '../../../lib/gossip/config.js'
+import { maxWireKeyBytes } from '../../../lib/gossip/config.js'
 import { KeyIndex } from '../../../lib/gossip/state/key-index.js'
 import { Reader, Writer } from '../../../lib/gossip/wire/bytes.js'
 import { tune } from '../../fixtures/checks.js'
@@ -16,7 +16,20 @@ const indexOf = (seed: number, truncateRows = (): unknown => 0): KeyIndex =>
   new KeyIndex(seed, { moveRow: () => {}, truncateRows }, new Slices())
 
 t.test('any string is a key of its own', async (t) => {
-  const keys = ['', '\0', 'a', 'a\0', 'é', 'e\u0301', '€', '😀', '\ud83d', '\ude00', '\ufffd', 'x'.repeat(keyBytesMax)]
+  const keys = [
+    '',
+    '\0',
+    'a',
+    'a\0',
+    'é',
+    'e\u0301',
+    '€',
+    '😀',
+    '\ud83d',
+    '\ude00',
+    '\ufffd',
+    'x'.repeat(maxWireKeyBytes),
+  ]
   const index = indexOf(7)
   const rows = keys.map((key) => index.add(key))
   t.strictSame(rows, [...keys.keys()])
@@ -32,7 +45,7 @@ t.test('any string is a key of its own', async (t) => {
 
 t.test('a key above the limit is not found, and cannot be added', async (t) => {
   const index = indexOf(7)
-  const long = 'x'.repeat(keyBytesMax + 1)
+  const long = 'x'.repeat(maxWireKeyBytes + 1)
   t.equal(index.find(long), -1)
   t.throws(() => index.add(long), RangeError)
   t.equal(index.size, 0)
@@ -73,7 +86,7 @@ t.test('a key is the same from its bytes and from its string, in any script', as
 })
 
 t.test('keys that cross the borders of pages stay whole, also when they move', async (t) => {
-  tune(t, true, { pageBits: 3, deletedBytesMin: 0 })
+  tune(t, true, { pageBits: 3, minDeletedBytes: 0 })
   const text = fc.string({ unit: fc.constantFrom('a', 'b', 'é', '😀'), maxLength: 40, size: 'max' })
   holds(
     fc.property(fc.uniqueArray(fc.tuple(text, fc.nat(3)), { selector: ([key]) => key, size: 'medium' }), (keys) => {
@@ -87,7 +100,7 @@ t.test('keys that cross the borders of pages stay whole, also when they move', a
       const written = (row: number): string => {
         const writer = new Writer()
         index.writeKey(row, writer)
-        return new Reader(writer.take()).text(keyBytesMax)
+        return new Reader(writer.take()).text(maxWireKeyBytes)
       }
       index.check()
       assert.deepEqual(Array.from(index.rows(), written), kept)
@@ -134,7 +147,7 @@ t.test('an iteration without later keys finds its place and its end after compac
   const keys = Array.from({ length: 500 }, (_, i) => `key ${i}`)
   for (const key of keys) index.add(key)
   const seen: string[] = []
-  for (const row of index.rows({ withLater: false })) {
+  for (const row of index.rows({ includeAdded: false })) {
     const key = index.keyAt(row)
     if (seen.push(key) > keys.length) break
     index.delete(row)
@@ -145,7 +158,7 @@ t.test('an iteration without later keys finds its place and its end after compac
 })
 
 long('between the slices of a compaction, keys, columns and iterations are those of a Set', async (t) => {
-  tune(t, true, { sliceSteps: 2, deletedBytesMin: 0, pageBits: 3 })
+  tune(t, true, { sliceSteps: 2, minDeletedBytes: 0, pageBits: 3 })
   const step = fc.tuple(fc.constantFrom('add', 'add', 'delete', 'delete', 'slice', 'next', 'begin'), fc.nat(15))
   let gaps = 0
   holds(
@@ -219,7 +232,7 @@ t.test('no change and no step reads many rows, while an index grows and shrinks'
 })
 
 t.test('keys are found while rehashes and compactions overlap', async (t) => {
-  tune(t, false, { sliceSteps: 1, upkeepRows: 8, deletedBytesMin: 0, pageBits: 6 })
+  tune(t, false, { sliceSteps: 1, maintenanceRows: 8, minDeletedBytes: 0, pageBits: 6 })
   const [random, set, slices] = [seededRandom(1), new Set<string>(), new Slices()]
   const index = new KeyIndex(7, { moveRow: () => {}, truncateRows: () => {} }, slices)
   for (let i = 0; i < 40_000; i++) {

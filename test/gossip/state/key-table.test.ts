@@ -4,13 +4,13 @@ import { Entry, Kind } from '../../../lib/gossip/state/entry.js'
 import { Expiry, type Timer } from '../../../lib/gossip/state/expiry.js'
 import { KeyTable } from '../../../lib/gossip/state/key-table.js'
 import { seededRandom } from '../../../lib/common/pure/random.js'
-import { valueOf } from '../../../lib/gossip/state/value-heap.js'
+import { viewValue } from '../../../lib/gossip/state/value-heap.js'
 import { bytesOf, textOf } from '../fixtures/members.js'
 import { long } from '../../fixtures/long.js'
 
 const fieldsOf = (entry: Entry) => {
   const { kind, key, version, deadline } = entry
-  return { kind, key, version, deadline, value: textOf(valueOf(entry)) }
+  return { kind, key, version, deadline, value: textOf(viewValue(entry)) }
 }
 
 /** A table, and a Map with the same entries to compare. */
@@ -37,7 +37,7 @@ class Model {
   }
 
   expire(timer: Timer): void {
-    const { key } = this.table.of(timer) as Entry
+    const { key } = this.table.getByTimer(timer) as Entry
     assert.equal(timer.deadline, this.map.get(key)?.deadline)
     this.delete(key)
   }
@@ -89,7 +89,7 @@ long('a table holds the same as a Map while it grows and shrinks', async (t) => 
 t.test('a value that was read keeps its bytes when its key changes', async (t) => {
   const model = new Model()
   model.put('a', 'first', Infinity)
-  const read = valueOf(model.table.get('a') as Entry)
+  const read = viewValue(model.table.get('a') as Entry)
   for (let i = 0; i < 1_000; i++) model.put('a', 'later', Infinity)
   t.equal(textOf(read), 'first')
 })

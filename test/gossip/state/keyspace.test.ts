@@ -1,17 +1,17 @@
 import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
-import { finish } from '../../../lib/common/pure/slices.js'
+import { runToCompletion } from '../../../lib/common/pure/slices.js'
 import { Malformed, Reader, Writer } from '../../../lib/gossip/wire/bytes.js'
 import { defaultConfig, entryOverheadBytes } from '../../../lib/gossip/config.js'
 import { Kind, omittedSet } from '../../../lib/gossip/state/entry.js'
 import { Expiry } from '../../../lib/gossip/state/expiry.js'
 import { sizeOfKeyValue } from '../../../lib/gossip/state/keyed-entries.js'
-import type { KeySpaceLimits } from '../../../lib/gossip/state/keyspace.js'
-import { OwnKeySpace } from '../../../lib/gossip/state/own-keyspace.js'
+import type { KeyLogLimits } from '../../../lib/gossip/state/keyspace.js'
+import { LocalKeyLog } from '../../../lib/gossip/state/own-keyspace.js'
 import { needsResync } from '../../../lib/gossip/state/resync.js'
 import { skipRecords } from '../../../lib/gossip/wire/records.js'
-import { valueOf } from '../../../lib/gossip/state/value-heap.js'
+import { viewValue } from '../../../lib/gossip/state/value-heap.js'
 import { holds } from '../../fixtures/holds.js'
 import { bytesOf, textOf, Witness, type Told } from '../fixtures/members.js'
 import { KeyIndex } from '../../../lib/gossip/state/key-index.js'
@@ -25,12 +25,12 @@ const start = 1_600
 class Held {
   readonly expiry = new Expiry()
   readonly witness = new Witness()
-  readonly limits: KeySpaceLimits
-  readonly space: OwnKeySpace
+  readonly limits: KeyLogLimits
+  readonly space: LocalKeyLog
 
-  constructor(limits: Partial<KeySpaceLimits> = {}) {
+  constructor(limits: Partial<KeyLogLimits> = {}) {
     this.limits = { ...defaultConfig, tombstoneGraceMs: graceMs, ...limits }
-    this.space = new OwnKeySpace('10.0.0.1:9000', this.limits, this.expiry, this.witness)
+    this.space = new LocalKeyLog('10.0.0.1:9000', this.limits, this.expiry, this.witness)
   }
 
   set(key: string, value: string, deadline = Infinity): void {
@@ -65,7 +65,7 @@ class Held {
 
   value(key: string, now = start): string | undefined {
     const entry = this.space.get(key, now)
-    return entry && textOf(valueOf(entry))
+    return entry && textOf(viewValue(entry))
   }
 
   /** Applies one delta of another copy. Returns false if there was nothing to send. */
@@ -299,7 +299,7 @@ t.test('a new incarnation numbers its keys from version 1, after the metadata, a
   owner.set('c', '3', start + 5_000)
   owner.delete('b')
   owner.say('e', 'x')
-  finish(owner.space.restart({ metadata: bytesOf('new'), capabilities: undefined }, undefined, start))
+  runToCompletion(owner.space.restart({ metadata: bytesOf('new'), capabilities: undefined }, undefined, start))
   t.same(owner.state(), { a: '1', c: '3' })
   t.equal(owner.space.maxVersion, 3)
   t.equal(owner.space.eventSequence, 0)
@@ -321,7 +321,7 @@ t.test('keys can be read and written between the steps of a restart, and keep th
     owner.delete('c')
     restart.next()
     owner.set('a', 'new')
-    finish(restart)
+    runToCompletion(restart)
     other.follow(owner)
     t.same(
       other.reported().flatMap((one) => (one.kind === 'changed' ? [one.key] : [])),
@@ -337,8 +337,8 @@ t.test('a restart can begin again, and a key that has ended meanwhile expires on
   const restart = () => owner.space.restart({ metadata: bytesOf(''), capabilities: undefined }, undefined, start + 200)
   const first = restart()
   first.next()
-  finish(restart())
-  finish(first)
+  runToCompletion(restart())
+  runToCompletion(first)
   owner.expire(start + 200)
   t.same([owner.state(), owner.space.maxVersion], [{ b: 'old', c: 'old' }, 4])
   t.same(owner.reported(), [{ kind: 'expired', key: 'a' }])
@@ -349,7 +349,7 @@ t.test('a new incarnation can keep events, with their numbers', async (t) => {
   owner.set('a', '1')
   owner.say('e', 'x')
   owner.say('e', 'y')
-  finish(owner.space.restart({ metadata: bytesOf('new'), capabilities: undefined }, Uint8Array.of(1), start))
+  runToCompletion(owner.space.restart({ metadata: bytesOf('new'), capabilities: undefined }, Uint8Array.of(1), start))
   t.equal(owner.space.eventSequence, 2)
   other.follow(owner)
   t.same(
@@ -725,7 +725,7 @@ t.test('valueCount equals the number of keys after any sequence of changes', asy
       else if (what === 'brief') space.write(Kind.set, `k${key}`, bytesOf('x'), now + 50, now)
       else if (what === 'delete') space.write(Kind.tombstone, `k${key}`, bytesOf(''), now + graceMs, now)
       else if (what === 'renew')
-        finish(space.restart({ metadata: bytesOf(''), capabilities: undefined }, undefined, now))
+        runToCompletion(space.restart({ metadata: bytesOf(''), capabilities: undefined }, undefined, now))
       else if (what === 'over') other.space.resync(space.gcVersion)
       else if (what === 'wait') now += 400
       else {

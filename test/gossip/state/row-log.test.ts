@@ -11,7 +11,7 @@ function rowsOf(next: () => number): number[] {
 }
 
 t.test('a removal moves few entries, and searches and iterations are right in the middle of a sweep', async (t) => {
-  tune(t, true, { upkeepRows: 8, replacedMin: 0 })
+  tune(t, true, { maintenanceRows: 8, minReplacedEntries: 0 })
   const random = seededRandom(1)
   /** By row, in the order of the log. The version of each entry is its row. */
   const positions = new Map<number, number>()

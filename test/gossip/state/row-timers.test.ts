@@ -10,7 +10,7 @@ t.test('timers keep their rows across pages, while they move and memory is freed
     Array.from({ length: 30 }, (_, row) => timers.at(row)).flatMap((timer) =>
       timer ? [[timer.row, timer.deadline]] : [],
     )
-  t.equal(timers.mayHaveSome, false)
+  t.equal(timers.mayHaveTimers, false)
   for (const row of [3, 4, 5, 6, 21]) timers.put(expiry.add({ expire() {} }, 100 * row, row))
   t.strictSame([timers.take(4)?.deadline, timers.take(4), timers.take(12)], [400, undefined, undefined])
   timers.move(21, 1)

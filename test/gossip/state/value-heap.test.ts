@@ -2,10 +2,10 @@ import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
 import { Entry, Kind, type ValueChunk } from '../../../lib/gossip/state/entry.js'
-import { copyOfValue, ValueHeap, valueHeadBytes, valueOf } from '../../../lib/gossip/state/value-heap.js'
+import { copyValue, ValueHeap, valueHeaderBytes, viewValue } from '../../../lib/gossip/state/value-heap.js'
 import { holds } from '../../fixtures/holds.js'
 
-const chunkBytesMax = 64 << 10
+const maxChunkBytes = 64 << 10
 
 /** A heap, and a map with the same values to compare. The version of an entry is its row. */
 class Model {
@@ -17,7 +17,7 @@ class Model {
     const entry = new Entry(Kind.set, '', this.#next++, Infinity)
     const value = new Uint8Array(length + 2).fill(this.#next & 255)
     this.heap.put(entry.version, value, 1, 1 + length)
-    this.heap.point(entry, entry.version)
+    this.heap.pointToValue(entry, entry.version)
     this.values.set(entry, value.slice(1, 1 + length))
     return entry
   }
@@ -27,22 +27,22 @@ class Model {
     if (entry === undefined) return
     this.heap.release(entry.version)
     this.values.delete(entry)
-    this.heap.point(entry, entry.version)
-    assert.equal(valueOf(entry).length, 0)
+    this.heap.pointToValue(entry, entry.version)
+    assert.equal(viewValue(entry).length, 0)
   }
 
   check(): void {
     const chunks = new Set<ValueChunk>()
     let live = 0
     for (const [entry, value] of this.values) {
-      this.heap.point(entry, entry.version)
-      assert.deepEqual(valueOf(entry), value)
+      this.heap.pointToValue(entry, entry.version)
+      assert.deepEqual(viewValue(entry), value)
       if (entry.chunk !== undefined) chunks.add(entry.chunk)
-      live += valueHeadBytes + value.length
+      live += valueHeaderBytes + value.length
     }
     let held = 0
     for (const chunk of chunks) held += chunk.bytes.length
-    assert.ok(held <= 2 * live + chunkBytesMax, `${held} bytes are held for ${live}`)
+    assert.ok(held <= 2 * live + maxChunkBytes, `${held} bytes are held for ${live}`)
   }
 }
 
@@ -80,9 +80,9 @@ t.test('memory is freed after most values are released', async () => {
 t.test('a value larger than a chunk gets its own, and the current one stays open', async (t) => {
   const model = new Model()
   const { chunk } = model.put(10)
-  const large = model.put(chunkBytesMax + 1)
+  const large = model.put(maxChunkBytes + 1)
   const next = model.put(10)
-  t.equal(large.chunk?.bytes.length, valueHeadBytes + chunkBytesMax + 1)
+  t.equal(large.chunk?.bytes.length, valueHeaderBytes + maxChunkBytes + 1)
   t.ok(chunk)
   t.equal(next.chunk, chunk)
   model.check()
@@ -92,7 +92,7 @@ t.test('an empty value takes no memory', async (t) => {
   const model = new Model()
   const entry = model.put(0)
   t.equal(entry.chunk, undefined)
-  t.same(valueOf(entry), new Uint8Array(0))
+  t.same(viewValue(entry), new Uint8Array(0))
   model.heap.release(entry.version)
 })
 
@@ -101,13 +101,13 @@ t.test('a second release has no effect', async (t) => {
   const [kept, gone] = [model.put(40), model.put(40)]
   model.heap.release(gone.version)
   model.heap.release(gone.version)
-  t.equal(kept.chunk?.live, valueHeadBytes + 40)
+  t.equal(kept.chunk?.live, valueHeaderBytes + 40)
 })
 
 t.test('copyOfValue returns an independent copy', async (t) => {
   const model = new Model()
   const entry = model.put(5)
-  const copy = copyOfValue(entry)
+  const copy = copyValue(entry)
   copy.fill(0)
-  t.not(valueOf(entry)[0], 0)
+  t.not(viewValue(entry)[0], 0)
 })

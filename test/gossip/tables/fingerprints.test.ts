@@ -1,5 +1,5 @@
 import t from 'tap'
-import { finish } from '../../../lib/common/pure/slices.js'
+import { runToCompletion } from '../../../lib/common/pure/slices.js'
 import { Fingerprints } from '../../../lib/gossip/tables/fingerprints.js'
 import { Malformed, Reader, Writer } from '../../../lib/gossip/wire/bytes.js'
 
@@ -7,7 +7,7 @@ function fingerprintsOf(pairs: readonly (readonly number[])[]): Fingerprints {
   const writer = new Writer()
   for (const number of pairs.flat()) writer.u32(number >>> 0)
   const held = new Fingerprints(new Reader(writer.take()), 7)
-  finish(held.read())
+  runToCompletion(held.read())
   return held
 }
 

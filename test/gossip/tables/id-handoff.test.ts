@@ -97,7 +97,7 @@ t.test('a process that replaces the heir in the middle of a handoff rejects the 
   successor.start(2, [leaver])
   cluster.until(() => successor.gossip.view.hasJoined, 5_000)
   successor.receive(
-    stepFrom(leaver, Step.ids, idFields(successor.gossip.tables.sums.deep, [id])),
+    stepFrom(leaver, Step.ids, idFields(successor.gossip.tables.checksums.deep, [id])),
     'stream',
     leaver.name,
   )
@@ -146,7 +146,7 @@ t.test("a requested ID isn't used until its holder's tables have arrived", async
     const [key, source] = [Buffer.from(id), Uint8Array.of(0, 0, 0, 0, 0, 0, 9, 0, 9)]
     const ranges = { key, keyStart: 0, keyEnd: key.length, source, start: 0, end: source.length }
     table.merge(
-      { ...ranges, author: table.authorAt(0), proof: undefined, deadline: Infinity, isEnd: false },
+      { ...ranges, author: table.authorAt(0), proof: undefined, deadline: Infinity, isExpiry: false },
       cluster.now,
     )
     isBlocked = true
@@ -163,7 +163,7 @@ t.test("a repair that a holder's successor serves doesn't release the requested 
   let successor: Peer | undefined
   // The checksums differ, so the joining peer starts a repair, but the holder is replaced before it can respond.
   intercept(holder, Step.wantsId, () => {
-    holder.gossip.tables.sums.count(1, 1, false, 1)
+    holder.gossip.tables.checksums.update(1, 1, false, 1)
     cluster.after(0, () => {
       holder.up = false
       successor = cluster.again(holder).start(2)
@@ -177,7 +177,7 @@ t.test("a repair that a holder's successor serves doesn't release the requested 
 
 t.test('IDs are accepted only over a connection, from a member whose tables this peer has confirmed', async (t) => {
   const { heir, leaver } = pair()
-  const sum = heir.gossip.tables.sums.deep
+  const sum = heir.gossip.tables.checksums.deep
   const message = stepFrom(leaver, Step.ids, idFields(sum, ['aa', 'bb', 'aa']))
   const deliver = (bytes: Uint8Array, via: 'stream' | 'datagram' = 'stream') => {
     heir.receive(bytes, via, leaver.name)
@@ -195,7 +195,7 @@ t.test('a malformed list of IDs is rejected as a whole, and the number of spares
   const { heir, leaver } = pair()
   const deliver = (fields: Uint8Array) => heir.receive(stepFrom(leaver, Step.ids, fields), 'stream', leaver.name)
   const list = (length: number, prefix: string) => Array.from({ length }, (_, i) => `${prefix}${i}`)
-  heir.receive(offerFrom(leaver, heir.gossip.tables.sums.deep), 'stream', leaver.name)
+  heir.receive(offerFrom(leaver, heir.gossip.tables.checksums.deep), 'stream', leaver.name)
   const malformed = [['aa', ''], ['aa', 'a\0b'], ['aa', 'ää'], ['aa', 'a'.repeat(15)], list(maxSpareIds + 1, 'a')]
     .map((ids) => idFields(0, ids))
     .concat([idFields(0, ['aa', 'bb']).subarray(0, -1), Uint8Array.of(0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff, 0x7f)])

@@ -1,9 +1,9 @@
 import t from 'tap'
-import { wholeWrite } from '../../../lib/gossip/tables/table.js'
+import { createWrite } from '../../../lib/gossip/tables/table.js'
 import { kindName } from '../../../lib/gossip/wire/message.js'
 import { Telepathine } from '../../../lib/index.js'
-import { Shared } from '../../../lib/maps/shared.js'
-import { portOf } from '../../../lib/peer/port.js'
+import { SharedRegistry } from '../../../lib/maps/shared.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
 import { Simulation } from '../../../simulation/index.js'
 import { type MemoryTransport, World } from '../../fixtures/world.js'
 import { long, seeded } from '../../fixtures/long.js'
@@ -30,8 +30,8 @@ async function atJoined(sim: Simulation, peer: Telepathine): Promise<unknown> {
 
 /** How many of the first entries of the map `m` a peer has in its own log. */
 function loggedOf(peer: Telepathine, count: number): number {
-  const { gossip } = (portOf(peer).owned(Shared) as Shared).tables.peer
-  const now = portOf(peer).clock.now()
+  const { gossip } = (getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry).tables.peer
+  const now = getPeerPort(peer).clock.now()
   return Array.from({ length: count }, (_, i) => gossip.view.get(peer.name, `\0Mm\0key ${i}`, now)).filter(Boolean)
     .length
 }
@@ -52,7 +52,7 @@ t.test('restarts that wait only for joined() lose nothing, and a newcomer gets o
   }
   t.ok(Math.max(...costs) < 1.15 * 1_500 * 125, `${Math.min(...costs)} to ${Math.max(...costs)} bytes`)
   t.strictSame(
-    sim.peers.map((peer) => portOf(peer).state.detail(peer.name)?.stateBytes).filter((n = 0) => n > 500),
+    sim.peers.map((peer) => getPeerPort(peer).state.detail(peer.name)?.stateBytes).filter((n = 0) => n > 500),
     [],
   )
 })
@@ -230,9 +230,9 @@ t.test('a source that takes longer than the time limit for each answer still rep
     return 0
   }
   // No log carries this write.
-  const { tables } = (portOf(source).owned(Shared) as Shared).tables.peer.gossip
+  const { tables } = (getPeerPort(source).getInstance(SharedRegistry) as SharedRegistry).tables.peer.gossip
   const record = Uint8Array.of(1, 0, 0, 0, 0, 0, 0, 0, 7)
-  tables.merge(tables.open('M', 'm'), wholeWrite(Uint8Array.of(0x6b), record, tables.self, Infinity), world.now)
+  tables.merge(tables.open('M', 'm'), createWrite(Uint8Array.of(0x6b), record, tables.self, Infinity), world.now)
   await world.run(30_000)
   t.equal(receiver.map('m').get('k'), 7)
   await world.stop()
@@ -300,7 +300,7 @@ t.test('entries with long keys expire in more turns than as many with short ones
     const sim = new Simulation({ peers: 1 })
     await sim.run(1_000)
     const [peer] = sim.peers as [Telepathine]
-    const { clock } = portOf(peer)
+    const { clock } = getPeerPort(peer)
     for (let i = 0; i < 1_000; i++) peer.map('m').set(`${i}`.padEnd(keyLength, 'x'), i, clock.wall() + 5_000)
     let [size, most] = [1_000, 0]
     peer.map('m').on('change', () => {

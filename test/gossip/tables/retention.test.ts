@@ -1,19 +1,19 @@
 import t from 'tap'
 import { Slices } from '../../../lib/common/pure/slices.js'
-import { KeySpace } from '../../../lib/gossip/state/keyspace.js'
+import { KeyLog } from '../../../lib/gossip/state/keyspace.js'
 import { TableReplication } from '../../../lib/gossip/tables/replication.js'
-import { Retention } from '../../../lib/gossip/tables/retention.js'
+import { RecordRetention } from '../../../lib/gossip/tables/retention.js'
 
 /** A log gets records of this size at time 0. Returns when they are dropped. */
-function droppedAt(sharedBytes: number, { isPulled = true, programVersion = 0 } = {}): number {
-  const retention = new Retention(new Slices())
+function droppedAt(tableRecordBytes: number, { isPulled = true, lastAppVersion = 0 } = {}): number {
+  const retention = new RecordRetention(new Slices())
   let droppedVersion = 0
-  const dropShared = (version: number) => {
+  const dropTableRecords = (version: number) => {
     droppedVersion = version
     return [].values()
   }
-  const fields = { keyed: { sharedBytes }, maxVersion: 1, programVersion, laggedAt: -Infinity, dropShared }
-  const log = Object.create(KeySpace.prototype, Object.getOwnPropertyDescriptors(fields)) as KeySpace
+  const fields = { keyed: { tableRecordBytes }, maxVersion: 1, lastAppVersion, laggedAt: -Infinity, dropTableRecords }
+  const log = Object.create(KeyLog.prototype, Object.getOwnPropertyDescriptors(fields)) as KeyLog
   retention.add(log, 0)
   for (let now = 0; now < 60_000; now += 100) {
     if (isPulled) log.laggedAt = now
@@ -34,20 +34,20 @@ t.test('a pulled log keeps from 16 KiB to 16 MiB of records', async (t) => {
 })
 
 t.test('a pulled log does not keep the records before a key or an event', async (t) => {
-  t.equal(droppedAt(1e6, { programVersion: 1 }), 2_000)
+  t.equal(droppedAt(1e6, { lastAppVersion: 1 }), 2_000)
 })
 
 t.test("a partner's lag keeps records only where logs are pulled", async (t) => {
   const laggedAt = (isOn: boolean): number => {
-    const space = { maxVersion: 5, sharedBytes: 1e6, laggedAt: -Infinity, dropShared: () => [].values() }
-    const memberList = { self: { space: {} }, changes: -1, withId: () => ({ space }) }
-    const store = { slices: new Slices(), isExpiring: () => false, tick() {}, keepBudgets() {} }
+    const log = { maxVersion: 5, tableRecordBytes: 1e6, laggedAt: -Infinity, dropTableRecords: () => [].values() }
+    const memberList = { self: { log: {} }, changes: -1, getById: () => ({ log }) }
+    const store = { slices: new Slices(), isExpiring: () => false, tick() {}, enforceBudgets() {} }
     const deps = { store, memberList, legacyMode: { isOn }, own: {}, config: {}, broadcast: { sentVersion: 0 } }
     const tables = new TableReplication(deps as never, 1)
-    tables.logged(space as never, 0)
+    tables.onRecordLogged(log as never, 0)
     for (let now = 500; now <= 2_000; now += 500) tables.tick(now)
-    tables.reported({ id: 1, max: 4 } as never, 2_000)
-    return space.laggedAt
+    tables.onPartnerVersion({ id: 1, max: 4 } as never, 2_000)
+    return log.laggedAt
   }
   t.strictSame([laggedAt(false), laggedAt(true)], [2_000, -Infinity])
 })

@@ -3,14 +3,14 @@ import type { SharedMap, Telepathine } from '../../../lib/index.js'
 import { defaultConfig } from '../../../lib/gossip/config.js'
 import { Expiry } from '../../../lib/gossip/state/expiry.js'
 import { TableStore } from '../../../lib/gossip/tables/store.js'
-import { wholeWrite } from '../../../lib/gossip/tables/table.js'
-import { portOf } from '../../../lib/peer/port.js'
-import { Shared } from '../../../lib/maps/shared.js'
+import { createWrite } from '../../../lib/gossip/tables/table.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
+import { SharedRegistry } from '../../../lib/maps/shared.js'
 import { Simulation } from '../../../simulation/index.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 import { long } from '../../fixtures/long.js'
 
-const statsOf = (peer: Telepathine) => (portOf(peer).owned(Shared) as Shared).stats
+const statsOf = (peer: Telepathine) => (getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry).stats
 
 t.test('maxSharedBytes refuses new values, but no merge, deletion, replacement or own key', async (t) => {
   const sim = new Simulation({ peers: 2, options: { maxSharedBytes: 100_000, maxStateBytes: 65_536 } })
@@ -75,11 +75,11 @@ t.test('two encodings of a key are one entry, and a key that is no text is refus
   const store = new TableStore(defaultConfig, new Expiry(), undefined)
   const table = store.open('M', 'm')
   const merge = (key: Uint8Array, stamp: number): boolean =>
-    store.merge(table, wholeWrite(key, Uint8Array.of(0, 0, 0, 0, 0, 0, stamp, 0, 1), store.self, Infinity), 0)
+    store.merge(table, createWrite(key, Uint8Array.of(0, 0, 0, 0, 0, 0, stamp, 0, 1), store.self, Infinity), 0)
   merge(Buffer.from('😀'), 1)
   // the same character as two surrogates
   merge(Uint8Array.of(0xed, 0xa0, 0xbd, 0xed, 0xb8, 0x80), 2)
   t.throws(() => merge(Uint8Array.of(0xff), 3), { name: 'Malformed' })
   t.strictSame([...table.keys(0)], ['😀'])
-  t.equal(table.stampAt(table.find('😀')), 2)
+  t.equal(table.timestampAt(table.find('😀')), 2)
 })

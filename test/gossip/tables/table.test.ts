@@ -4,12 +4,12 @@ import t, { type Test } from 'tap'
 import { crossings, thresholds } from '../../../lib/common/pure/thresholds.js'
 import { defaultConfig } from '../../../lib/gossip/config.js'
 import { Expiry } from '../../../lib/gossip/state/expiry.js'
-import { FewKeys } from '../../../lib/gossip/tables/few-keys.js'
-import { Flag, headBytes, setFlags, setStamp } from '../../../lib/gossip/tables/record.js'
+import { SmallTableKeys } from '../../../lib/gossip/tables/few-keys.js'
+import { RecordFlag, recordHeaderBytes, setFlags, writeTimestamp } from '../../../lib/gossip/tables/record.js'
 import { TableStore } from '../../../lib/gossip/tables/store.js'
 import { EntryReader, EntryWriter } from '../../../lib/gossip/tables/stream.js'
 import { Buckets } from '../../../lib/gossip/tables/sums.js'
-import { State, wholeWrite, type Table } from '../../../lib/gossip/tables/table.js'
+import { State, createWrite, type Table } from '../../../lib/gossip/tables/table.js'
 import { encodeText, Reader, Writer } from '../../../lib/gossip/wire/bytes.js'
 import { holds } from '../../fixtures/holds.js'
 
@@ -22,20 +22,20 @@ class Bench {
 
   /** Writes `size` bytes of a number; without a number, a deletion. */
   write(table: Table, key: string, value: number | undefined, deadline = Infinity, size = 1): void {
-    const record = new Uint8Array(headBytes + (value === undefined ? 0 : size)).fill(value ?? 0)
-    setStamp(record, ++this.#stamp)
-    setFlags(record, value === undefined ? Flag.deleted : 0)
-    this.store.merge(table, wholeWrite(encodeText(key), record, this.store.self, deadline), this.now)
-    this.store.keepBudgets(this.now)
+    const record = new Uint8Array(recordHeaderBytes + (value === undefined ? 0 : size)).fill(value ?? 0)
+    writeTimestamp(record, ++this.#stamp)
+    setFlags(record, value === undefined ? RecordFlag.deleted : 0)
+    this.store.merge(table, createWrite(encodeText(key), record, this.store.self, deadline), this.now)
+    this.store.enforceBudgets(this.now)
   }
 
   /** Lets time pass, and ends all work that is due. */
   pass(ms: number): void {
     this.now += ms
-    this.expiry.slices.finish()
+    this.expiry.slices.runToCompletion()
     while (this.expiry.nextDue <= this.now) this.expiry.run(this.now)
     this.store.tick(this.now)
-    this.expiry.slices.finish()
+    this.expiry.slices.runToCompletion()
   }
 }
 
@@ -50,7 +50,14 @@ const valueAt = (table: Table, row: number): number | undefined =>
 const entriesOf = (table: Table) => Array.from(table.rows(), (row) => [table.keyAt(row), valueAt(table, row)])
 
 t.test('a table behaves like a Map while it changes its form, also for iterations and lifetimes', async (t) => {
-  lower(t, { fewKeysMax: 4, abandonedRowsMin: 0, deletedBytesMin: 64, sliceSteps: 2, chunkBytesMax: 128, pageBits: 4 })
+  lower(t, {
+    maxSmallTableKeys: 4,
+    minAbandonedRows: 0,
+    minDeletedBytes: 64,
+    sliceSteps: 2,
+    maxChunkBytes: 128,
+    pageBits: 4,
+  })
   const kinds = ['set', 'set', 'set', 'lease', 'delete', 'delete', 'pass', 'slice', 'begin', 'walk', 'next', 'next']
   const step = fc.tuple(fc.constantFrom(...kinds), fc.nat(2), fc.nat(7), fc.nat(255))
   const periodMs = 20_000
@@ -67,7 +74,7 @@ t.test('a table behaves like a Map while it changes its form, also for iteration
       for (const [what, which, n, value] of steps) {
         const { table, map, iterations } = subjects[which]!
         const key = ['', 'größe', '\ud800'][n] ?? 'k'.repeat(n * n)
-        const wasSmall = subjects.map((each) => each.table.index instanceof FewKeys)
+        const wasSmall = subjects.map((each) => each.table.index instanceof SmallTableKeys)
         if (what === 'set' || what === 'lease' || what === 'delete') {
           const deadline = what === 'set' ? Infinity : bench.now + periodMs / 2
           const entry = { key, value: what === 'delete' ? undefined : value, deadline }
@@ -100,7 +107,7 @@ t.test('a table behaves like a Map while it changes its form, also for iteration
           assert.deepEqual(actual(), expected())
         }
         for (const [i, each] of subjects.entries()) {
-          if (!wasSmall[i] && each.table.index instanceof FewKeys) shrunk++
+          if (!wasSmall[i] && each.table.index instanceof SmallTableKeys) shrunk++
           each.table.check()
           assert.deepEqual(
             entriesOf(each.table),
@@ -113,9 +120,9 @@ t.test('a table behaves like a Map while it changes its form, also for iteration
     150,
   )
   const counts = [
-    crossings.fewKeysMax - before.fewKeysMax,
+    crossings.maxSmallTableKeys - before.maxSmallTableKeys,
     shrunk,
-    crossings.abandonedRowsMin - before.abandonedRowsMin,
+    crossings.minAbandonedRows - before.minAbandonedRows,
   ]
   t.ok(Math.min(...counts) > 50, `tables grew, tables shrank and pools changed so often: ${counts.join(', ')}`)
 })
@@ -128,7 +135,7 @@ t.test('a transfer brings each entry that it began with and no later one, while 
     source.write(shrinking, `${i}`, i % 5 === 0 ? i : undefined, i % 5 === 0 ? Infinity : 100)
   const entries = new EntryWriter(source.store, new Buckets(new Uint8Array(512).fill(255)), () => false)
   const reader = new EntryReader(target.store, undefined)
-  const forms = (): boolean[] => [growing, shrinking].map(({ index }) => index instanceof FewKeys)
+  const forms = (): boolean[] => [growing, shrinking].map(({ index }) => index instanceof SmallTableKeys)
   t.strictSame(forms(), [true, false])
   for (let batch = 0; !entries.isDone; batch++) {
     if (batch === 10) for (let i = 20; i < 40; i++) source.write(growing, `${i}`, i)
@@ -150,7 +157,7 @@ t.test('the rows of deleted tables are freed', async (t) => {
   bench.write(kept, 'key', 7)
   for (let round = 0; round < 5; round++) {
     for (let i = 0; i < 2_000; i++)
-      bench.write(bench.store.withPrefix(`\0M${round} ${i}\0`), 'key', undefined, bench.now + 1)
+      bench.write(bench.store.getOrCreate(`\0M${round} ${i}\0`), 'key', undefined, bench.now + 1)
     bench.pass(20_000)
     t.equal(bench.store.open('M', `empty ${round}`).index.firstRow, 1, 'the pool has one row')
   }
@@ -163,6 +170,6 @@ t.test('a large value is not copied when its table changes its form', async (t) 
   bench.write(table, 'large', 1, Infinity, 1 << 20)
   const { buffer } = table.get('large', 0)!.record
   for (let i = 0; i < 40; i++) bench.write(table, `${i}`, i)
-  t.notOk(table.index instanceof FewKeys)
+  t.notOk(table.index instanceof SmallTableKeys)
   t.ok(table.get('large', 0)!.record.buffer === buffer)
 })

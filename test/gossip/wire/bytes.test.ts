@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import fc from 'fast-check'
 import t, { type Test } from 'tap'
-import { forOneCall } from '../../../lib/common/pure/borrowed.js'
-import { copyBytes, Malformed, Reader, textLength, varintBytesMax, Writer } from '../../../lib/gossip/wire/bytes.js'
+import { asTransientBytes } from '../../../lib/common/pure/borrowed.js'
+import { copyBytes, Malformed, Reader, textLength, maxVarintBytes, Writer } from '../../../lib/gossip/wire/bytes.js'
 import { tune } from '../../fixtures/checks.js'
 import { holds } from '../../fixtures/holds.js'
 import { varintLength } from '../fixtures/varint.js'
@@ -42,7 +42,7 @@ t.test('numbers survive encoding, in the expected number of bytes', async (t) =>
     t.equal(varintLength(n), length)
     t.equal(new Reader(bytes).varint(), n)
   }
-  t.equal(varintBytesMax, 8)
+  t.equal(maxVarintBytes, 8)
   t.same(
     written((writer) => writer.u32(0x01020304)),
     Uint8Array.of(1, 2, 3, 4),
@@ -188,7 +188,7 @@ t.test('a writer can be truncated, emptied and used again', async (t) => {
   writer.truncate(2)
   writer.raw(Uint8Array.of(9, 8, 7), 1, 2)
   t.equal(writer.length, 3)
-  const given = writer.give()
+  const given = writer.detach()
   t.same(given, Uint8Array.of(1, 2, 8))
   writer.u8(5)
   t.same(given, Uint8Array.of(1, 2, 8), 'given bytes do not change')
@@ -204,7 +204,7 @@ t.test('a writer does not keep a large buffer after lending it', async (t) => {
   writer.u8(5)
   const lent = writer.lend()
   t.same(lent, Uint8Array.of(5))
-  t.equal(forOneCall(lent).buffer.byteLength, 1 << 16)
+  t.equal(asTransientBytes(lent).buffer.byteLength, 1 << 16)
 })
 
 t.test('copyBytes copies short and long ranges', async () => {

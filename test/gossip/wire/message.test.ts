@@ -1,5 +1,5 @@
 import t from 'tap'
-import { counterMax, Reader, Writer } from '../../../lib/gossip/wire/bytes.js'
+import { maxCounter, Reader, Writer } from '../../../lib/gossip/wire/bytes.js'
 import { clusterTag, Message, readHeader, readName, writeHeader } from '../../../lib/gossip/wire/message.js'
 
 const tag = clusterTag('telepathine')
@@ -63,8 +63,8 @@ t.test('a malformed header is rejected', async (t) => {
   for (let length = 11; length < whole.length; length++) refused(new Reader(whole, 0, length), 'ends too early')
   refused(header(undefined, { ...sender, name: 'nobody' }), 'not a peer name')
   refused(header(undefined, { ...sender, name: `${'a'.repeat(300)}:1` }), 'over the limit')
-  refused(header(undefined, { ...sender, incarnation: counterMax + 1 }), 'number too large')
-  refused(header(undefined, { ...sender, beat: counterMax + 1 }), 'number too large')
+  refused(header(undefined, { ...sender, incarnation: maxCounter + 1 }), 'number too large')
+  refused(header(undefined, { ...sender, beat: maxCounter + 1 }), 'number too large')
 })
 
 t.test('clusters have different tags', async (t) => {

@@ -12,9 +12,9 @@ t.test('parts are joined to a batch, also across the empty part that begins a wi
   t.equal(add(joiner, 0, 'whole', false), 'whole')
   t.equal(add(joiner, 0, 'ab', true), undefined)
   t.equal(add(joiner, 2, '', true), undefined)
-  t.equal(joiner.heldBytes, 2)
+  t.equal(joiner.bufferedBytes, 2)
   t.equal(add(joiner, 2, 'cd', false), 'abcd')
-  t.equal(joiner.heldBytes, 0)
+  t.equal(joiner.bufferedBytes, 0)
 })
 
 t.test('a new batch replaces an unfinished one, and a part that does not fit on ends it', async (t) => {
@@ -31,5 +31,5 @@ t.test('a batch above the limit is rejected, and its memory is freed', async (t)
   const joiner = new Reassembler(4)
   add(joiner, 0, 'abcd', true)
   t.throws(() => add(joiner, 4, 'e', true), /over the limit/)
-  t.equal(joiner.heldBytes, 0)
+  t.equal(joiner.bufferedBytes, 0)
 })

@@ -35,6 +35,6 @@ t.test('a filter returns the latest 200 activity entries and the number of omitt
 t.test('a changed filter drops the waiting activity entries that no longer match', async (t) => {
   const filter = new StreamFilter({})
   for (const name of ['order', 'other']) filter.add({ id: 1, at: 0, kind: 'say', peer: 'a:1', name, text: '' })
-  filter.change({ text: 'order' })
+  filter.setFilter({ text: 'order' })
   t.match(filter.flush().stream, { length: 1, 0: { name: 'order' } })
 })

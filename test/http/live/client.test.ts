@@ -47,9 +47,9 @@ function clientFor() {
   const client = new LiveClient(socket as unknown as WebSocket, {
     port: fake.port,
     activity: new ActivityStream(Object.assign(fake.port, { peer: Object.assign(new EventEmitter(), silent) })),
-    check: () => true,
-    ready: () => undefined,
-    closed: (client) => void closed.push(client),
+    authorize: () => true,
+    onReady: () => undefined,
+    onClose: (client) => void closed.push(client),
   })
   const snapshot = (mayWrite: boolean) => ({ type: 'snapshot', self: { mayWrite } }) as unknown as LiveSnapshot
   const update = (at: number, between?: () => void) => resultOf(client.update({ missed: at }, at, snapshot), between)
@@ -96,7 +96,7 @@ t.test('overrun() repeats the search for keys', async (t) => {
   update(1)
   update(2)
   t.equal(found(), 1)
-  client.overrun()
+  client.restartSearch()
   update(3)
   t.equal(found(), 2)
 })
@@ -143,10 +143,10 @@ t.test('a client without hello is closed after 10 s', async (t) => {
 
 t.test('a client that does not answer a ping is closed', async (t) => {
   const { socket, client } = clientFor()
-  t.equal(client.probe(), true)
+  t.equal(client.ping(), true)
   socket.emit('pong')
-  t.equal(client.probe(), true)
-  t.equal(client.probe(), false)
+  t.equal(client.ping(), true)
+  t.equal(client.ping(), false)
   t.strictSame([socket.pings, socket.closed], [2, ['terminated']])
 })
 

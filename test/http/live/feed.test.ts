@@ -5,9 +5,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
 import { systemClock, type Clock } from '../../../lib/common/time/clock.js'
-import { LiveClose, sampleMs } from '../../../lib/http/live/protocol.js'
-import { Shared } from '../../../lib/maps/shared.js'
-import { portOf } from '../../../lib/peer/port.js'
+import { LiveClose, sampleIntervalMs } from '../../../lib/http/live/protocol.js'
+import { SharedRegistry } from '../../../lib/maps/shared.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
 import { ask, served } from '../fixtures/ask.js'
 import { Stage } from '../../dashboard/fixtures/stage.js'
@@ -198,7 +198,7 @@ t.test(
       return { id: about, by: a.name, about, verdict: 'suspect' as const, at: Date.now() - ageMs, stands: true }
     }
     const suspicions = [suspicion('old:1', 100)]
-    t.capture(portOf(a).state, 'membershipMessages', () => suspicions)
+    t.capture(getPeerPort(a).state, 'membershipMessages', () => suspicions)
     const client = await new FeedClient(t, a).hello({ stream: { kinds: ['rumour'] } })
     await client.until(() => client.mirror.rumours.size === 1)
     suspicions.push(suspicion('late:1', 50_000), suspicion('new:1', 0))
@@ -211,7 +211,7 @@ t.test('the first client sees a suspicion whose reporter has restarted since', a
   const a = await served(t)
   const suspicion = { id: 'a', by: 'gone:1', about: 'lost:1', verdict: 'dead', incarnation: 1, beat: 1 }
   const logs = [[{ ...suspicion, at: Date.now(), stands: true }]]
-  t.capture(portOf(a).state, 'membershipMessages', () => logs.shift() ?? [])
+  t.capture(getPeerPort(a).state, 'membershipMessages', () => logs.shift() ?? [])
   await until(() => logs.length === 0)
   const client = await new FeedClient(t, a).hello({})
   await client.until(() => client.mirror.rumours.size === 1)
@@ -288,7 +288,7 @@ t.test('ten searches compare no more keys in one turn than one does, and all of 
     soon: (run) => systemClock.soon(asTurn(run)),
   }
   const a = await served(t, { clock })
-  ;(portOf(a).owned(Shared) as Shared).counterNames = function* () {
+  ;(getPeerPort(a).getInstance(SharedRegistry) as SharedRegistry).counterNames = function* () {
     for (let i = 0; i < 30_000; i++, compared++) yield `${i}`
   }
   const clients = await Promise.all(Array.from({ length: 10 }, () => new FeedClient(t, a).hello({ keys: {} })))
@@ -304,7 +304,7 @@ t.test('a hello or a sample during a tick neither drops nor repeats a change', a
   const clock: Clock = {
     ...systemClock,
     after: (ms, run) => {
-      if (ms !== sampleMs) return systemClock.after(ms, run)
+      if (ms !== sampleIntervalMs) return systemClock.after(ms, run)
       samplings.push(run)
       return () => undefined
     },
@@ -319,7 +319,7 @@ t.test('a hello or a sample during a tick neither drops nor repeats a change', a
     },
   }
   const a = await served(t, { clock })
-  const shared = portOf(a).owned(Shared) as Shared
+  const shared = getPeerPort(a).getInstance(SharedRegistry) as SharedRegistry
   const first = await new FeedClient(t, a).hello()
   await first.until(() => first.mirror.self)
   const second = new FeedClient(t, a)

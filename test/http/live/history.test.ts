@@ -1,6 +1,6 @@
 import t from 'tap'
-import { History } from '../../../lib/http/live/history.js'
-import { sampleFields, samplesMax } from '../../../lib/http/live/protocol.js'
+import { MetricsHistory } from '../../../lib/http/live/history.js'
+import { sampleFields, maxSamples } from '../../../lib/http/live/protocol.js'
 import { fakePort } from './fixtures/port.js'
 
 /** The history of a fake peer, with its traffic counters. */
@@ -10,7 +10,7 @@ function historyFor() {
   const work = fake.port.counters.frames.sent
   const sent = { news: traffic(), repair: traffic(), liveness: traffic() }
   Object.assign(fake.port.state.view, { stats: { sent } })
-  const history = new History({ port: fake.port, firstSeen: () => 1_000 })
+  const history = new MetricsHistory({ port: fake.port, firstSeen: () => 1_000 })
   const take = () => {
     const sample = history.sample()
     return Object.fromEntries(sampleFields.map((field, i) => [field, sample[i]]))
@@ -32,22 +32,22 @@ t.test('update lag excludes values from before their owner was discovered', asyn
   const { pass, history, take } = historyFor()
   pass(2_000)
   t.match(take(), { arrivals: 0, lag50: null, lag99: null })
-  history.arrived('b:1', 999)
-  for (let ms = 1; ms <= 100; ms++) history.arrived('b:1', 2_000 - ms)
-  history.arrived('b:1', 5_000)
+  history.recordArrival('b:1', 999)
+  for (let ms = 1; ms <= 100; ms++) history.recordArrival('b:1', 2_000 - ms)
+  history.recordArrival('b:1', 5_000)
   pass(1_000)
   t.match(take(), { arrivals: 101, lag50: 50, lag99: 99 }, 'a clock that is ahead causes no negative lag')
-  for (let i = 0; i < 10_000; i++) history.arrived('b:1', 2_990)
+  for (let i = 0; i < 10_000; i++) history.recordArrival('b:1', 2_990)
   pass(1_000)
   t.match(take(), { arrivals: 10_000, lag50: 10, lag99: 10 })
 })
 
 t.test('the history has a bounded number of samples', async (t) => {
   const { pass, history, take } = historyFor()
-  for (let i = 0; i < samplesMax + 5; i++) {
+  for (let i = 0; i < maxSamples + 5; i++) {
     pass(2_000)
     take()
   }
-  t.equal(history.samples.length, samplesMax)
+  t.equal(history.samples.length, maxSamples)
   t.equal(history.samples[0]?.[0], 12_000)
 })

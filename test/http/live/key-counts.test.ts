@@ -5,10 +5,10 @@ import { fakePort } from './fixtures/port.js'
 t.test('keys are counted again only after a change of the log', async (t) => {
   const { port, held } = fakePort({ 'a:1': { x: 1 }, 'b:1': {} })
   const counts = new KeyCounts(port)
-  counts.begin()
+  counts.startTick()
   t.strictSame([counts.count('a:1', 1, 1), counts.count('b:1', 1, 1)], [1, 0])
   held.get('b:1')?.set('y', 1)
-  counts.begin()
+  counts.startTick()
   t.equal(counts.count('b:1', 1, 1), 0, 'the same version is not counted twice')
   t.equal(counts.count('b:1', 1, 2), 1)
   t.equal(counts.count('b:1', 2, 1), 1, 'a new incarnation is counted')
@@ -19,12 +19,12 @@ t.test('large key spaces are counted over several ticks, with pauses', async (t)
   const { port, held, pass } = fakePort({ 'a:1': many(), 'b:1': many(), 'c:1': many() })
   const counts = new KeyCounts(port)
   const all = () => ['a:1', 'b:1', 'c:1'].map((peer) => counts.count(peer, 1, 1))
-  counts.begin()
+  counts.startTick()
   t.strictSame(all(), [7_500, 7_500, null])
-  counts.begin()
+  counts.startTick()
   t.strictSame(all(), [7_500, 7_500, 7_500])
   held.get('a:1')?.set('one more', 1)
-  counts.begin()
+  counts.startTick()
   t.equal(counts.count('a:1', 1, 2), 7_500)
   pass(1_500)
   t.equal(counts.count('a:1', 1, 2), 7_501)
@@ -35,7 +35,7 @@ t.test('one large key space takes several ticks, and does not hold up a small on
   const { port, held, pass } = fakePort({ 'a:1': many, 'b:1': { x: 1 } })
   const counts = new KeyCounts(port)
   const tick = (version: number, incarnation = 1): unknown[] => {
-    counts.begin()
+    counts.startTick()
     return [counts.count('a:1', incarnation, version), counts.count('b:1', 1, 1)]
   }
   t.strictSame(tick(1), [null, 1])
@@ -60,7 +60,7 @@ t.test('long keys take more ticks than as many short ones', async (t) => {
   const keys = (prefix: string) => Object.fromEntries(Array.from({ length: 4_000 }, (_, i) => [`${prefix}${i}`, i]))
   const counts = new KeyCounts(fakePort({ 'a:1': keys('x'), 'b:1': keys('x'.repeat(200)) }).port)
   const tick = (): unknown[] => {
-    counts.begin()
+    counts.startTick()
     return ['a:1', 'b:1'].map((peer) => counts.count(peer, 1, 1))
   }
   t.strictSame(tick(), [4_000, null])

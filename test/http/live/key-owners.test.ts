@@ -2,14 +2,14 @@ import t from 'tap'
 import { KeyOwners } from '../../../lib/http/live/key-owners.js'
 import { KeySearch } from '../../../lib/http/live/key-search.js'
 import { Telepathine } from '../../../lib/index.js'
-import { Shared } from '../../../lib/maps/shared.js'
-import { portOf } from '../../../lib/peer/port.js'
+import { SharedRegistry } from '../../../lib/maps/shared.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
 import { long } from '../../fixtures/long.js'
 import { resultOf } from './fixtures/steps.js'
 
 t.test('keys of shared maps are found beside those of peers', async (t) => {
   const peer = new Telepathine(0)
-  const port = portOf(peer)
+  const port = getPeerPort(peer)
   peer.map('settings').set('mode', 'night')
   const search = new KeySearch(port, { text: 'mo' })
   t.match(resultOf(search.flush()), {
@@ -25,8 +25,8 @@ t.test('keys of shared maps are found beside those of peers', async (t) => {
   peer.map('other').set('x', 2)
   t.strictSame(changed, ['map settings mode', 'map other x'])
   t.strictSame([...owners.keys('map other')], ['x'])
-  t.equal(owners.held('map other', 'y', 100), undefined)
-  t.equal(owners.held('map former', 'y', 100), undefined)
+  t.equal(owners.getEntry('map other', 'y', 100), undefined)
+  t.equal(owners.getEntry('map former', 'y', 100), undefined)
   t.strictSame([...owners.keys('map former')], [])
   t.notOk(
     resultOf(owners.shared()).some(({ key }) => key === 'map former'),
@@ -36,7 +36,7 @@ t.test('keys of shared maps are found beside those of peers', async (t) => {
 
 t.test('presence lists and counters are found too, and their changes are reported', async (t) => {
   const peer = new Telepathine(0)
-  const port = portOf(peer)
+  const port = getPeerPort(peer)
   const owners = new KeyOwners(port)
   const changed: string[] = []
   const off = owners.watchShared((owner, key) => changed.push(`${owner} ${key}`))
@@ -56,7 +56,7 @@ t.test('presence lists and counters are found too, and their changes are reporte
     ],
   )
   gone()
-  t.equal(owners.held('presence users', 'anna', 100), undefined)
+  t.equal(owners.getEntry('presence users', 'anna', 100), undefined)
   t.equal(changed.length, 3)
   off()
 })
@@ -65,7 +65,7 @@ t.test('the first rows of what is shared are those of the whole list', async (t)
   const peer = new Telepathine(0)
   for (let i = 0; i < 50; i++) peer.presence(`room ${(i * 37) % 50}`).track('anna')
   peer.map('settings').set('mode', 'night')
-  const owners = new KeyOwners(portOf(peer))
+  const owners = new KeyOwners(getPeerPort(peer))
   t.strictSame(resultOf(owners.shared(5)), resultOf(owners.shared()).slice(0, 5))
   t.strictSame(
     resultOf(owners.shared(3)).map(({ key }) => key),
@@ -77,7 +77,7 @@ long('many lists are compared in steps, and those that are added meanwhile do no
   const peer = new Telepathine(0)
   for (let i = 12_000; i > 0; i--) peer.presence(`room ${i}`).track('anna')
   let steps = 0
-  const rows = resultOf(new KeyOwners(portOf(peer)).shared(2), () => {
+  const rows = resultOf(new KeyOwners(getPeerPort(peer)).shared(2), () => {
     if (steps++ === 0) for (let i = 0; i < 5_000; i++) peer.presence(`wing ${i}`).track('anna')
   })
   t.strictSame([steps, rows.map(({ key }) => key)], [2, ['presence room 1', 'presence room 10']])
@@ -88,20 +88,22 @@ t.test('a search through many lists takes several ticks, and has its rows by own
   for (let i = 2_500; i > 0; i--) peer.presence(`room ${i}`).track('anna')
   peer.map('users').set('anna', 1)
   peer.set('anna', 1)
-  const search = new KeySearch(portOf(peer), { text: 'anna' })
+  const search = new KeySearch(getPeerPort(peer), { text: 'anna' })
   t.equal(resultOf(search.flush()), undefined)
   const { found, set = [] } = resultOf(search.flush()) ?? {}
   t.strictSame([found?.count, set.length], [2_502, 500])
   t.strictSame(
     set.slice(0, 4).map((row) => row.peer),
-    [portOf(peer).name, 'map users', 'presence room 1', 'presence room 10'],
+    [getPeerPort(peer).name, 'map users', 'presence room 1', 'presence room 10'],
   )
 })
 
 t.test('the row of the counters lists no names', async (t) => {
   const peer = new Telepathine(0)
   peer.counter('served').add()
-  const listed = t.capture(portOf(peer).owned(Shared) as Shared, 'counterNames', () => ['served'])
-  t.strictSame(resultOf(new KeyOwners(portOf(peer)).shared()), [{ key: 'counters', size: 1 }])
+  const listed = t.capture(getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry, 'counterNames', () => [
+    'served',
+  ])
+  t.strictSame(resultOf(new KeyOwners(getPeerPort(peer)).shared()), [{ key: 'counters', size: 1 }])
   t.equal(listed().length, 0)
 })

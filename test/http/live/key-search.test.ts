@@ -1,10 +1,10 @@
 import t from 'tap'
 import { encodeValue } from '../../../lib/common/codec/values.js'
-import { headBytes } from '../../../lib/gossip/tables/record.js'
+import { recordHeaderBytes } from '../../../lib/gossip/tables/record.js'
 import { KeySearch } from '../../../lib/http/live/key-search.js'
 import { Telepathine } from '../../../lib/index.js'
-import { Shared } from '../../../lib/maps/shared.js'
-import { portOf } from '../../../lib/peer/port.js'
+import { SharedRegistry } from '../../../lib/maps/shared.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
 import { fakePort } from './fixtures/port.js'
 import { resultOf } from './fixtures/steps.js'
 
@@ -30,7 +30,7 @@ t.test('a search returns matching keys, then their changes', async (t) => {
     ['a:1', 'tea'],
     ['a:1', 'milk'],
   ] as const) {
-    search.changed(peer, key)
+    search.recordChange(peer, key)
   }
   t.match(resultOf(search.flush()), {
     set: [{ peer: 'b:1', key: 'tea', text: '4' }],
@@ -43,7 +43,7 @@ t.test('a search can be limited to the keys of one peer', async (t) => {
   const { port } = fakePort({ 'a:1': { x: 1 }, 'b:1': { x: 2 } })
   const search = new KeySearch(port, { peer: 'b:1' })
   t.match(resultOf(search.flush()), { found: { count: 1 }, set: [{ peer: 'b:1' }] })
-  search.changed('a:1', 'x')
+  search.recordChange('a:1', 'x')
   t.equal(resultOf(search.flush()), undefined)
 })
 
@@ -62,12 +62,12 @@ t.test('a search returns 200 changes per tick, and starts again after too many',
   const { port } = fakePort({ 'a:1': keys })
   const search = new KeySearch(port, {})
   resultOf(search.flush())
-  for (let i = 0; i < 500; i++) search.changed('a:1', `key:${i}`)
+  for (let i = 0; i < 500; i++) search.recordChange('a:1', `key:${i}`)
   t.strictSame(
     [1, 2, 3, 4].map(() => resultOf(search.flush())?.set?.length),
     [200, 200, 100, undefined],
   )
-  for (const key of Object.keys(keys)) search.changed('a:1', key)
+  for (const key of Object.keys(keys)) search.recordChange('a:1', key)
   t.match(resultOf(search.flush()), { found: { count: 3_000 } })
 })
 
@@ -77,7 +77,7 @@ t.test('a search with more matches than rows counts them again after changes, on
   const counts = (): number[] => Array.from({ length: 50 }).flatMap(() => resultOf(search.flush())?.count ?? [])
   t.strictSame(counts(), [])
   held.get('a:1')?.delete('key:599')
-  for (const key of ['key:598', 'key:599']) search.changed('a:1', key)
+  for (const key of ['key:598', 'key:599']) search.recordChange('a:1', key)
   t.strictSame(counts(), [599])
 })
 
@@ -93,19 +93,19 @@ function tickOf(search: KeySearch, takeCalls: () => readonly unknown[]) {
 t.test('a search reads 50 rows per turn, and sends them in the same tick', async (t) => {
   const keys = Object.fromEntries(Array.from({ length: 600 }, (_, i) => [`key:${i}`, i]))
   const { port } = fakePort({ 'a:1': keys })
-  const reads = t.capture(port.state, 'held', port.state.held.bind(port.state))
+  const reads = t.capture(port.state, 'getEntry', port.state.getEntry.bind(port.state))
   const search = new KeySearch(port, {})
   t.match(tickOf(search, reads), { patch: { set: { length: 500 } }, most: 50 })
-  for (const key of Object.keys(keys)) search.changed('a:1', key)
+  for (const key of Object.keys(keys)) search.recordChange('a:1', key)
   t.match(tickOf(search, reads), { patch: { set: { length: 200 } }, most: 50 })
 })
 
 t.test('a search reads no share of a large counter, and keeps no counter in memory', async (t) => {
-  const port = portOf(new Telepathine(0))
-  const { tables } = port.owned(Shared) as Shared
+  const port = getPeerPort(new Telepathine(0))
+  const { tables } = port.getInstance(SharedRegistry) as SharedRegistry
   // like the shares of other peers, these do not ask for the counter
-  const table = tables.peer.gossip.tables.withPrefix('\0Csum\0')
-  for (let i = 0; i < 1_000; i++) tables.write(table, `${i}`, encodeValue(2, 64, headBytes), undefined)
+  const table = tables.peer.gossip.tables.getOrCreate('\0Csum\0')
+  for (let i = 0; i < 1_000; i++) tables.write(table, `${i}`, encodeValue(2, 64, recordHeaderBytes), undefined)
   const { patch, most } = tickOf(new KeySearch(port, {}), t.capture(table, 'at', table.at.bind(table)))
   t.match(patch, { set: [{ peer: 'counters', key: 'sum', text: '2000' }] })
   t.equal(most, 0)
@@ -117,7 +117,7 @@ t.test('a search that has left out keys is repeated once half of its rows have g
   const search = new KeySearch(port, {})
   for (const { key } of resultOf(search.flush())?.set?.slice(0, 250) ?? []) {
     held.get('a:1')?.delete(key)
-    search.changed('a:1', key)
+    search.recordChange('a:1', key)
   }
   const patches = [1, 2, 3, 4].map(() => resultOf(search.flush()))
   t.strictSame(
@@ -131,6 +131,6 @@ t.test('many changes of long keys are compared over several turns', async (t) =>
   const keys = new Set([...Array.from({ length: 3_000 }, (_, i) => `${'x'.repeat(900)}${i}`), 'tea'])
   const search = new KeySearch(fakePort({ 'a:1': {} }).port, { text: 'tea' })
   resultOf(search.flush())
-  t.equal([...search.changedAll(new Map([['a:1', keys]]))].length, 8)
+  t.equal([...search.recordChanges(new Map([['a:1', keys]]))].length, 8)
   t.strictSame(resultOf(search.flush()), { gone: [{ peer: 'a:1', key: 'tea' }] })
 })

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { MembershipUpdates, orphansMax } from '../../../lib/http/live/membership-updates.js'
+import { MembershipUpdates, maxOrphans } from '../../../lib/http/live/membership-updates.js'
 
 function message(verdict: 'suspect' | 'dead' | 'alive', beat: number, at: number, incarnation = 1) {
   const by = verdict === 'alive' ? 'b:1' : 'c:1'
@@ -83,7 +83,7 @@ t.test('a row without a log can be refuted, and is replaced by a later message',
 
 t.test('the number of rows without a log is limited', async (t) => {
   const scene = new Scene()
-  const many = Array.from({ length: orphansMax + 10 }, (_, i) => ({
+  const many = Array.from({ length: maxOrphans + 10 }, (_, i) => ({
     ...message('dead', 5, 0),
     id: `${i}`,
     by: `${i}:1`,
@@ -91,5 +91,5 @@ t.test('the number of rows without a log is limited', async (t) => {
   scene.update(many, 0)
   t.equal(scene.rows.length, many.length)
   scene.update([], 200)
-  t.equal(scene.rows.length, orphansMax)
+  t.equal(scene.rows.length, maxOrphans)
 })

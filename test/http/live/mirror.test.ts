@@ -1,6 +1,6 @@
 import t from 'tap'
 import { Mirror } from '../../../lib/http/live/mirror.js'
-import { samplesMax, type LiveSnapshot, type PeerRow } from '../../../lib/http/live/protocol.js'
+import { maxSamples, type LiveSnapshot, type PeerRow } from '../../../lib/http/live/protocol.js'
 
 const row: PeerRow = {
   key: 'a:1',
@@ -61,6 +61,6 @@ t.test('a mirror applies snapshots and deltas', async (t) => {
   t.strictSame([...mirror.peers.keys()], ['b:1'])
   mirror.apply(snapshot)
   t.strictSame([[...mirror.peers.keys()], mirror.history], [['a:1'], [[1]]], 'a snapshot replaces everything')
-  for (let at = 0; at < samplesMax + 10; at++) mirror.apply({ type: 'delta', at, sample: [at] })
-  t.equal(mirror.history.length, samplesMax)
+  for (let at = 0; at < maxSamples + 10; at++) mirror.apply({ type: 'delta', at, sample: [at] })
+  t.equal(mirror.history.length, maxSamples)
 })

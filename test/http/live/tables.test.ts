@@ -2,7 +2,7 @@ import t from 'tap'
 import type { EntityRow } from '../../../lib/http/live/protocol.js'
 import { LiveTables, type LiveTablesDeps } from '../../../lib/http/live/tables.js'
 import type { Telepathine } from '../../../lib/index.js'
-import { portOf } from '../../../lib/peer/port.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
 import { Dispatcher } from '../../../lib/work/index.js'
 import { Simulation } from '../../../simulation/index.js'
 import { Cluster, counter, keysOf } from '../../entities/fixtures/cluster.js'
@@ -11,7 +11,12 @@ import { long } from '../../fixtures/long.js'
 
 /** The table `entities`, as the feed of a peer has it. */
 function entitiesAt(peer: Telepathine): readonly EntityRow[] {
-  const deps = { port: portOf(peer), members: { all: () => [] }, queue: { rows: [] }, membershipUpdates: { rows: [] } }
+  const deps = {
+    port: getPeerPort(peer),
+    members: { all: () => [] },
+    queue: { rows: [] },
+    membershipUpdates: { rows: [] },
+  }
   const tables = new LiveTables(deps as unknown as LiveTablesDeps)
   resultOf(tables.update())
   return tables.all.entities ?? []
@@ -47,7 +52,7 @@ long('each peer lists the counts of all hosts, until a host stops', async (t) =>
 
 t.test('idle entities and their listeners add nothing to the log of their host', async (t) => {
   const cluster = await Cluster.of((place) => counter(place, 40_000), { peers: 2 })
-  const versions = () => cluster.members.map(({ peer }) => portOf(peer).state.detail(peer.name)?.maxVersion)
+  const versions = () => cluster.members.map(({ peer }) => getPeerPort(peer).state.detail(peer.name)?.maxVersion)
   await cluster.until(Promise.all(keysOf(10).map((key) => cluster.at(0).get(key).add())))
   for (const key of keysOf(10)) await cluster.listen(0, key)
   await cluster.sim.run(12_000)
@@ -63,7 +68,7 @@ t.test('the number of keys of a peer falls when they expire', async (t) => {
   const sim = new Simulation({ peers: 1 })
   await sim.run(1_000)
   const [peer] = sim.peers as [Telepathine]
-  const port = portOf(peer)
+  const port = getPeerPort(peer)
   const members = { all: () => [{ name: peer.name, state: 'alive', incarnation: 1 }] }
   const tables = new LiveTables({
     port,

@@ -5,7 +5,7 @@ import { deferred } from '../../../lib/common/async/wait.js'
 import { addHost } from '../../../lib/http/hosted.js'
 import { Dispatcher } from '../../../lib/work/index.js'
 import { Telepathine, TelepathineError } from '../../../lib/index.js'
-import { portOf } from '../../../lib/peer/port.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
 import { until } from '../../fixtures/until.js'
 import { ask, follow, served } from '../fixtures/ask.js'
 
@@ -220,7 +220,7 @@ t.test('a service that is missing for the moment is 503, an unknown one 404', as
   t.match(await ask(a, '/jobs/job', post(0, { 'x-telepathine-target': b.name })), away)
   t.match(await ask(a, '/jobs/job', post(0, { accept: 'application/x-ndjson' })), away)
   t.match(await ask(a, '/jobs/other', post(0)), { status: 404 })
-  addHost(portOf(a), { apps: () => [], processes: () => [], expects: (service) => service === 'apps/zoo/echo' })
+  addHost(getPeerPort(a), { apps: () => [], processes: () => [], expects: (service) => service === 'apps/zoo/echo' })
   t.match(await ask(a, '/apps/zoo/echo', post(0)), away, 'an app that is to run')
   t.match(await ask(a, '/apps/zoo/other', post(0)), { status: 404 })
 })

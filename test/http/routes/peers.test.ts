@@ -9,12 +9,12 @@ function readiness(
   isDraining = false,
   mayRead = true,
 ): { status: number; message?: string } {
-  const list = { hasJoined: true, isComplete: true, obstacle: undefined, ...members } as MemberView
+  const list = { hasJoined: true, isComplete: true, notReadyReason: undefined, ...members } as MemberView
   const deps = { members: list, isDraining: () => isDraining, mayRead: () => mayRead }
   const route = peerRoutes(deps).find(({ path }) => path === '/readyz')
   let status = 0
   try {
-    void route?.answer({ json: (given: number) => (status = given) } as unknown as Exchange)
+    void route?.handler({ json: (given: number) => (status = given) } as unknown as Exchange)
   } catch (error) {
     return error as { status: number; message: string }
   }
@@ -29,7 +29,7 @@ t.test('a peer is ready when it has joined', async (t) => {
 
 t.test('a peer is not ready while it drains, or while its seeds refuse it', async (t) => {
   t.match(readiness({}, true), { status: 503 })
-  const obstacle = 'the seed a:1 refuses this peer'
-  t.match(readiness({ obstacle }), { status: 503, message: obstacle })
-  t.match(readiness({ obstacle }, false, false), { status: 503, message: 'the seeds reject this peer' })
+  const notReadyReason = 'the seed a:1 refuses this peer'
+  t.match(readiness({ notReadyReason }), { status: 503, message: notReadyReason })
+  t.match(readiness({ notReadyReason }, false, false), { status: 503, message: 'the seeds reject this peer' })
 })

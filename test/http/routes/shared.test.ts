@@ -1,7 +1,7 @@
 import t from 'tap'
-import { portOf } from '../../../lib/peer/port.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
 import { encodeValue } from '../../../lib/common/codec/values.js'
-import { Shared } from '../../../lib/maps/shared.js'
+import { SharedRegistry } from '../../../lib/maps/shared.js'
 import { ask, served } from '../fixtures/ask.js'
 
 t.test('shared maps are read and changed', async (t) => {
@@ -35,9 +35,9 @@ t.test('presence lists and counters are read, and counters added to', async (t) 
 
 t.test('the list of counters comes in steps, and keeps no counter in memory', async (t) => {
   const peer = await served(t)
-  const shared = portOf(peer).owned(Shared) as Shared
+  const shared = getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry
   // like the shares of other peers, these do not ask for the counter
-  const table = shared.tables.peer.gossip.tables.withPrefix('\0Csum\0')
+  const table = shared.tables.peer.gossip.tables.getOrCreate('\0Csum\0')
   const shares = [1e100, 0.5, -1e100, 'no number', 2]
   for (const [i, share] of shares.entries()) shared.tables.write(table, `${i}`, encodeValue(share, 64, 8), undefined)
   t.strictSame((await ask(peer, '/counters')).json, { counters: [{ name: 'sum', value: 2.5 }] })
@@ -47,9 +47,9 @@ t.test('the list of counters comes in steps, and keeps no counter in memory', as
 
 t.test('a presence list that was read goes with its last entry', async (t) => {
   const peer = await served(t)
-  const shared = portOf(peer).owned(Shared) as Shared
+  const shared = getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry
   // like an entry of another peer, this does not ask for the list
-  const end = shared.tracked.track('room', 'anna', encodeValue(1, 100))
+  const end = shared.presenceTracker.track('room', 'anna', encodeValue(1, 100))
   t.match((await ask(peer, '/presence/room')).json, { names: { anna: [{ meta: 1 }] } })
   t.strictSame([...shared.presenceSizes()], [{ name: 'room', size: 1 }])
   end()

@@ -6,7 +6,7 @@ import { contentOf, day, Disks, fill } from '../fixtures/persistent.js'
 
 const name = '0123456789abcdef.shared'
 const firstFrameBytes = (bytes: Buffer): number => 12 + bytes.readUInt32BE(0)
-const damages: Record<string, [damage: (bytes: Buffer) => Buffer, keysMin: number, keysMax: number]> = {
+const damages: Record<string, [damage: (bytes: Buffer) => Buffer, minKeys: number, maxKeys: number]> = {
   'is cut within a frame': [(bytes) => bytes.subarray(0, bytes.length >> 1), 400, 500],
   'is cut between frames of its snapshot': [(bytes) => bytes.subarray(0, firstFrameBytes(bytes)), 50, 70],
   'has changed bytes': [(bytes) => bytes.fill(7, 200_000, 200_003), 900, 999],
@@ -17,7 +17,7 @@ const damages: Record<string, [damage: (bytes: Buffer) => Buffer, keysMin: numbe
   'is empty': [() => Buffer.alloc(0), 0, 0],
 }
 
-for (const [what, [damage, keysMin, keysMax]] of Object.entries(damages)) {
+for (const [what, [damage, minKeys, maxKeys]] of Object.entries(damages)) {
   t.test(`a file that ${what} loads its intact frames with one warning, and is kept`, async (t) => {
     const disks = new Disks(t)
     await disks.run((peer) => fill(peer, 1_000))
@@ -26,7 +26,7 @@ for (const [what, [damage, keysMin, keysMax]] of Object.entries(damages)) {
     const bytes = damage(readFileSync(file))
     writeFileSync(file, bytes)
     const entries = Object.entries(await disks.read())
-    t.ok(entries.length >= keysMin && entries.length <= keysMax, `${entries.length} keys`)
+    t.ok(entries.length >= minKeys && entries.length <= maxKeys, `${entries.length} keys`)
     t.ok(entries.every(([key, value]) => value === key.padEnd(500)))
     t.equal(Object.keys(await disks.read()).length, entries.length)
     t.ok(bytes.equals(readFileSync(file.replace(/shared$/, 'damaged'))))

@@ -3,7 +3,7 @@ import t from 'tap'
 import { RealDirectory } from '../../../lib/common/disk/real-directory.js'
 import { Telepathine } from '../../../lib/index.js'
 import { Journal } from '../../../lib/maps/persistence/journal.js'
-import { portOf } from '../../../lib/peer/port.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
 import { Disk } from '../../../simulation/world/disk.js'
 import { Simulation } from '../../../simulation/index.js'
 import { certificatesOf } from '../../fixtures/tls.js'
@@ -150,8 +150,8 @@ t.test('a full disk is reported once, and saving resumes automatically', async (
   peer.map('m').set('during', 1)
   await t.rejects(peer.flushShared(), { code: 'ENOSPC' })
   await sim.run(60_000)
-  const { problems } = portOf(peer)
-  t.strictSame([errors, problems.counts.disk, problems.begun.disk], [['ENOSPC'], 1, 1])
+  const { problems } = getPeerPort(peer)
+  t.strictSame([errors, problems.counts.disk, problems.startedCounts.disk], [['ENOSPC'], 1, 1])
   disk.isFull = false
   await sim.run(20_000)
   t.equal(problems.counts.disk, 0)

@@ -2,8 +2,8 @@ import sinon from 'sinon'
 import t, { type Test } from 'tap'
 import type { Directory } from '../../../lib/common/disk/directory.js'
 import { systemClock } from '../../../lib/common/time/clock.js'
-import { StallWatch } from '../../../lib/maps/persistence/stall-watch.js'
-import { portOf } from '../../../lib/peer/port.js'
+import { DiskStallDetector } from '../../../lib/maps/persistence/stall-watch.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
 import { Simulation } from '../../../simulation/index.js'
 import { Disk } from '../../../simulation/world/disk.js'
 
@@ -29,7 +29,7 @@ function slowPeer(t: Test, { delayMs = 0, hasLogger = true } = {}) {
   const logger = hasLogger ? { warn: note, info() {} } : undefined
   const sim = new Simulation({ peers: 1, options: { persistShared: 'data', logger } })
   const peer = sim.peers[0]!
-  return { sim, peer, disk, lines, problems: portOf(peer).problems }
+  return { sim, peer, disk, lines, problems: getPeerPort(peer).problems }
 }
 
 t.test('a disk that hangs is a problem within 30 s, until it responds again', async (t) => {
@@ -41,7 +41,7 @@ t.test('a disk that hangs is a problem within 30 s, until it responds again', as
   t.equal(problems.counts.disk, 1)
   disk.delayMs = 0
   await sim.run(85_000)
-  t.strictSame([problems.counts.disk, problems.begun.disk, lines.length], [1, 1, 1])
+  t.strictSame([problems.counts.disk, problems.startedCounts.disk, lines.length], [1, 1, 1])
   await sim.run(30_000)
   t.equal(problems.counts.disk, 0)
 })
@@ -63,7 +63,7 @@ t.test("a long save that makes progress isn't reported", async (t) => {
   const startedAt = sim.now()
   await peer.flushShared()
   t.ok(sim.now() - startedAt > 40_000)
-  t.equal(problems.begun.disk, 0)
+  t.equal(problems.startedCounts.disk, 0)
   disk.delayMs = 0
 })
 
@@ -86,7 +86,7 @@ t.test('a stop waits for its final save, and says so', async (t) => {
 t.test("fake timers that outrun a healthy disk don't cause a report", async (t) => {
   const timers = sinon.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
   const report = sinon.spy()
-  const work = new StallWatch(systemClock, report).during(() => Promise.resolve())
+  const work = new DiskStallDetector(systemClock, report).monitor(() => Promise.resolve())
   timers.tick(60_000)
   await work
   timers.restore()

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { Actor } from '../../../lib/nanite/index.js'
-import { Routes } from '../../../lib/nanite/agent/routes.js'
+import { ActorRoutes } from '../../../lib/nanite/agent/routes.js'
 
 class Foo extends Actor {
   static expose: unknown = ['bar', 'bar', 'index']
@@ -10,7 +10,7 @@ class Foo extends Actor {
 
 t.test('the longest prefix determines the actor, the rest the method, by default index', async (t) => {
   const [foo, namespaced, plain] = [new Foo(), new Foo(), new Foo()]
-  const routes = new Routes()
+  const routes = new ActorRoutes()
   routes.register(foo)
   routes.register(namespaced, 'foo/baz')
   routes.register(plain, '/rack//')
@@ -35,7 +35,7 @@ t.test('the longest prefix determines the actor, the rest the method, by default
 })
 
 t.test('an actor replaces another with the same prefix', async (t) => {
-  const routes = new Routes()
+  const routes = new ActorRoutes()
   const other = new Foo()
   routes.register(new Foo())
   routes.register(other)
@@ -51,7 +51,7 @@ t.test('exposed names that are no methods are ignored with a warning', async (t)
     right(): void {}
   }
   const warnings = t.capture(process, 'emitWarning')
-  const routes = new Routes()
+  const routes = new ActorRoutes()
   routes.register(new Wrong())
   t.strictSame(routes.services, ['/wrong/right'])
   t.strictSame(
@@ -61,7 +61,7 @@ t.test('exposed names that are no methods are ignored with a warning', async (t)
 })
 
 t.test('a value that is no actor is refused', async (t) => {
-  const routes = new Routes()
+  const routes = new ActorRoutes()
   for (const none of [undefined, null, {}, Foo, 'Foo', new Date()]) {
     const message = /^actor must be an instance of a class that extends Actor, got /
     t.throws(() => routes.register(none), { code: 'ERR_OPTION', message })

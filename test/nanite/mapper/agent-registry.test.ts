@@ -178,8 +178,8 @@ t.test('choosing one of 1,000 agents takes one pass over them at most', async (t
   if (!peer) throw new Error('no peer')
   const { AgentRegistry } = await import('../../../lib/nanite/mapper/agent-registry.js')
   const { AgentSelector } = await import('../../../lib/nanite/mapper/selectors.js')
-  const { portOf } = await import('../../../lib/peer/port.js')
-  const port = portOf(peer)
+  const { getPeerPort } = await import('../../../lib/peer/port.js')
+  const port = getPeerPort(peer)
   const handlers = { registered: () => undefined, unregistered: () => undefined, timedOut: () => true }
   const registry = new AgentRegistry(peer, port, 15_000, handlers)
   for (let i = 0; i < 1_000; i++) {

@@ -1,7 +1,7 @@
 import { stub } from 'sinon'
 import t from 'tap'
 import { Actor, Agent } from '../../../lib/nanite/index.js'
-import { portOf } from '../../../lib/peer/port.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 import { facts, Mail, numbers, oneAtATime, post, sorted } from '../fixtures/mail.js'
 import { SimulatedAgents } from '../fixtures/simulated-agents.js'
@@ -177,7 +177,7 @@ t.test('a push is reported if its frame is lost although the mapper sees no lost
   const { cluster, sim, mapper, sent, lost } = await post(12_000, 1)
   mapper.push('/mail/send', 'slow')
   await sim.run(10)
-  const send = stub(portOf(cluster.peer(1)), 'send').returns(0)
+  const send = stub(getPeerPort(cluster.peer(1)), 'send').returns(0)
   mapper.push('/mail/send', 'dropped')
   await sim.run(10)
   send.restore()

@@ -1,6 +1,6 @@
 import t from 'tap'
 import type { Telepathine } from '../../../lib/index.js'
-import { portOf } from '../../../lib/peer/port.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
 import { Agent, Mapper } from '../../../lib/nanite/index.js'
 import { Simulation } from '../../../simulation/index.js'
 import { warningsOf } from '../../fixtures/warnings.js'
@@ -122,7 +122,7 @@ t.test('an offline request calls back at the timeout of its mapper, by default w
 t.test('a timeout and a grace of 30 days do not end at the limit of one timer', async (t) => {
   const monthMs = 30 * 86_400_000
   const cluster = await SimulatedAgents.of(0, undefined, { offline_failsafe: true })
-  const { clock } = portOf(cluster.peer(0))
+  const { clock } = getPeerPort(cluster.peer(0))
   // Long timers end after a second, so that the peer need not run for weeks.
   const after = clock.after.bind(clock)
   clock.after = (ms, run) => after(ms > 86_400_000 ? 1_000 : ms, run)

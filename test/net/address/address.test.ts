@@ -1,9 +1,9 @@
 import fc from 'fast-check'
 import t from 'tap'
-import { isName } from '../../../lib/gossip/identity.js'
+import { isPeerName } from '../../../lib/gossip/identity.js'
 import {
-  addressLookup,
-  familyOf,
+  createAddressMapper,
+  ipFamily,
   formatAddress,
   isLoopback,
   parseAddress,
@@ -123,7 +123,7 @@ t.test('hosts have a canonical form', async (t) => {
 })
 
 t.test('detects the family of a host, and loopback', async (t) => {
-  t.strictSame(['::1', '127.0.0.1', 'localhost', 'example.com'].map(familyOf), [6, 4, 0, 0])
+  t.strictSame(['::1', '127.0.0.1', 'localhost', 'example.com'].map(ipFamily), [6, 4, 0, 0])
   t.strictSame(['::1', '127.0.0.1', '127.9.9.9', 'localhost'].map(isLoopback), [true, true, true, true])
   t.strictSame(['::', '10.0.0.1', 'example.com', 'fe80::1%eth0'].map(isLoopback), [false, false, false, false])
 })
@@ -144,16 +144,16 @@ t.test('every peer name that the protocol accepts is an address', async (t) => {
     fc.tuple(text, text).map(([host, port]) => `[${host}]:${port}`),
   )
   holds(
-    fc.property(name, (each) => !isName(each) || parseAddress(each).port >= 0),
+    fc.property(name, (each) => !isPeerName(each) || parseAddress(each).port >= 0),
     20_000,
   )
   const hosts = fc.oneof(fc.ipV4(), fc.ipV6(), fc.domain())
-  holds(fc.property(hosts, fc.nat(65_535), (host, port) => isName(formatAddress(parseHost(host), port))))
+  holds(fc.property(hosts, fc.nat(65_535), (host, port) => isPeerName(formatAddress(parseHost(host), port))))
   t.pass()
 })
 
 t.test('the address map prefers entries with a port, and applies once', async (t) => {
-  const look = addressLookup({
+  const look = createAddressMapper({
     '10.0.0.1': 'Gateway',
     '10.0.0.1:9001': '[::1]:19001',
     gateway: 'never',
@@ -182,6 +182,6 @@ t.test('a malformed entry in an address map is refused', async (t) => {
     ['a:1', 'b:0'],
   ] as const
   for (const [from, to] of odd) {
-    t.throws(() => addressLookup({ [from]: to }), { code: 'ERR_ADDRESS' }, `${from} to ${to}`)
+    t.throws(() => createAddressMapper({ [from]: to }), { code: 'ERR_ADDRESS' }, `${from} to ${to}`)
   }
 })

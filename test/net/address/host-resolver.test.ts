@@ -113,7 +113,7 @@ t.test('a slow name pauses for the duration of its look-up, and waits for other 
 t.test('a cached answer serves callers that accept its age', async (t) => {
   const { names, asked, answer, at } = slowSystem()
   let found: unknown
-  const ask = (ageMsMax: number): void => names.find('a', ageMsMax, Infinity, (_error, all) => (found = all))
+  const ask = (maxAgeMs: number): void => names.find('a', maxAgeMs, Infinity, (_error, all) => (found = all))
   ask(0)
   answer(addresses)
   at(5_000)

@@ -19,11 +19,12 @@ t.test("both sides present a certificate, which must be valid for the peer's nam
   const client = (await dial(t, two, port)) as TLSSocket
   const server = (await next()) as TLSSocket
   t.equal(client.getProtocol(), 'TLSv1.3')
-  t.equal(one.objection(server), undefined)
-  for (const name of ['127.0.0.2:9', 'two.example:9']) t.equal(one.objection(server, name), undefined, name)
-  t.equal(one.objection(server, '127.0.0.1:9'), 'its certificate is not valid for the name 127.0.0.1:9')
-  for (const name of ['127.0.0.1:9', '[::1]:9', 'localhost:9']) t.equal(two.objection(client, name), undefined, name)
-  t.match(two.objection(client, 'localhost.evil:9'), /not valid/)
+  t.equal(one.rejectionReason(server), undefined)
+  for (const name of ['127.0.0.2:9', 'two.example:9']) t.equal(one.rejectionReason(server, name), undefined, name)
+  t.equal(one.rejectionReason(server, '127.0.0.1:9'), 'its certificate is not valid for the name 127.0.0.1:9')
+  for (const name of ['127.0.0.1:9', '[::1]:9', 'localhost:9'])
+    t.equal(two.rejectionReason(client, name), undefined, name)
+  t.match(two.rejectionReason(client, 'localhost.evil:9'), /not valid/)
 })
 
 t.test('both sides refuse the certificate of another authority', async (t) => {
@@ -33,7 +34,7 @@ t.test('both sides refuse the certificate of another authority', async (t) => {
   t.match(await next(), /^certificate rejected: /)
   const elsewhere = withCertificate('stranger', 'elsewhere')
   const error = (await dial(t, elsewhere, port)) as NodeJS.ErrnoException
-  t.match(elsewhere.explain(error, false), /^certificate rejected: /)
+  t.match(elsewhere.explainError(error, false), /^certificate rejected: /)
   t.equal(await next(), 'aborted the TLS handshake')
 })
 
@@ -59,10 +60,10 @@ t.test('a connection survives a renewed certificate, but not a change of the aut
   const server = (await next()) as TLSSocket
   ours.replace(certificatesOf('one'))
   authenticator.renew()
-  t.equal(authenticator.objection(server, '127.0.0.2:9'), undefined)
+  t.equal(authenticator.rejectionReason(server, '127.0.0.2:9'), undefined)
   ours.replace(certificatesOf('stranger', 'elsewhere'))
   authenticator.renew()
-  t.equal(authenticator.objection(server, '127.0.0.2:9'), 'certificate from a previous authority')
+  t.equal(authenticator.rejectionReason(server, '127.0.0.2:9'), 'certificate from a previous authority')
   t.type(await dial(t, withCertificate('stranger', 'elsewhere'), port), TLSSocket)
   t.type(await next(), TLSSocket)
   t.throws(() => ours.replace(certificatesOf('two')), /not for 127\.0\.0\.1/)

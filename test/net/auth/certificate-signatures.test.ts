@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { inspect } from 'node:util'
 import t from 'tap'
-import { hashBytes, saltBytes, signatureBytesMax } from '../../../lib/gossip/signing/signature-provider.js'
+import { hashBytes, saltBytes, maxSignatureBytes } from '../../../lib/gossip/signing/signature-provider.js'
 import { Certificates } from '../../../lib/net/auth/certificates.js'
 import { CertificateSignatures } from '../../../lib/net/auth/certificate-signatures.js'
 import { certificatesOf } from '../../fixtures/tls.js'
@@ -21,7 +21,7 @@ for (const kind of ['ed25519', 'ec', 'rsa']) {
   t.test(`signs with a key of type ${kind}`, async (t) => {
     const signer = new CertificateSignatures(of(kind)).signer()
     const signature = signer.sign(statement)
-    t.ok(signature.length <= signatureBytesMax)
+    t.ok(signature.length <= maxSignatureBytes)
     const verify = verifier.trust(signer.certificate, name, now)
     t.equal(verify?.(statement, signature), true)
     t.equal(verify?.(Buffer.from('anything'), signature), false)

@@ -37,8 +37,8 @@ t.test('a peer with the key is accepted, and the session has forward secrecy', a
   t.equal(client.getProtocol(), 'TLSv1.3')
   // Node.js 24 reports no ephemeral key for a group with ML-KEM, so the test reads the group from the wire.
   t.ok(keyExchanges.has(groupOf(relay.streams)), 'the server takes part in an ephemeral key exchange')
-  t.equal(authenticator.objection(server), undefined)
-  t.equal(withKey().objection(client), noCommonKey, 'the connection of another authenticator')
+  t.equal(authenticator.rejectionReason(server), undefined)
+  t.equal(withKey().rejectionReason(client), noCommonKey, 'the connection of another authenticator')
   client.write('hello')
   const [bytes] = (await once(server, 'data')) as [Buffer]
   t.equal(bytes.toString(), 'hello')
@@ -49,7 +49,7 @@ t.test('both sides refuse another key, and the same key in another cluster', asy
   for (const ring of [ringOf('another key of a cluster'), new Keyring([secret], 'other')]) {
     const authenticator = withKey(ring)
     const error = (await dial(t, authenticator, port)) as NodeJS.ErrnoException
-    t.equal(authenticator.explain(error, false), noCommonKey)
+    t.equal(authenticator.explainError(error, false), noCommonKey)
     t.equal(await next(), noCommonKey)
   }
 })
@@ -75,7 +75,7 @@ t.test('certificates are refused at both ends, regardless of their authority', a
   t.teardown(() => impostor.close())
   const error = (await dial(t, withKey(), (impostor.address() as { port: number }).port)) as NodeJS.ErrnoException
   t.type(error, Error)
-  t.equal(withKey().explain(error, false), noCommonKey)
+  t.equal(withKey().explainError(error, false), noCommonKey)
 })
 
 t.test('TLS 1.2 is refused', async (t) => {
@@ -106,11 +106,11 @@ t.test('a connection is authentic until its key is removed', async (t) => {
   const ours = ringOf(secret)
   const client = (await dial(t, withKey(ours), port)) as TLSSocket
   const server = (await next()) as TLSSocket
-  t.equal(authenticator.objection(server), undefined)
+  t.equal(authenticator.rejectionReason(server), undefined)
   ring.replace([secret])
-  t.equal(authenticator.objection(server), undefined)
+  t.equal(authenticator.rejectionReason(server), undefined)
   ring.replace(['the key after'])
-  t.equal(authenticator.objection(server), 'its network key was replaced')
+  t.equal(authenticator.rejectionReason(server), 'its network key was replaced')
   t.equal(client.authorized, true)
 })
 
@@ -137,8 +137,8 @@ t.test('network errors have no explanation', async (t) => {
   const authenticator = withKey()
   const error = (await secure(t, authenticator.dial({ port: 1, host: '127.0.0.1' }))) as NodeJS.ErrnoException
   t.equal(error.code, 'ECONNREFUSED')
-  t.equal(authenticator.explain(error, false), undefined)
-  t.equal(authenticator.explain(Object.assign(new Error(), { code: 'EAI_AGAIN' }), false), undefined)
+  t.equal(authenticator.explainError(error, false), undefined)
+  t.equal(authenticator.explainError(Object.assign(new Error(), { code: 'EAI_AGAIN' }), false), undefined)
 })
 
 t.test('if the first address of a host refuses, the next one is dialled', async (t) => {

@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import t from 'tap'
 import { Keyring } from '../../../lib/net/auth/keyring.js'
-import { Seal, sealBytes } from '../../../lib/net/auth/seal.js'
+import { Seal, sealOverheadBytes } from '../../../lib/net/auth/seal.js'
 
 const [old, young] = ['the old key of the cluster', 'the new key of the cluster']
 function sealOf(keys: string[], wall?: () => number, cluster = 'test'): Seal {
@@ -20,7 +20,7 @@ t.test('messages of any length are decrypted, and grow by a fixed size', async (
   for (const length of [0, 1, 100, 1_360, 70_000]) {
     const message = randomBytes(length)
     const sealed = a.seal([message])
-    t.equal(sealed.length, length + sealBytes)
+    t.equal(sealed.length, length + sealOverheadBytes)
     t.ok(message.equals(b.open(sealed) as Uint8Array))
   }
 })

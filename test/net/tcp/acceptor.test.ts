@@ -93,7 +93,7 @@ t.test('the HTTP handler receives the first bytes, then the rest from the socket
 })
 
 t.test('HTTP without a handler, TLS without a key, garbage and half a request are refused', async (t) => {
-  const { log, send } = await serve(t, { helloMs: 50 })
+  const { log, send } = await serve(t, { helloTimeoutMs: 50 })
   for (const bytes of ['GET / HTTP/1.1\r\n', Uint8Array.of(0x16, 3, 1, 0), 'SSH-2.0', 'PO']) {
     await closed(await send(bytes))
   }
@@ -101,7 +101,7 @@ t.test('HTTP without a handler, TLS without a key, garbage and half a request ar
 })
 
 t.test('new silent connections evict the oldest', async (t) => {
-  const { log, send } = await serve(t, { unidentifiedMax: 3 })
+  const { log, send } = await serve(t, { maxUnidentified: 3 })
   await Promise.all([1, 2, 3, 4, 5, 6].map(() => send(new Uint8Array(0))))
   await closed(await send(preamble))
   t.equal(log.at(-1), `peer ${Buffer.from(preamble).toString('latin1')}`)
@@ -109,7 +109,7 @@ t.test('new silent connections evict the oldest', async (t) => {
 })
 
 t.test('silent connections are closed without a report', async (t) => {
-  const { log, send } = await serve(t, { helloMs: 100 })
+  const { log, send } = await serve(t, { helloTimeoutMs: 100 })
   await Promise.all([closed(await send()), closed(await send())])
   t.strictSame(log, [])
 })
@@ -135,7 +135,7 @@ t.test('a server that shares the port gets every connection that is not from a p
 })
 
 t.test('clients of a server neither count against the limits for peers, nor are they closed by them', async (t) => {
-  const { log, send } = await serve(t, { helloMs: 60_000, unidentifiedMax: 2, inboundMax: 2 }, 'server')
+  const { log, send } = await serve(t, { helloTimeoutMs: 60_000, maxUnidentified: 2, maxInbound: 2 }, 'server')
   const silent = await Promise.all(Array.from({ length: 20 }, () => send()))
   await closed(await send(preamble))
   t.equal(log.length, 1)
@@ -150,7 +150,7 @@ t.test('clients of a server neither count against the limits for peers, nor are 
 })
 
 t.test('a server gets a silent connection after a while, and when the acceptor closes', async (t) => {
-  const quick = await serve(t, { helloMs: 20 }, 'server')
+  const quick = await serve(t, { helloTimeoutMs: 20 }, 'server')
   const [silent, half] = [await quick.send(), await quick.send('P')]
   await closed(half)
   silent.write('GET ')

@@ -64,7 +64,7 @@ t.test('the receiver carries the remainder over to the next acknowledgment', asy
 })
 
 t.test('a sender waits for acknowledgments, and reports it if none arrives', async (t) => {
-  const sender = await open(t, { answerMs: 20, sweepMs: 10 })
+  const sender = await open(t, { pingAfterMs: 20, sweepIntervalMs: 10 })
   const reader = await connectReader(t, sender.port, '00000000000000aa', true)
   sender.transport.sendFrame(reader.name, [frame], true)
   for (const limit of [maxUnackedBytes, maxUnackedBytes + bytesPerAck]) {

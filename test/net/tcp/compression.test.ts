@@ -2,7 +2,7 @@ import { brotliCompressSync } from 'node:zlib'
 import fc from 'fast-check'
 import t from 'tap'
 import { compress, decompress, negotiateCompression } from '../../../lib/net/tcp/compression.js'
-import { bulkBit, chunkBytesMax, encodeAcks, encodeChunks, FrameDecoder, moreBit } from '../../../lib/net/tcp/frame.js'
+import { bulkBit, maxChunkBytes, encodeAcks, encodeChunks, FrameDecoder, moreBit } from '../../../lib/net/tcp/frame.js'
 import { FrameQueue } from '../../../lib/net/tcp/frame-queue.js'
 import { holds } from '../../fixtures/holds.js'
 import { logText, noise } from '../fixtures/compressible.js'
@@ -49,7 +49,7 @@ t.test('a connection is compressed if one end asks for it and neither forbids it
 
 t.test('chunks below 2 KiB are sent plain', async (t) => {
   t.equal(compressed(Buffer.alloc(2_047)), undefined)
-  t.strictSame(decompress(compressed(Buffer.alloc(2_048))!, chunkBytesMax), Buffer.alloc(2_048))
+  t.strictSame(decompress(compressed(Buffer.alloc(2_048))!, maxChunkBytes), Buffer.alloc(2_048))
 })
 
 t.test('a chunk is compressed only if that saves an eighth', async (t) => {
@@ -60,7 +60,7 @@ t.test('a chunk is compressed only if that saves an eighth', async (t) => {
 })
 
 t.test('a payload is padded so that it expands at most eight times', async (t) => {
-  t.equal(compressed(Buffer.alloc(chunkBytesMax))?.length, chunkBytesMax / 8)
+  t.equal(compressed(Buffer.alloc(maxChunkBytes))?.length, maxChunkBytes / 8)
   t.equal(compressed(Buffer.alloc(8_001))?.length, 1_001)
 })
 
@@ -71,25 +71,25 @@ t.test('a payload is accepted up to each limit, and rejected beyond it', async (
     [[2_048, 300], [2_047, 300], 'malformed', 'of 300 bytes expands to only 2047'],
     [[3_000, 3_000], [2_999, 3_000], 'malformed', 'of 3000 bytes expands to only 2999'],
   ] as const) {
-    t.strictSame(decompress(payloadOf(...accepted), chunkBytesMax), Buffer.alloc(accepted[0]))
-    t.strictSame(decompress(payloadOf(...rejected), chunkBytesMax), { cause, reason: `compressed chunk ${reason}` })
+    t.strictSame(decompress(payloadOf(...accepted), maxChunkBytes), Buffer.alloc(accepted[0]))
+    t.strictSame(decompress(payloadOf(...rejected), maxChunkBytes), { cause, reason: `compressed chunk ${reason}` })
   }
 })
 
 t.test('a truncated or corrupt payload is rejected', async (t) => {
   const payload = Buffer.from(compressed(Buffer.from(logText(10_000)))!)
   for (const length of [0, 1, 2, payload.length - 1]) {
-    t.match(decompress(payload.subarray(0, length), chunkBytesMax), { cause: 'malformed', reason: /^truncated/ })
+    t.match(decompress(payload.subarray(0, length), maxChunkBytes), { cause: 'malformed', reason: /^truncated/ })
   }
   payload.writeUInt16BE(payload.length - 3)
   for (const corrupt of [payload, Buffer.alloc(300), Buffer.concat([Buffer.of(1, 0), Buffer.alloc(256, 0xff)])]) {
-    t.match(decompress(corrupt, chunkBytesMax), { cause: 'malformed', reason: /^corrupt/ })
+    t.match(decompress(corrupt, maxChunkBytes), { cause: 'malformed', reason: /^corrupt/ })
   }
 })
 
 t.test('a frame with compressed and plain chunks is decoded from a stream cut anywhere', async () => {
-  const sources = [noise(2 * chunkBytesMax), Buffer.alloc(2 * chunkBytesMax), Buffer.from(logText(2 * chunkBytesMax))]
-  const stretch = fc.tuple(fc.nat(2), fc.nat(2 * chunkBytesMax)).map(([i, bytes]) => sources[i]!.subarray(0, bytes))
+  const sources = [noise(2 * maxChunkBytes), Buffer.alloc(2 * maxChunkBytes), Buffer.from(logText(2 * maxChunkBytes))]
+  const stretch = fc.tuple(fc.nat(2), fc.nat(2 * maxChunkBytes)).map(([i, bytes]) => sources[i]!.subarray(0, bytes))
   const frames = fc.array(stretch, { minLength: 1, maxLength: 3 }).map((stretches) => Buffer.concat(stretches))
   holds(
     fc.property(frames, fc.integer({ min: 3, max: 90_000 }), (frame, step) => {

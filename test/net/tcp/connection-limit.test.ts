@@ -2,7 +2,7 @@ import t from 'tap'
 import { ConnectionLimit, type ConnectionPermit } from '../../../lib/net/tcp/connection-limit.js'
 import { defaultLimits } from '../../../lib/net/limits.js'
 
-const limits = { ...defaultLimits, inboundMax: 5, inboundPerHostMax: 2, unidentifiedMax: 5 }
+const limits = { ...defaultLimits, maxInbound: 5, maxInboundPerHost: 2, maxUnidentified: 5 }
 const notExpected = (): never => {
   throw new Error('evicted')
 }
@@ -11,9 +11,9 @@ const acquire = (limit: ConnectionLimit, host: string): ConnectionPermit =>
 
 t.test('connections are limited per host and in total', async (t) => {
   const limit = new ConnectionLimit(limits)
-  for (const host of ['10.0.0.1', '10.0.0.1']) acquire(limit, host).identified()
+  for (const host of ['10.0.0.1', '10.0.0.1']) acquire(limit, host).markIdentified()
   t.equal(limit.acquire('10.0.0.1', notExpected), 'more than 2 connections from 10.0.0.1')
-  for (const host of ['10.0.0.2', '10.0.0.3', '10.0.0.4']) acquire(limit, host).identified()
+  for (const host of ['10.0.0.2', '10.0.0.3', '10.0.0.4']) acquire(limit, host).markIdentified()
   t.equal(limit.acquire('10.0.0.5', notExpected), 'more than 5 connections')
 })
 
@@ -24,22 +24,22 @@ t.test('a closed connection makes room for one other, however often it is releas
     t.equal(typeof limit.acquire('10.0.0.1', notExpected), 'string')
     for (const permit of [...permits, ...permits]) permit.release()
   }
-  for (let i = 0; i < 5; i++) acquire(limit, `10.0.0.${i}`).identified()
+  for (let i = 0; i < 5; i++) acquire(limit, `10.0.0.${i}`).markIdentified()
   t.equal(limit.acquire('10.0.0.9', notExpected), 'more than 5 connections')
 })
 
 t.test('loopback has no limit of its own', async (t) => {
   const limit = new ConnectionLimit(limits)
-  for (let i = 0; i < 5; i++) acquire(limit, i % 2 === 0 ? '127.0.0.1' : '::1').identified()
+  for (let i = 0; i < 5; i++) acquire(limit, i % 2 === 0 ? '127.0.0.1' : '::1').markIdentified()
   t.equal(limit.acquire('127.0.0.1', notExpected), 'more than 5 connections')
 })
 
 t.test('one connection too many without a hello evicts the oldest of them', async (t) => {
-  const limit = new ConnectionLimit({ ...limits, inboundMax: 100, unidentifiedMax: 3 })
+  const limit = new ConnectionLimit({ ...limits, maxInbound: 100, maxUnidentified: 3 })
   const evicted: number[] = []
   const permits = [0, 1, 2, 3, 4].map((i) => {
     const permit = limit.acquire(`10.0.0.${i}`, () => evicted.push(i)) as ConnectionPermit
-    if (i === 1) permit.identified()
+    if (i === 1) permit.markIdentified()
     return permit
   })
   t.strictSame(evicted, [0], 'an identified connection stays, and does not count')

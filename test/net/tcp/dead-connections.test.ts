@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import { connect, createServer, type Socket } from 'node:net'
 import t, { type Test } from 'tap'
-import { findDeadConnections, readStates, readUnacknowledged } from '../../../lib/net/tcp/dead-connections.js'
+import { findDeadConnections, readTcpStatesSync, readUnacknowledged } from '../../../lib/net/tcp/dead-connections.js'
 import { until } from '../../fixtures/until.js'
 
 /** Opens a connection, and returns both ends. */
@@ -46,7 +46,7 @@ t.test('a closed connection has no unacknowledged bytes to report', async (t) =>
 
 t.test('a connection is loaded while it has unread or unacknowledged bytes', { skip }, async (t) => {
   const [near, far] = await pair(t, '127.0.0.1')
-  const stateOf = (socket: Socket) => readStates()?.(socket)
+  const stateOf = (socket: Socket) => readTcpStatesSync()?.(socket)
   t.equal(stateOf(far), 'empty')
   near.write('unread')
   await until(() => stateOf(far) === 'loaded' && stateOf(near) === 'empty')

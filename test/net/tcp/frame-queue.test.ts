@@ -1,5 +1,5 @@
 import t from 'tap'
-import { chunkBytesMax, FrameDecoder } from '../../../lib/net/tcp/frame.js'
+import { maxChunkBytes, FrameDecoder } from '../../../lib/net/tcp/frame.js'
 import { type Batch, FrameQueue } from '../../../lib/net/tcp/frame-queue.js'
 
 /** Decodes batches, and returns the length of each frame. */
@@ -34,7 +34,7 @@ t.test('small frames form one batch', async (t) => {
 })
 
 t.test('the size is exactly what will be written', async (t) => {
-  const [one, two, three] = [chunkBytesMax, 2 * chunkBytesMax, 3 * chunkBytesMax]
+  const [one, two, three] = [maxChunkBytes, 2 * maxChunkBytes, 3 * maxChunkBytes]
   for (const lengths of [[0], [1, 2], [one], [one + 1], [5, three, 7], [two, two + 9]]) {
     const queue = of(...lengths)
     const { bytes, frames } = queue
@@ -57,47 +57,47 @@ t.test('the size is exactly what will be written', async (t) => {
 })
 
 t.test('a small frame overtakes the remaining chunks of a bulk frame', async (t) => {
-  const queue = of(10 * chunkBytesMax)
+  const queue = of(10 * maxChunkBytes)
   const batches = [queue.take()!]
-  t.ok(batches[0]!.bytes <= chunkBytesMax + 4, 'one chunk at a time')
+  t.ok(batches[0]!.bytes <= maxChunkBytes + 4, 'one chunk at a time')
   queue.add([Buffer.alloc(9)])
   batches.push(queue.take()!)
   t.strictSame(received(batches), [9])
-  t.strictSame(received([...batches, ...takeAll(queue)]), [9, 10 * chunkBytesMax])
+  t.strictSame(received([...batches, ...takeAll(queue)]), [9, 10 * maxChunkBytes])
 })
 
 t.test('many small frames form bounded batches, in order', async (t) => {
   const lengths = Array.from({ length: 20_000 }, (_, i) => i % 97)
   const batches = takeAll(of(...lengths))
   t.ok(batches.length > 1)
-  t.ok(batches.every(({ bytes }) => bytes < 256 * 1024 + chunkBytesMax + 8))
+  t.ok(batches.every(({ bytes }) => bytes < 256 * 1024 + maxChunkBytes + 8))
   t.strictSame(received(batches), lengths)
 })
 
 t.test('rewind restarts a partly sent bulk frame', async (t) => {
-  const queue = of(3 * chunkBytesMax + 5)
+  const queue = of(3 * maxChunkBytes + 5)
   const { bytes } = queue
   queue.take()
   queue.take()
   t.ok(queue.bytes < bytes)
   queue.rewind()
   t.equal(queue.bytes, bytes)
-  t.strictSame(received(takeAll(queue)), [3 * chunkBytesMax + 5])
+  t.strictSame(received(takeAll(queue)), [3 * maxChunkBytes + 5])
 })
 
 t.test('moveTo appends all frames to another queue', async (t) => {
-  const queue = of(1, 2 * chunkBytesMax)
-  const other = of(7, 8, 3 * chunkBytesMax)
+  const queue = of(1, 2 * maxChunkBytes)
+  const other = of(7, 8, 3 * maxChunkBytes)
   other.take()
   const bytes = queue.bytes + other.bytes
   other.moveTo(queue)
-  t.equal(queue.bytes, bytes + chunkBytesMax + 4, 'the partly sent bulk frame counts in full again')
+  t.equal(queue.bytes, bytes + maxChunkBytes + 4, 'the partly sent bulk frame counts in full again')
   t.strictSame([other.bytes, other.frames, other.take()], [0, 0, undefined])
-  t.strictSame(received(takeAll(queue)), [1, 2 * chunkBytesMax, 3 * chunkBytesMax])
+  t.strictSame(received(takeAll(queue)), [1, 2 * maxChunkBytes, 3 * maxChunkBytes])
 })
 
 t.test('clear returns the number of dropped frames', async (t) => {
-  const queue = of(1, 2, 3 * chunkBytesMax)
+  const queue = of(1, 2, 3 * maxChunkBytes)
   queue.take()
   t.equal(queue.clear(), 1)
   t.strictSame([queue.bytes, queue.frames, queue.take()], [0, 0, undefined])

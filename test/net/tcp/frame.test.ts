@@ -4,7 +4,7 @@ import t from 'tap'
 import {
   bulkBit,
   type FrameChunk,
-  chunkBytesMax,
+  maxChunkBytes,
   encodeChunks,
   FrameDecoder,
   moreBit,
@@ -36,14 +36,14 @@ const digest = (bytes: Uint8Array): string => `${bytes.length} ${hash('md5', byt
 /** Frames from a few bytes to several chunks, with distinct content. */
 const frame = fc
   .tuple(
-    fc.oneof(fc.nat(40), fc.nat(6_000), fc.integer({ min: chunkBytesMax - 2, max: 3 * chunkBytesMax + 2 })),
+    fc.oneof(fc.nat(40), fc.nat(6_000), fc.integer({ min: maxChunkBytes - 2, max: 3 * maxChunkBytes + 2 })),
     fc.nat(255),
   )
   .map(([length, fill]) => Buffer.alloc(length, fill))
 
 t.test('frames are decoded from a stream cut anywhere', async () => {
   const lengths = fc.array(fc.integer({ min: 1, max: 90_000 }), { minLength: 1 })
-  const bulk = (each: Uint8Array): boolean => each.length > chunkBytesMax
+  const bulk = (each: Uint8Array): boolean => each.length > maxChunkBytes
   // Small frames overtake bulk; among themselves each kind keeps its order.
   const inOrder = (frames: Buffer[]): string =>
     [...frames.filter((each) => !bulk(each)), ...frames.filter(bulk)].map(digest).join()
@@ -110,7 +110,7 @@ t.test('invalid bytes never throw, and memory stays proportional to them', async
 
 t.test('an announced length allocates nothing until bytes arrive', async (t) => {
   const { decoder } = decoderOf()
-  t.equal(decoder.push(header(chunkBytesMax)), undefined)
+  t.equal(decoder.push(header(maxChunkBytes)), undefined)
   t.equal(decoder.heldBytes, 0)
   decoder.push(Buffer.alloc(10))
   t.ok(decoder.heldBytes <= 1_024)
@@ -119,11 +119,11 @@ t.test('an announced length allocates nothing until bytes arrive', async (t) => 
 
 t.test('invalid lengths are refused before the payload arrives', async (t) => {
   const refusals: [number, RegExp][] = [
-    [chunkBytesMax + 1, /chunk of 65537 bytes/],
+    [maxChunkBytes + 1, /chunk of 65537 bytes/],
     [0x3fff_ffff, /chunk of/],
     [0xffff_ffff, /chunk of/],
     [moreBit + 5, /not the last/],
-    [moreBit + chunkBytesMax, /not the last/],
+    [moreBit + maxChunkBytes, /not the last/],
     [bulkBit + moreBit + 5, /not the last/],
     [bulkBit, /empty chunk/],
   ]
@@ -137,8 +137,8 @@ t.test('invalid lengths are refused before the payload arrives', async (t) => {
 })
 
 t.test('a bulk frame is refused at the chunk that exceeds the limit', async (t) => {
-  const { frames, decoder } = decoderOf(2 * chunkBytesMax)
-  const chunk = Buffer.concat([header(bulkBit + moreBit + chunkBytesMax), Buffer.alloc(chunkBytesMax)])
+  const { frames, decoder } = decoderOf(2 * maxChunkBytes)
+  const chunk = Buffer.concat([header(bulkBit + moreBit + maxChunkBytes), Buffer.alloc(maxChunkBytes)])
   t.equal(decoder.push(chunk), undefined)
   t.equal(decoder.push(chunk), undefined)
   t.match(decoder.push(header(bulkBit + 1))?.reason, /frame of more than 131072 bytes/)
@@ -147,11 +147,11 @@ t.test('a bulk frame is refused at the chunk that exceeds the limit', async (t) 
 
 t.test('small frames come out between the chunks of a bulk frame', async (t) => {
   const { frames, decoder } = decoderOf()
-  const piece = Buffer.alloc(chunkBytesMax, 1)
+  const piece = Buffer.alloc(maxChunkBytes, 1)
   const chunks = [
-    { header: bulkBit + moreBit + chunkBytesMax, parts: [piece] },
+    { header: bulkBit + moreBit + maxChunkBytes, parts: [piece] },
     small(Buffer.from('small')),
-    { header: bulkBit + moreBit + chunkBytesMax, parts: [piece] },
+    { header: bulkBit + moreBit + maxChunkBytes, parts: [piece] },
     small(Buffer.from('also')),
     { header: bulkBit + 3, parts: [Buffer.from('end')] },
   ]

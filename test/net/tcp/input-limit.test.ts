@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { stub } from 'sinon'
 import t, { type Test } from 'tap'
-import { StallWatch } from '../../../lib/common/time/stall-watch.js'
+import { StallDetector } from '../../../lib/common/time/stall-watch.js'
 import { Keyring } from '../../../lib/net/auth/keyring.js'
 import { SocketTransport } from '../../../lib/net/sockets.js'
 import { InputLimit } from '../../../lib/net/tcp/input-limit.js'
@@ -101,7 +101,7 @@ const texts = Array.from({ length: 1_000 }, (_, i) => `${i}`.padEnd(100))
 
 /** Sends 1,000 frames of 1 KiB to a receiver without time for input, and closes. Returns the most frames of a turn. */
 async function flood(t: Test, options: () => Partial<OpenOptions>, hasStalled = false) {
-  const open = () => new RecordingTransport(new SocketTransport({ inputMs: 0 })).open(options())
+  const open = () => new RecordingTransport(new SocketTransport({ inputBudgetMs: 0 })).open(options())
   const [a, b] = await Promise.all([open(), open()])
   t.teardown(() => b.transport.close(0))
   a.transport.sendFrame(b.name, message('first'))
@@ -109,7 +109,7 @@ async function flood(t: Test, options: () => Partial<OpenOptions>, hasStalled = 
   // The time stands still, so the load of the machine changes nothing.
   const at = performance.now() + (hasStalled ? 2_000 : 0)
   const now = stub(performance, 'now').returns(at)
-  const recovery = stub(StallWatch.prototype, 'recovery').returns(hasStalled ? Promise.resolve() : undefined)
+  const recovery = stub(StallDetector.prototype, 'recovery').returns(hasStalled ? Promise.resolve() : undefined)
   t.teardown(() => [now, recovery].forEach((each) => each.restore()))
   let frames = 0
   let most = 0

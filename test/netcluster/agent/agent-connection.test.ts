@@ -1,5 +1,5 @@
 import t from 'tap'
-import { encodeHead, encodeNote, kinds, messageParts } from '../../../lib/netcluster/packet.js'
+import { encodeHeader, encodeHandshake, frameKinds, parseMessageOffsets } from '../../../lib/netcluster/packet.js'
 import { long } from '../../fixtures/long.js'
 import { until } from '../../fixtures/until.js'
 import { RawConnection, on, serve } from '../fixtures/channels.js'
@@ -7,7 +7,7 @@ import { RawConnection, on, serve } from '../fixtures/channels.js'
 const empty = Buffer.of(0xc0)
 
 function message(channel: string, event: string): Uint8Array {
-  return Buffer.concat([encodeHead(channel, event), empty])
+  return Buffer.concat([encodeHeader(channel, event), empty])
 }
 
 t.test('a client that violates the protocol is disconnected, without affecting others', async (t) => {
@@ -16,19 +16,22 @@ t.test('a client that violates the protocol is disconnected, without affecting o
   const garbage: [string, (raw: RawConnection) => unknown][] = [
     ['no frames', (raw) => raw.socket.write('GET / HTTP/1.1\r\n\r\n')],
     ['no hello', (raw) => raw.send(message('A', 'log'))],
-    ['another protocol', (raw) => raw.send(encodeNote(kinds.hello, { protocol: 2, channel: 'A' }))],
-    ['another channel', (raw) => raw.send(encodeNote(kinds.hello, { protocol: 1, channel: 'B' }))],
+    ['another protocol', (raw) => raw.send(encodeHandshake(frameKinds.hello, { protocol: 2, channel: 'A' }))],
+    ['another channel', (raw) => raw.send(encodeHandshake(frameKinds.hello, { protocol: 1, channel: 'B' }))],
     ['a frame too large', (raw) => raw.socket.write(Buffer.from('bfffffff', 'hex'))],
     ['a message for a different channel', async (raw) => (await raw.hello('A')).send(message('B', 'log'))],
-    ['no message', async (raw) => (await raw.hello('A')).send(Buffer.of(kinds.message, 9, 9, 9))],
+    ['no message', async (raw) => (await raw.hello('A')).send(Buffer.of(frameKinds.message, 9, 9, 9))],
     [
       'a process id that is no number',
       (raw) => {
         const pid = { valueOf: 1, toString: 1 }
-        raw.send(encodeNote(kinds.hello, { protocol: 1, channel: 'A', pid }), Buffer.of(kinds.message, 9, 9, 9))
+        raw.send(
+          encodeHandshake(frameKinds.hello, { protocol: 1, channel: 'A', pid }),
+          Buffer.of(frameKinds.message, 9, 9, 9),
+        )
       },
     ],
-    ['a frame of a server', async (raw) => (await raw.hello('A')).send(encodeNote(kinds.welcome, {}))],
+    ['a frame of a server', async (raw) => (await raw.hello('A')).send(encodeHandshake(frameKinds.welcome, {}))],
   ]
   for (const [what, act] of garbage) {
     const raw = new RawConnection(t, server, 'A')
@@ -58,7 +61,8 @@ t.test('messages are received from single bytes and from joined writes', async (
   t.strictSame(await two.before('two'), ['A:one'])
   raw.send(message('A', 'three'), message('A', 'four'))
   t.strictSame(await two.before('four'), ['A:one', 'A:two', 'A:three'])
-  const acknowledged = () => raw.frames.filter((frame) => frame[0] === kinds.acknowledged).map((frame) => frame[4]!)
+  const acknowledged = () =>
+    raw.frames.filter((frame) => frame[0] === frameKinds.acknowledged).map((frame) => frame[4]!)
   await until(() => acknowledged().reduce((sum, count) => sum + count, 0) === 4)
 })
 
@@ -75,12 +79,12 @@ long('a stalled agent delays others only briefly, and learns how much it missed'
   one.agent.emit('end')
   t.equal((await two.before('end')).length, count, '30 MB reached the other agent')
   stalled.socket.resume()
-  const missed = () => stalled.frames.filter((frame) => frame[0] === kinds.missed)
+  const missed = () => stalled.frames.filter((frame) => frame[0] === frameKinds.missed)
   await until(() => missed().length > 0)
   one.agent.emit('after')
-  const isAfter = (frame: Uint8Array) => messageParts(frame) !== undefined && frame.length < 100
+  const isAfter = (frame: Uint8Array) => parseMessageOffsets(frame) !== undefined && frame.length < 100
   await until(() => stalled.frames.some(isAfter))
-  const heard = stalled.frames.filter((frame) => frame[0] === kinds.message).length
+  const heard = stalled.frames.filter((frame) => frame[0] === frameKinds.message).length
   const left = missed().reduce((sum, frame) => sum + Buffer.from(frame).readUInt32BE(1), 0)
   t.equal(heard + left, count + 2, `heard ${heard}, missed ${left}`)
   t.ok(left > 0)

@@ -4,7 +4,7 @@ import t from 'tap'
 import { NCAgent, type NCPacket } from '../../../lib/netcluster/index.js'
 import { encodeFrames } from '../../../lib/netcluster/server/message-batch.js'
 import { socketPath } from '../../../lib/netcluster/names.js'
-import { encodeNote, kinds } from '../../../lib/netcluster/packet.js'
+import { encodeHandshake, frameKinds } from '../../../lib/netcluster/packet.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 import { TestAgent, on, serve, socketFolder } from '../fixtures/channels.js'
 
@@ -216,7 +216,8 @@ t.test('a connection that is lost with a full buffer causes drain, and a warning
   const socketdir = await socketFolder(t)
   const dying = createServer((socket) =>
     socket.once('data', () => {
-      for (const buffer of encodeFrames([encodeNote(kinds.welcome, { protocol: 1, uuid: 'a' })])) socket.write(buffer)
+      for (const buffer of encodeFrames([encodeHandshake(frameKinds.welcome, { protocol: 1, uuid: 'a' })]))
+        socket.write(buffer)
       socket.once('data', () => socket.destroy())
     }),
   ).listen(socketPath(socketdir, 'A'))

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { Listeners } from '../../../lib/netcluster/agent/listeners.js'
+import { PatternListeners } from '../../../lib/netcluster/agent/listeners.js'
 import type { NCPacket } from '../../../lib/netcluster/packet.js'
 
 function packet(event: string): NCPacket {
@@ -11,7 +11,7 @@ function fail(error: unknown): void {
 }
 
 t.test('listeners are called in the order of their registration', async (t) => {
-  const listeners = new Listeners()
+  const listeners = new PatternListeners()
   const calls: string[] = []
   listeners.add('.*', ({ event }) => calls.push(`all ${event}`))
   listeners.add('log', ({ event }) => calls.push(`log ${event}`))
@@ -22,7 +22,7 @@ t.test('listeners are called in the order of their registration', async (t) => {
 })
 
 t.test('a once listener is called once, even if it causes the same event', async (t) => {
-  const listeners = new Listeners()
+  const listeners = new PatternListeners()
   let calls = 0
   listeners.add(
     'log',
@@ -38,7 +38,7 @@ t.test('a once listener is called once, even if it causes the same event', async
 })
 
 t.test('remove affects only that listener, and ignores unknown ones', async (t) => {
-  const listeners = new Listeners()
+  const listeners = new PatternListeners()
   const calls: number[] = []
   const [first, second, third] = [1, 2, 3].map((n) => () => calls.push(n))
   for (const listener of [first, second, third]) listeners.add('log', listener!)
@@ -51,7 +51,7 @@ t.test('remove affects only that listener, and ignores unknown ones', async (t) 
 })
 
 t.test('an exception in a listener does not affect others', async (t) => {
-  const listeners = new Listeners()
+  const listeners = new PatternListeners()
   const failed: unknown[] = []
   listeners.add(
     'log',
@@ -76,13 +76,13 @@ t.test('an exception in a listener does not affect others', async (t) => {
 })
 
 t.test('invalid patterns and listeners are refused', async (t) => {
-  t.throws(() => new Listeners().add('(', () => 1), { code: 'ERR_KEY' })
+  t.throws(() => new PatternListeners().add('(', () => 1), { code: 'ERR_KEY' })
   const message = 'listener must be a function, got 7'
-  t.throws(() => new Listeners().add('log', 7 as never), { code: 'ERR_OPTION', message })
+  t.throws(() => new PatternListeners().add('log', 7 as never), { code: 'ERR_OPTION', message })
 })
 
 t.test('more event names than the cache holds are still matched', async (t) => {
-  const listeners = new Listeners()
+  const listeners = new PatternListeners()
   let calls = 0
   listeners.add('e[0-9]+', () => calls++)
   for (let i = 0; i < 5_000; i++) listeners.call(packet(`e${i % 2_500}`), fail)
@@ -90,7 +90,7 @@ t.test('more event names than the cache holds are still matched', async (t) => {
 })
 
 t.test('a RegExp matches as its test does, every time, and an equal one removes it', async (t) => {
-  const listeners = new Listeners()
+  const listeners = new PatternListeners()
   const heard: string[] = []
   const listener = ({ event }: { event: string }): unknown => heard.push(event)
   const call = (event: string): void => listeners.call({ channel: 'A', broadcast: false, event, data: 1 }, t.error)

@@ -154,10 +154,10 @@ t.test('invalid messages from a peer are ignored, and cannot reach control', asy
   for (const session of none) peer.set('netcluster:session', session)
   peer.set('netcluster:session', { id: 'hostile', since: Date.now() + 1e9 })
   const { encodeFrames } = await import('../../../lib/netcluster/server/message-batch.js')
-  const { encodeHead } = await import('../../../lib/netcluster/packet.js')
-  const request = Buffer.concat([encodeHead('control', 'nc-control-showconfig', false), Buffer.of(0xc0)])
-  const nowhere = Buffer.concat([encodeHead('nowhere', 'log', false), Buffer.of(0xc0)])
-  const undecodable = Buffer.concat([encodeHead('A', 'undecodable', false), Buffer.of(0xc1)])
+  const { encodeHeader } = await import('../../../lib/netcluster/packet.js')
+  const request = Buffer.concat([encodeHeader('control', 'nc-control-showconfig', false), Buffer.of(0xc0)])
+  const nowhere = Buffer.concat([encodeHeader('nowhere', 'log', false), Buffer.of(0xc0)])
+  const undecodable = Buffer.concat([encodeHeader('A', 'undecodable', false), Buffer.of(0xc1)])
   for (const batch of [
     null,
     'text',
@@ -166,7 +166,7 @@ t.test('invalid messages from a peer are ignored, and cannot reach control', asy
   ])
     peer.say('netcluster:batch', batch)
   peer.say('netcluster:welcome', { id: 7 })
-  const last = Buffer.concat([encodeHead('A', 'last', false), Buffer.of(0xc0)])
+  const last = Buffer.concat([encodeHeader('A', 'last', false), Buffer.of(0xc0)])
   const warnings: Error[] = []
   B.agent.events.on('error', (error) => warnings.push(error))
   A.agent.events.on('error', () => undefined)

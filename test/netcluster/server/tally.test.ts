@@ -1,6 +1,6 @@
 import { readdirSync } from 'node:fs'
 import t from 'tap'
-import { Tally } from '../../../lib/netcluster/server/tally.js'
+import { MessageCountFile } from '../../../lib/netcluster/server/tally.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 import { on, serve, socketFolder } from '../fixtures/channels.js'
 import { isWindows } from '../../fixtures/platform.js'
@@ -9,14 +9,17 @@ const options = { skip: isWindows && 'Windows has no tally' }
 
 t.test('the last count can be taken once, without a close', options, async (t) => {
   const folder = await socketFolder(t)
-  const written = new Tally(folder, 'a')
+  const written = new MessageCountFile(folder, 'a')
   t.teardown(() => written.close({ isNeeded: true }))
   for (const count of [1, 2 ** 40]) written.write(count)
-  t.strictSame([new Tally(folder, 'a').take(), new Tally(folder, 'a').take()], [2 ** 40, 0])
+  t.strictSame(
+    [new MessageCountFile(folder, 'a').readAndDelete(), new MessageCountFile(folder, 'a').readAndDelete()],
+    [2 ** 40, 0],
+  )
 })
 
 t.test('a folder that cannot be written causes one warning', options, async (t) => {
-  const tally = new Tally(`${await socketFolder(t)}/missing`, 'a')
+  const tally = new MessageCountFile(`${await socketFolder(t)}/missing`, 'a')
   const warnings = await warningsOf(() => [1, 2].forEach((count) => tally.write(count)))
   t.match(warnings, { length: 1, 0: /cannot write to socketdir/ })
 })

@@ -4,10 +4,10 @@ import { join } from 'node:path'
 import type { Argument, Command, Option } from 'commander'
 import { AppHost } from '../../../lib/apps/index.js'
 import { program } from '../../../lib/cli/program.js'
-import { type Routes, routesOf } from '../../../lib/http/routes.js'
+import { type RouteTable, routesOf } from '../../../lib/http/routes.js'
 import { Telepathine } from '../../../lib/index.js'
-import { familiesOf } from '../../../lib/metrics/families.js'
-import { portOf } from '../../../lib/peer/port.js'
+import { getMetricFamilies } from '../../../lib/metrics/families.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
 import { moduleText } from './declarations.js'
 
 /**
@@ -22,7 +22,7 @@ export async function running(): Promise<string> {
   try {
     const exposition = await (await get('/metrics')).text()
     const parts = [
-      ['HTTP', routes(routesOf(portOf(peer)))],
+      ['HTTP', routes(routesOf(getPeerPort(peer)))],
       ['metrics', metrics(peer, exposition)],
       ['commands', commands()],
     ] as const
@@ -34,7 +34,7 @@ export async function running(): Promise<string> {
   }
 }
 
-function routes({ all }: Routes): string[] {
+function routes({ all }: RouteTable): string[] {
   const lines = all
     // what the dashboard is made of is nobody else's
     .filter(({ path }) => !path.startsWith('/dashboard/'))
@@ -48,7 +48,7 @@ function routes({ all }: Routes): string[] {
 }
 
 function metrics(peer: Telepathine, exposition: string): string[] {
-  const labels = new Map(familiesOf(portOf(peer)).all.map((family) => [family.name, family.labels]))
+  const labels = new Map(getMetricFamilies(getPeerPort(peer)).all.map((family) => [family.name, family.labels]))
   const lines = [...exposition.matchAll(/^# TYPE (\w+) (\w+)$/gm)].map(([, name = '', type = '']) => {
     const members = [`type: '${type}'`, ...(labels.get(name) ?? []).map((label) => `${label}: string`)]
     return `  ${name}: { ${members.join('; ')} }`

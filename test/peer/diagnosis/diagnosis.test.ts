@@ -4,7 +4,7 @@ import { Queue } from '../../../lib/queue/queue.js'
 import type { SeedFunction, TelepathineOptions } from '../../../lib/index.js'
 import type { DescriptorShortage, LinkProgress, OpenOptions, TransportHandlers } from '../../../lib/net/transport.js'
 import { Diagnosis } from '../../../lib/peer/diagnosis/diagnosis.js'
-import { portOf } from '../../../lib/peer/port.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
 import { TelepathineError } from '../../../lib/common/errors.js'
 import { Simulation } from '../../../simulation/index.js'
@@ -20,9 +20,9 @@ async function simulated(peers: number, options: TelepathineOptions = {}, loss =
   const peer = (index: number) => sim.peers[index] as (typeof sim.peers)[number]
   /** The kinds of problems that one peer knows of another. */
   const kinds = (from: number, of: number) =>
-    portOf(peer(from))
-      .owned(Diagnosis)
-      ?.of(peer(of).name)
+    getPeerPort(peer(from))
+      .getInstance(Diagnosis)
+      ?.problemsOf(peer(of).name)
       .map(({ kind }) => kind)
   return { log, sim, peer, kinds }
 }
@@ -34,7 +34,7 @@ class FaultyTransport extends MemoryTransport {
   readonly hidden = new Set<string>()
   addresses: readonly string[] | undefined
   /** Larger frames are lost. */
-  frameBytesMax = Infinity
+  maxFrameBytes = Infinity
   progress: LinkProgress = 'none'
   shortage: DescriptorShortage | undefined
 
@@ -46,12 +46,12 @@ class FaultyTransport extends MemoryTransport {
     return this.progress
   }
 
-  leadsHere(address: string): boolean {
+  isOwnAddress(address: string): boolean {
     return address === 'self.internal:9000'
   }
 
   override sendFrame(to: string, parts: readonly Uint8Array[]): number {
-    return Buffer.concat(parts).length > this.frameBytesMax ? 0 : super.sendFrame(to, parts)
+    return Buffer.concat(parts).length > this.maxFrameBytes ? 0 : super.sendFrame(to, parts)
   }
 
   override open(options: OpenOptions, handlers: TransportHandlers): Promise<{ host: string; port: number }> {
@@ -135,7 +135,7 @@ t.test('a simulated peer prints no warning about its seeds', async (t) => {
   const world = new World()
   // With HTTP it looks for problems, also without a logger.
   const peer = world.peer(9_001, [':9000'], { http: true }).start()
-  const hasProblem = () => world.run(1_000).then(() => portOf(peer).problems.counts.seeds > 0)
+  const hasProblem = () => world.run(1_000).then(() => getPeerPort(peer).problems.counts.seeds > 0)
   t.strictSame(await warningsOf(() => until(hasProblem)), [])
   await world.stop()
 })
@@ -214,12 +214,12 @@ t.test('UDP is not blamed for a peer that does not answer over TCP either', asyn
   const [a, b] = [member(world, 9_000, [], options), member(world, 9_001, [':9000'], options)]
   await world.run(2_000)
   b.transport.hidden.add(a.peer.name)
-  b.transport.frameBytesMax = 0
+  b.transport.maxFrameBytes = 0
   a.transport.handlers?.unanswered?.(b.peer.name, 2_000)
   await world.run(35_000)
   t.strictSame(a.log.warnings, [])
   b.transport.hidden.clear()
-  b.transport.frameBytesMax = Infinity
+  b.transport.maxFrameBytes = Infinity
   await world.stop()
 })
 
@@ -242,7 +242,7 @@ t.test('a long transfer is no problem while parts of it arrive', async (t) => {
   const world = new World()
   const [a, b] = [member(world, 9_000), member(world, 9_001, [':9000'])]
   await world.run(2_000)
-  a.transport.frameBytesMax = 1_400
+  a.transport.maxFrameBytes = 1_400
   b.transport.progress = 'receiving'
   a.peer.set('large', new Uint8Array(5_000))
   await world.run(30_000)
@@ -250,7 +250,7 @@ t.test('a long transfer is no problem while parts of it arrive', async (t) => {
   b.transport.progress = 'none'
   await world.run(20_000)
   t.match(b.log.warnings, [/heartbeats from 127.0.0.1:9000 arrive, but state/])
-  a.transport.frameBytesMax = Infinity
+  a.transport.maxFrameBytes = Infinity
   await world.stop()
 })
 
@@ -414,7 +414,7 @@ t.test('a stall is reported as such, and not as a difference of clocks', async (
   t.equal(reasons.length, 1, 'later ones count again')
   await peer.stop()
   await world.settle(peer.start().ready())
-  t.strictSame(portOf(peer).problems.standing, [], 'a new incarnation has no old problems')
+  t.strictSame(getPeerPort(peer).problems.active, [], 'a new incarnation has no old problems')
   await world.stop()
 })
 
@@ -461,7 +461,7 @@ t.test('the handler of a push that throws is reported once, and so are calls bey
   )
   t.strictSame(kinds(1, 0), ['push'])
   for (const reader of [0, 1]) {
-    const published = portOf(peer(reader)).owned(Diagnosis)?.of(peer(0).name)
+    const published = getPeerPort(peer(reader)).getInstance(Diagnosis)?.problemsOf(peer(0).name)
     t.notMatch(JSON.stringify(published), /no such address/, 'only the log has the text of the error')
   }
 })
@@ -471,14 +471,14 @@ t.test('an idle peer reports a queue that fails or hangs, and its recovery', asy
   const { log, peer } = member(world, 9_000)
   const queue = await openQueue('memory:')
   const work = new Dispatcher(peer, { queue })
-  const { engine } = queue.forPeer(portOf(peer))
+  const { engine } = queue.forPeer(getPeerPort(peer))
   t.teardown(() => queue.close())
   await world.run(12_000)
   t.strictSame(log.warnings, [])
   engine.outcome = () => Promise.reject(new TelepathineError('ERR_QUEUE', 'the server is gone'))
   await world.run(12_000)
   t.match(log.warnings, [/the queue memory: is failing: the server is gone; check/])
-  t.notMatch(JSON.stringify(portOf(peer).problems.standing), /is gone/, 'only the log has the text of the error')
+  t.notMatch(JSON.stringify(getPeerPort(peer).problems.active), /is gone/, 'only the log has the text of the error')
   engine.outcome = async () => undefined
   await world.run(20_000)
   t.match(log.infos, [/resolved .* the queue/])
@@ -497,7 +497,7 @@ t.test('an idle peer reports a queue that fails or hangs, and its recovery', asy
 t.test('a malformed report of another peer is ignored', async (t) => {
   const { sim, peer, kinds } = await simulated(2)
   for (const text of ['{', 'null', '[null]', '[{"kind":"udp","cause":{}}]']) {
-    portOf(peer(1)).advertise('health', Buffer.from(text))
+    getPeerPort(peer(1)).advertise('health', Buffer.from(text))
     await sim.run(100)
     t.strictSame(kinds(0, 1), [], text)
   }

@@ -3,7 +3,7 @@ import type { CheckDeps } from '../../../lib/peer/diagnosis/deps.js'
 import { SeedCheck } from '../../../lib/peer/diagnosis/seeds.js'
 
 /** The check of the peer `self:1`. */
-function checkOf(addresses: string[], refusals: { obstacle?: string } = {}): SeedCheck {
+function checkOf(addresses: string[], seedRejections: { notReadyReason?: string } = {}): SeedCheck {
   const seeds: CheckDeps['seeds'] = {
     result: undefined,
     addresses: () => addresses,
@@ -13,27 +13,27 @@ function checkOf(addresses: string[], refusals: { obstacle?: string } = {}): See
   }
   return new SeedCheck({
     view: { name: 'self:1' },
-    problems: { counts: {}, standing: [], inform() {}, report() {} },
-    refusals,
+    problems: { counts: {}, active: [], logInfo() {}, report() {} },
+    seedRejections,
     seeds,
   } as CheckDeps)
 }
 
 t.test('the warning is due after ten seconds, with the latest reason', async (t) => {
   const check = checkOf(['seed:1'])
-  check.failed('seed:1', 'refused')
+  check.onDialFailed('seed:1', 'refused')
   check.check(9_000)
   t.equal(check.warning(), undefined)
-  check.rejected('seed:1', 'not a peer')
-  check.failed('seed:1', 'unreachable')
+  check.onRejected('seed:1', 'not a peer')
+  check.onDialFailed('seed:1', 'unreachable')
   check.check(1_000)
   t.equal(check.warning()?.detail, 'seed:1 (not a peer)')
 })
 
 t.test('a peer that has met another gets no warning when that one fails', async (t) => {
   const check = checkOf(['seed:1'])
-  check.met('seed:1')
-  check.lost('seed:1', 'failed')
+  check.onPeerStart('seed:1')
+  check.onPeerStop('seed:1', 'failed')
   check.check(10_000)
   t.equal(check.warning(), undefined)
 })
@@ -47,8 +47,11 @@ t.test('the warning names sixteen addresses, and counts the rest', async (t) => 
 const obstacle = 'the seed seed:1 refuses this peer (no network key in common)'
 
 t.test('a rejected peer warns even if it is one of its own seeds, or has met another rejected peer', async (t) => {
-  const [listed, paired] = [checkOf(['self:1', 'seed:1'], { obstacle }), checkOf(['seed:1'], { obstacle })]
-  paired.met('other:1')
+  const [listed, paired] = [
+    checkOf(['self:1', 'seed:1'], { notReadyReason: obstacle }),
+    checkOf(['seed:1'], { notReadyReason: obstacle }),
+  ]
+  paired.onPeerStart('other:1')
   for (const check of [listed, paired]) {
     check.check(9_000)
     t.equal(check.warning(), undefined)
@@ -59,20 +62,20 @@ t.test('a rejected peer warns even if it is one of its own seeds, or has met ano
 
 t.test('a peer that starts with a stale seed list warns again when the current seeds reject it', async (t) => {
   const seeds = ['gone:1']
-  const refusals: { obstacle?: string } = {}
+  const refusals: { notReadyReason?: string } = {}
   const check = checkOf(seeds, refusals)
-  check.founded(seeds)
+  check.onFounded(seeds)
   check.check(10_000)
   t.match(check.warning(), { subject: 'seeds' })
   seeds.splice(0, 1, 'self:1', 'seed:1')
-  refusals.obstacle = obstacle
+  refusals.notReadyReason = obstacle
   check.check(10_000)
   t.match(check.warning(), { subject: 'rejected', detail: obstacle })
 })
 
 t.test('the first seed of a cluster does not warn about a peer that comes later', async (t) => {
-  const check = checkOf(['self:1', 'seed:1'], { obstacle })
-  check.founded(['seed:1'])
+  const check = checkOf(['self:1', 'seed:1'], { notReadyReason: obstacle })
+  check.onFounded(['seed:1'])
   check.check(10_000)
   t.equal(check.warning(), undefined)
 })

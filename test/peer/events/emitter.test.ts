@@ -3,7 +3,7 @@ import eventemitter2 from 'eventemitter2'
 import fc from 'fast-check'
 import t from 'tap'
 import { Emitter } from '../../../lib/peer/events/emitter.js'
-import { compile } from '../../../lib/peer/events/topics.js'
+import { compilePattern } from '../../../lib/peer/events/topics.js'
 import { long } from '../../fixtures/long.js'
 
 /** Opens what only the peer may do. */
@@ -324,7 +324,7 @@ long('a name reaches the same listeners as in EventEmitter2, in the same order',
 
 long('on, emit and removeAllListeners read a pattern as hear does', async (t) => {
   const property = fc.property(nameOf('a', 'b', '*', '**'), nameOf('a', 'b', ''), (pattern, name) => {
-    const expected = Number(compile(pattern)?.(name) ?? pattern === name)
+    const expected = Number(compilePattern(pattern)?.(name) ?? pattern === name)
     const listening = (to: string) => new Speaker().on(to, () => undefined) as Speaker
     const removed = 1 - listening(name).removeAllListeners(pattern).listenerCount(name)
     const counts = [listening(pattern).listenerCount(name), Number(listening(name).emit(pattern)), removed]

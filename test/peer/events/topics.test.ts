@@ -1,10 +1,10 @@
 import fc from 'fast-check'
 import t from 'tap'
-import { compile, Topics } from '../../../lib/peer/events/topics.js'
+import { compilePattern, Topics } from '../../../lib/peer/events/topics.js'
 import { holds } from '../../fixtures/holds.js'
 
 function fits(pattern: string, name: string): boolean {
-  return compile(pattern)?.(name) ?? pattern === name
+  return compilePattern(pattern)?.(name) ?? pattern === name
 }
 
 t.test('* matches one segment, ** any number including none', async (t) => {

@@ -4,7 +4,7 @@ import { checkOptions } from '../../../lib/peer/option-checks.js'
 import type { TelepathineOptions } from '../../../lib/peer/options.js'
 import { Telepathine } from '../../../lib/index.js'
 import { warnIfOpen } from '../../../lib/peer/health/open-cluster.js'
-import { portOf } from '../../../lib/peer/port.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
 
 t.test('a peer that other machines reach warns, once, if its cluster has neither name nor key', async (t) => {
   const warnings: Error[] = []
@@ -17,7 +17,7 @@ t.test('a peer that other machines reach warns, once, if its cluster has neither
     { bind: '0.0.0.0', cluster: 'mine' },
     { bind: '::', network: 'a key of its own' },
   ]
-  const { reporter } = portOf(new Telepathine(0))
+  const { reporter } = getPeerPort(new Telepathine(0))
   for (const options of harmless) warnIfOpen(checkOptions(options), reporter)
   const warned = once(process, 'warning')
   const peer = await new Telepathine(0, [], { bind: '0.0.0.0' }).start().ready()

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { Telepathine } from '../../../lib/index.js'
-import { type Logger, shortMessageOf, perKindMax, Problems } from '../../../lib/peer/health/problems.js'
+import { type Logger, shortErrorMessage, maxProblemsPerKind, Problems } from '../../../lib/peer/health/problems.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 import { World } from '../../fixtures/world.js'
 import { Logged } from '../fixtures/logged.js'
@@ -10,7 +10,7 @@ const finding = { kind: 'push', subject: 'mail', cause: 'it threw', remedy: 'cat
 function watching(logger: Logger) {
   const world = new World()
   const problems = new Problems(world.clock, () => 'a:1', logger)
-  problems.isWatching = true
+  problems.isEnabled = true
   return { world, problems }
 }
 
@@ -25,7 +25,7 @@ t.test('a problem gives one line when it begins, and one when its reports have c
   world.now += 2_000
   problems.expire()
   t.strictSame(log.infos, ['telepathine a:1: resolved 12 s after it was reported: it threw'])
-  t.strictSame([problems.counts.push, problems.begun.push, problems.standing], [0, 1, []])
+  t.strictSame([problems.counts.push, problems.startedCounts.push, problems.active], [0, 1, []])
 })
 
 t.test('foreign text cannot break the line, flood the log, or hide other kinds', async (t) => {
@@ -34,9 +34,9 @@ t.test('foreign text cannot break the line, flood the log, or hide other kinds',
   const cause = `a\n\u009b\u202e${'x'.repeat(9_999)}`
   for (let i = 0; i < 100; i++) problems.report({ ...finding, subject: `${i}`, cause })
   problems.report({ ...finding, kind: 'queue' })
-  t.equal(log.warnings.length, perKindMax + 1)
+  t.equal(log.warnings.length, maxProblemsPerKind + 1)
   t.match(log.warnings[0], /^telepathine a:1: a\\u000a\\u009b\\u202ex{1,400}; catch it$/)
-  t.equal(shortMessageOf(Object.create(null)), 'a value with no string representation')
+  t.equal(shortErrorMessage(Object.create(null)), 'a value with no string representation')
 })
 
 t.test('a logger that throws causes a warning, and one without methods is refused', async (t) => {

@@ -1,6 +1,6 @@
 import t from 'tap'
 import type { Telepathine } from '../../../lib/index.js'
-import { portOf } from '../../../lib/peer/port.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
 import { pubsub } from '../../../lib/pubsub/pubsub.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 import { World } from '../../fixtures/world.js'
@@ -66,7 +66,7 @@ t.test('a cancelled start is quiet without another peer, or without a write of t
     t.strictSame(await remediesOfStop(world, alone), [])
   }
   const peer = world.peer(0, ['127.0.0.1:9000']).start()
-  portOf(peer).ownKeys('layer:')
+  getPeerPort(peer).registerLayerPrefix('layer:')
   peer.say('layer:event')
   peer.set('layer:key', 1)
   t.strictSame(await remediesOfStop(world, peer), [])

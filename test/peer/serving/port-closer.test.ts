@@ -7,7 +7,7 @@ import { connect as connectTLS } from 'node:tls'
 import t, { type Test } from 'tap'
 import { deferred } from '../../../lib/common/async/wait.js'
 import { Telepathine, type TelepathineOptions } from '../../../lib/index.js'
-import { portOf } from '../../../lib/peer/port.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
 import { Dispatcher } from '../../../lib/work/index.js'
 import { certificatesOf } from '../../fixtures/tls.js'
 import { until } from '../../fixtures/until.js'
@@ -75,7 +75,7 @@ t.test('the port closes before the layers do, also without a request during the 
   const { peer, finish } = await holding(t)
   await finish()
   let late = ''
-  portOf(peer).stops.add({ handOver: async () => (late = await ask(peer, '/', post)) })
+  getPeerPort(peer).shutdown.add({ handOffState: async () => (late = await ask(peer, '/', post)) })
   await peer.stop({ grace })
   t.equal(late, 'ECONNREFUSED')
 })
@@ -124,7 +124,7 @@ t.test('peers that join after the port has closed reach the peer, and see it lea
   await refusal(peer)
   const newcomer = new Telepathine(0, [seed.name])
   t.teardown(() => newcomer.stop())
-  const [port, down] = [portOf(newcomer), deferred<string>()]
+  const [port, down] = [getPeerPort(newcomer), deferred<string>()]
   port.observe({ linkDown: (name, how) => name === peer.name && down.resolve(how) })
   await newcomer.start().joined()
   await until(() => port.isConnected(peer.name))

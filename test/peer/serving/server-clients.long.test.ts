@@ -23,7 +23,7 @@ interface Client {
 
 /** Shares a port on which the wait for first bytes never ends by itself. */
 async function share(t: Test, server: Server) {
-  const transport = new SocketTransport({ helloMs: 600_000 })
+  const transport = new SocketTransport({ helloTimeoutMs: 600_000 })
   const shared = UserServer.of(server)
   const accepted = t.capture(shared, 'accept', shared.accept)
   const { port } = await transport.open(localOptions, {

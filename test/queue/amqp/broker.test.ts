@@ -1,7 +1,7 @@
 import { EventEmitter } from 'node:events'
 import type { ChannelModel } from 'amqplib'
 import t from 'tap'
-import { messageOf } from '../../../lib/common/thrown.js'
+import { errorMessage } from '../../../lib/common/thrown.js'
 import { BrokerClient } from '../../../lib/queue/amqp/broker.js'
 import { until } from '../../fixtures/until.js'
 
@@ -17,15 +17,17 @@ t.test('errors say why reconnecting fails, until it succeeds', async (t) => {
   let obstacle: Error | undefined
   const broker = new BrokerClient({
     connect: () => (obstacle === undefined ? Promise.resolve((model = fakeModel())) : Promise.reject(obstacle)),
-    persistMs: 50,
-    turnQueue: 'turn',
+    retryTimeoutMs: 50,
+    creationLockQueue: 'turn',
     prepare: async () => undefined,
-    reconnected: () => undefined,
+    onReconnect: () => undefined,
   })
   t.teardown(() => broker.close())
   await broker.connect()
   const reaches = (expected: string): Promise<void> =>
-    until(async () => (await broker.persist(() => Promise.reject(new Error('failed'))).catch(messageOf)) === expected)
+    until(
+      async () => (await broker.withRetry(() => Promise.reject(new Error('failed'))).catch(errorMessage)) === expected,
+    )
 
   // Node.js reports a host with several addresses like this.
   obstacle = new AggregateError([new Error('connect ECONNREFUSED ::1:5672')], '')

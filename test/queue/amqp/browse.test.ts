@@ -1,8 +1,8 @@
 import t from 'tap'
-import { Reading } from '../../../lib/queue/amqp/browse.js'
+import { ReadProgress } from '../../../lib/queue/amqp/browse.js'
 
 t.test('a read that has ended does not fail any more', async (t) => {
-  const reading = new Reading(60_000, 'it took too long')
+  const reading = new ReadProgress(60_000, 'it took too long')
   reading.progress()
   t.equal(reading.isEnded, false)
   reading.end()
@@ -13,8 +13,8 @@ t.test('a read that has ended does not fail any more', async (t) => {
 })
 
 t.test('a read fails after a time without messages, or with the error of its channel', async (t) => {
-  await t.rejects(new Reading(1, 'it took too long').ended, { message: 'it took too long' })
-  const reading = new Reading(60_000, 'it took too long')
+  await t.rejects(new ReadProgress(1, 'it took too long').ended, { message: 'it took too long' })
+  const reading = new ReadProgress(60_000, 'it took too long')
   reading.fail(new Error('gone'))
   await t.rejects(reading.ended, { message: 'gone' })
   reading.end()

@@ -12,9 +12,9 @@ function deduped(token: string, more: Partial<DedupedJob> = {}): DedupedJob {
 }
 
 function transact<T>(jobStore: EmbeddedJobStore, act: () => T): T {
-  jobStore.begin(0)
+  jobStore.beginTransaction(0)
   const result = act()
-  jobStore.end()
+  jobStore.flush()
   return result
 }
 
@@ -55,7 +55,7 @@ t.test('a waiting job that has lost its last attempt with its worker is replaced
   const jobStore = new EmbeddedJobStore(new MemoryTable())
   transact(jobStore, () => jobStore.dedupe(deduped('old', { attempts: 1 }), 0))
   take(jobStore)
-  transact(jobStore, () => jobStore.leave('me', 'counted', 0))
+  transact(jobStore, () => jobStore.removeProcess('me', 'counted', 0))
   transact(jobStore, () => jobStore.dedupe(deduped('new', { bytes: Uint8Array.of(2) }), 0))
   t.match(take(jobStore), [{ token: 'old', attempt: 1, bytes: { 0: 2 } }])
 })
@@ -65,11 +65,11 @@ t.test('the successor of a cancelled job waits until the holder settles that, or
     (jobStore, held) => jobStore.finish(held, failure, 1),
     (jobStore, held) => jobStore.bury(held, failure),
     (jobStore, held) => jobStore.requeue(held, 1, 0, 0),
-    (jobStore) => jobStore.leave('me', 'counted', 0),
+    (jobStore) => jobStore.removeProcess('me', 'counted', 0),
   ]
   for (const end of endings) {
     const jobStore = new EmbeddedJobStore(new MemoryTable())
-    jobStore.enter('me')
+    jobStore.registerProcess('me')
     transact(jobStore, () => jobStore.dedupe(deduped('first'), 0))
     const [held] = take(jobStore)
     transact(jobStore, () => jobStore.dedupe(deduped('second'), 0))

@@ -30,7 +30,7 @@ async function watching() {
   for (const token of tokens) await engine.watch(token, listener)
   for (const token of tokens) table.put(['job', token], [Buffer.from(token)])
   reads.refreshes = 0
-  const announce = async (): Promise<void> => tokens.forEach((token) => engine.notified(`out ${token}`))
+  const announce = async (): Promise<void> => tokens.forEach((token) => engine.onNotice(`out ${token}`))
   return { reads, heard, announce }
 }
 

@@ -13,9 +13,9 @@ const released = await releasedModule<{ EmbeddedJobStore: typeof EmbeddedJobStor
 const bytes = Uint8Array.of(1)
 
 function transact<T>(jobStore: EmbeddedJobStore, act: () => T): T {
-  jobStore.begin(0)
+  jobStore.beginTransaction(0)
   const result = act()
-  jobStore.end()
+  jobStore.flush()
   return result
 }
 
@@ -26,10 +26,10 @@ function shared() {
   transact(present, () => present.add({ token: 't', service: 's', bytes, delayMs: 0, priority: 3, isKeyed: false }, 0))
   const take = (by: EmbeddedJobStore): HeldJob =>
     transact(by, () => {
-      by.enter('p')
+      by.registerProcess('p')
       return by.take('s', 'p', 1)[0] ?? by.takeQuarantined('s', 'p')[0]!
     })
-  const lose = (by: EmbeddedJobStore): void => transact(by, () => by.leave('p', 'counted', 0))
+  const lose = (by: EmbeddedJobStore): void => transact(by, () => by.removeProcess('p', 'counted', 0))
   const quarantine = (): void => [1, 2].forEach(() => (take(present), lose(present)))
   const kinds = (): unknown[] => [...table.getRange({ start: [''], end: ['~'] })].map(({ key }) => (key as string[])[0])
   return { present, old, take, lose, quarantine, kinds }
@@ -65,7 +65,7 @@ t.test('a job that release 1.4.0 has retried has no losses, however often it has
   const held = take(present)
   t.match(held, { attempt: 4, losses: 0 })
   transact(present, () => present.requeue(held, 4, 0, 0))
-  t.equal(present.first('s')?.rank, 7, 'it has its priority again')
+  t.equal(present.firstReady('s')?.rank, 7, 'it has its priority again')
 })
 
 t.test('a job that release 1.4.0 has parked counts no loss', async (t) => {
@@ -84,6 +84,6 @@ t.test('the entries of a process that release 1.4.0 has removed are removed with
   take(present)
   lose(old)
   t.ok(kinds().includes('losses'))
-  transact(present, () => present.leave('other', 'uncounted', 0))
+  transact(present, () => present.removeProcess('other', 'uncounted', 0))
   t.notOk(kinds().includes('losses'))
 })

@@ -16,10 +16,10 @@ class CountingTable extends UndoableTable {
 }
 
 const doJob = (jobStore: EmbeddedJobStore, token: string, now: number, keepMs: number): void => {
-  jobStore.begin(now)
+  jobStore.beginTransaction(now)
   jobStore.add({ token, service: 's', bytes: new Uint8Array(1), delayMs: 0, priority: 0, isKeyed: false }, now)
   for (const held of jobStore.take('s', 'me', 1)) jobStore.finish(held, new Uint8Array(1), now + keepMs)
-  jobStore.end()
+  jobStore.flush()
 }
 
 t.test('outcomes are removed when they expire, without reading those that have not', (t) => {
@@ -40,7 +40,7 @@ t.test('a failed transaction leaves nothing for the next one to write', (t) => {
   const table = new UndoableTable()
   const jobStore = new EmbeddedJobStore(table)
   const before = table.copy()
-  jobStore.begin(0)
+  jobStore.beginTransaction(0)
   jobStore.add({ token: 'a', service: 's', bytes: new Uint8Array(1), delayMs: 0, priority: 0, isKeyed: false }, 0)
   table.restore(before)
   doJob(jobStore, 'b', 0, 1_000)
@@ -59,9 +59,9 @@ const job = (token: string): NewJob => ({
 
 /** Runs a step in a transaction of its own. */
 function inOne<T>(jobStore: EmbeddedJobStore, step: () => T, now = 0): T {
-  jobStore.begin(now)
+  jobStore.beginTransaction(now)
   const result = step()
-  jobStore.end()
+  jobStore.flush()
   return result
 }
 
@@ -84,8 +84,8 @@ t.test('jobs of one batch are settled independently', (t) => {
     t.ok(jobStore.bury(dead, new Uint8Array(2)))
   })
   t.strictSame(jobStore.depths(), [{ service: 's', waiting: 1, delayed: 0, running: 197, dead: 1 }])
-  inOne(jobStore, () => jobStore.leave('me', 'counted', 0))
-  t.strictSame(jobStore.queued, new Set(['s']))
+  inOne(jobStore, () => jobStore.removeProcess('me', 'counted', 0))
+  t.strictSame(jobStore.queuedJobNames, new Set(['s']))
   t.notOk(
     inOne(jobStore, () => jobStore.finish(kept[0] as HeldJob, new Uint8Array(1), 1_000)),
     'the process has left',
@@ -111,7 +111,7 @@ t.test('a job is requeued once, even if its process leaves in the same transacti
   inOne(jobStore, () => {
     jobStore.finish(a, new Uint8Array(1), 1_000)
     jobStore.requeue(b, 1, 0, 0)
-    jobStore.leave('me', 'counted', 0)
+    jobStore.removeProcess('me', 'counted', 0)
   })
   t.strictSame(jobStore.depths(), [{ service: 's', waiting: 2, delayed: 0, running: 0, dead: 0 }])
   const again = inOne(jobStore, () => jobStore.take('s', 'you', 3))
@@ -129,7 +129,7 @@ t.test('a process that leaves in order costs its jobs no attempt', (t) => {
   const jobStore = new EmbeddedJobStore(new UndoableTable())
   inOne(jobStore, () => jobStore.add(job('a'), 0))
   inOne(jobStore, () => jobStore.take('s', 'me', 1))
-  inOne(jobStore, () => jobStore.leave('me', 'uncounted', 0))
+  inOne(jobStore, () => jobStore.removeProcess('me', 'uncounted', 0))
   t.strictSame(
     inOne(jobStore, () => jobStore.take('s', 'you', 1)).map(({ attempt }) => attempt),
     [1],
@@ -187,15 +187,15 @@ t.test('a key can be used again when its outcome expires, however many other ent
 t.test('a queue in another format is refused', (t) => {
   const table = new UndoableTable()
   const jobStore = new EmbeddedJobStore(table)
-  jobStore.check()
-  inOne(jobStore, () => jobStore.enter('me'))
-  jobStore.check()
+  jobStore.checkFormat()
+  inOne(jobStore, () => jobStore.registerProcess('me'))
+  jobStore.checkFormat()
   t.equal(table.get(['format']), 1)
   table.put(['format'], 99)
-  t.throws(() => jobStore.check(), { code: 'ERR_QUEUE', message: /format 1, got 99/ })
+  t.throws(() => jobStore.checkFormat(), { code: 'ERR_QUEUE', message: /format 1, got 99/ })
   table.remove(['format'])
   table.put(['seq'], 1)
-  t.throws(() => jobStore.check(), { code: 'ERR_QUEUE', message: /format 1, got null/ })
+  t.throws(() => jobStore.checkFormat(), { code: 'ERR_QUEUE', message: /format 1, got null/ })
   t.end()
 })
 

@@ -98,7 +98,7 @@ t.test('a notice reaches a service whose name has a line break', async (t) => {
   await consume('a\nb')
   table.put(['job', 't'], ['a\nb', 0, 1, Uint8Array.of(1)])
   table.put(['ready', 'a\nb', 0, 1], ['t', 1])
-  for (const line of 'job a\nb'.split('\n')) engine.notified(line)
+  for (const line of 'job a\nb'.split('\n')) engine.onNotice(line)
   await turn()
   t.equal(delivered.length, 1)
 })

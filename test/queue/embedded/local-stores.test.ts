@@ -1,12 +1,12 @@
 import t from 'tap'
-import { MemoryStore } from '../../../lib/queue/memory/connection.js'
+import { MemoryQueueState } from '../../../lib/queue/memory/connection.js'
 import { MemoryQueue } from '../../../lib/work/queues/memory-queue.js'
 import { Simulation } from '../../../simulation/index.js'
 import { times } from '../fixtures/store-contract.js'
 
 function setUp() {
   const sim = new Simulation({ peers: 2, seed: 1 })
-  const memory = new MemoryStore(60_000)
+  const memory = new MemoryQueueState(60_000)
   const queue = new MemoryQueue(memory)
   const one = queue.of(sim.peers[0]!)
   const count = (kind: string) => [...memory.table.getRange({ start: [kind], end: [kind, 'g'] })].length

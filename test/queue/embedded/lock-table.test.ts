@@ -1,5 +1,5 @@
 import t from 'tap'
-import { type LockUser, LockTable } from '../../../lib/queue/embedded/lock-table.js'
+import { type LockRequester, LockTable } from '../../../lib/queue/embedded/lock-table.js'
 import { UndoableTable } from '../fixtures/undoable.js'
 
 function tableWith(...processes: readonly string[]) {
@@ -8,7 +8,7 @@ function tableWith(...processes: readonly string[]) {
   return { memory, locks: new LockTable(memory) }
 }
 
-const [a, b, c]: LockUser[] = [
+const [a, b, c]: LockRequester[] = [
   { process: 'p', id: 1 },
   { process: 'q', id: 1 },
   { process: 'p', id: 2 },
@@ -16,23 +16,23 @@ const [a, b, c]: LockUser[] = [
 
 t.test('requests get a lock in their order, with rising tokens', async (t) => {
   const { locks } = tableWith('p', 'q')
-  const turns = [a, b, c].map((user) => locks.request('x', user as LockUser))
-  t.strictSame(locks.pass('x', 100), a)
-  t.equal(locks.pass('x', 100), undefined, 'it is held')
-  t.equal(locks.token('x', a as LockUser), 100)
-  t.equal(locks.token('x', b as LockUser), undefined)
-  t.strictSame(locks.leave('x', a as LockUser, turns[0] as number, 50), b, 'the clock was set back')
-  t.equal(locks.token('x', b as LockUser), 101)
-  t.strictSame(locks.leave('x', b as LockUser, turns[1] as number, 200), c)
-  t.equal(locks.token('x', c as LockUser), 200)
+  const turns = [a, b, c].map((user) => locks.request('x', user as LockRequester))
+  t.strictSame(locks.grantNext('x', 100), a)
+  t.equal(locks.grantNext('x', 100), undefined, 'it is held')
+  t.equal(locks.token('x', a as LockRequester), 100)
+  t.equal(locks.token('x', b as LockRequester), undefined)
+  t.strictSame(locks.release('x', a as LockRequester, turns[0] as number, 50), b, 'the clock was set back')
+  t.equal(locks.token('x', b as LockRequester), 101)
+  t.strictSame(locks.release('x', b as LockRequester, turns[1] as number, 200), c)
+  t.equal(locks.token('x', c as LockRequester), 200)
 })
 
 t.test('a request that gave up does not get the lock', async (t) => {
   const { locks, memory } = tableWith('p', 'q')
-  const [first = 0, second = 0] = [a, b].map((user) => locks.request('x', user as LockUser))
-  locks.pass('x', 1)
-  t.equal(locks.leave('x', b as LockUser, second, 1), undefined)
-  t.equal(locks.leave('x', a as LockUser, first, 1), undefined)
+  const [first = 0, second = 0] = [a, b].map((user) => locks.request('x', user as LockRequester))
+  locks.grantNext('x', 1)
+  t.equal(locks.release('x', b as LockRequester, second, 1), undefined)
+  t.equal(locks.release('x', a as LockRequester, first, 1), undefined)
   t.strictSame(
     memory.copy().map(({ key }) => key[0]),
     ['life', 'life', 'token', 'turns'],
@@ -42,18 +42,18 @@ t.test('a request that gave up does not get the lock', async (t) => {
 
 t.test('the lock of a process that is gone passes on to one that lives', async (t) => {
   const { locks, memory } = tableWith('p', 'q', 'r')
-  for (const user of [a, { process: 'r', id: 1 }, b]) locks.request('x', user as LockUser)
-  locks.pass('x', 5)
+  for (const user of [a, { process: 'r', id: 1 }, b]) locks.request('x', user as LockRequester)
+  locks.grantNext('x', 5)
   t.strictSame(locks.orphans(), [])
   for (const process of ['p', 'r']) memory.remove(['life', process])
   t.strictSame(locks.orphans(), ['x'])
-  t.strictSame(locks.pass('x', 5), b)
-  t.equal(locks.token('x', b as LockUser), 6)
+  t.strictSame(locks.grantNext('x', 5), b)
+  t.equal(locks.token('x', b as LockRequester), 6)
 })
 
 t.test('a lock of a later release is left alone', async (t) => {
   const { locks, memory } = tableWith('p')
   memory.put(['lock', 'x'], [2, 'what came later'])
-  t.throws(() => locks.request('x', a as LockUser), { code: 'ERR_QUEUE', message: /later release/ })
+  t.throws(() => locks.request('x', a as LockRequester), { code: 'ERR_QUEUE', message: /later release/ })
   t.equal(memory.get(['turns']), undefined)
 })

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
 import t from 'tap'
-import { need } from '../../../lib/queue/capabilities.js'
+import { requireCapability } from '../../../lib/queue/capabilities.js'
 import { openQueue } from '../../../lib/work/index.js'
 import { besideReleases, releasedPackage } from '../../fixtures/release.js'
 import { folder } from '../../work/fixtures/queued.js'
@@ -26,7 +26,7 @@ for (const { version, commit } of besideReleases) {
   t.test(`a process of ${version} works on a folder with values, and leaves them alone`, async (t) => {
     const url = `file://${await folder(t)}`
     await using queue = await openQueue(url)
-    const values = need(queue.engine, 'values', 'the test')
+    const values = requireCapability(queue.engine, 'values', 'the test')
     const bytes = Buffer.from('state')
     const revision = (await values.replace('g', 'k', 0, bytes)) as number
     const top = pathToFileURL(join(await releasedPackage(commit), 'dist/lib')).href

@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import t from 'tap'
-import { need } from '../../../lib/queue/capabilities.js'
+import { requireCapability } from '../../../lib/queue/capabilities.js'
 import { ValueTable } from '../../../lib/queue/embedded/value-table.js'
 import { MemoryTable } from '../../../lib/queue/memory/table.js'
 import { openQueue, type Queue } from '../../../lib/work/index.js'
@@ -8,7 +8,7 @@ import { folder } from '../../work/fixtures/queued.js'
 import { memoryQueue } from '../fixtures/memory.js'
 import { valueContract } from '../fixtures/value-contract.js'
 
-const valuesOf = ({ engine }: Queue) => need(engine, 'values', 'the test')
+const valuesOf = ({ engine }: Queue) => requireCapability(engine, 'values', 'the test')
 const bytes = Buffer.from('state')
 
 t.test('values in a folder', async (t) => {

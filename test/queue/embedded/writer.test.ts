@@ -118,7 +118,7 @@ t.test('the writer ends after the current transaction, and rejects later steps',
   const added = add('a')
   await new Promise((resolve) => setImmediate(resolve))
   const late = t.rejects(add('b'), { code: 'ERR_QUEUE', message: /was closed/ })
-  await writer.end()
+  await writer.close()
   await late
   t.equal(await added, 'stored')
   await t.rejects(add('c'), { code: 'ERR_QUEUE', message: /was closed/ })

@@ -66,7 +66,7 @@ t.test('consumers on JetStream', { skip: missing('nats-server') ?? false }, asyn
     await until(() => taken.some(({ id }) => id === 2))
     t.match(
       taken.find(({ id }) => id === 2),
-      { token: 'second', isDoubtful: true },
+      { token: 'second', isPossibleRedelivery: true },
     )
   })
 

@@ -19,24 +19,24 @@ for (const [paused, expected] of [
       },
     }
     const rules = {
-      known: { paused: new Set(), limits: new Map() },
+      cached: { paused: new Set(), limits: new Map() },
       watch: (listener) => {
         follow = listener
         return () => undefined
       },
     }
     const pull = { nc, subject: 'next', receive: () => undefined }
-    const consumer = new StreamConsumer({ service: 'mail', pull, rules, flush: async () => undefined }, rules.known, 1)
+    const consumer = new StreamConsumer({ service: 'mail', pull, rules, flush: async () => undefined }, rules.cached, 1)
     t.teardown(() => consumer.stop())
     arrive(null, { data: Uint8Array.of(1) })
 
-    rules.known = undefined
-    consumer.released(1, true)
+    rules.cached = undefined
+    consumer.onReleased(1, true)
     await turn()
     t.equal(requests, 1, 'the server would count a job that it delivers now as running, for the whole pause')
 
-    rules.known = { paused: new Set(paused), limits: new Map() }
-    follow(rules.known)
+    rules.cached = { paused: new Set(paused), limits: new Map() }
+    follow(rules.cached)
     await turn()
     await turn()
     t.equal(requests, expected)

@@ -118,7 +118,9 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     const send = await halfBuried(t, 'again')
     const other = await engine(t, 'again')
     const arrivals = new EventEmitter()
-    await other.consume('s', 1, (delivery) => arrivals.emit(delivery.isDoubtful ? 'copy' : 'revived', delivery))
+    await other.consume('s', 1, (delivery) =>
+      arrivals.emit(delivery.isPossibleRedelivery ? 'copy' : 'revived', delivery),
+    )
     send('-NAK')
     const [copy] = (await once(arrivals, 'copy')) as [Delivery]
     t.strictSame(await other.outcome('dying'), Buffer.from(dead))
@@ -139,7 +141,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
       t.equal(await other.revive('dying'), true)
       send(how)
       const delivery = await received(other)
-      t.strictSame([delivery.attempt, delivery.isDoubtful], [1, false])
+      t.strictSame([delivery.attempt, delivery.isPossibleRedelivery], [1, false])
       await other.finish(delivery, done)
       t.strictSame(await other.outcome('dying'), Buffer.from(done))
       t.match(await other.depths(), [{ waiting: 0, dead: 0 }])
@@ -191,7 +193,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
       // These round trips let the server handle the return while the job has no consumer.
       for (let i = 0; i < round; i++) await returning.outcome('back')
     }
-    const counts = taken.slice(1).map(({ attempt, isDoubtful }) => [attempt, isDoubtful])
+    const counts = taken.slice(1).map(({ attempt, isPossibleRedelivery }) => [attempt, isPossibleRedelivery])
     t.strictSame(
       counts,
       Array.from({ length: 19 }, () => [1, true]),
@@ -217,7 +219,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     await second.consume('s', 1, (delivery) => arrivals.emit('copy', delivery))
     void first.close()
     const [copy] = (await once(arrivals, 'copy')) as [Delivery]
-    t.strictSame([copy.isDoubtful, await second.isCurrent(copy)], [true, true])
+    t.strictSame([copy.isPossibleRedelivery, await second.isCurrent(copy)], [true, true])
     await (await jetstreamManager(nc)).streams.purge('copies_jobs')
     t.equal(await second.isCurrent(copy), false)
     await second.finish(copy, done)
@@ -247,8 +249,8 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     t.teardown(() => (Date.now = now))
     Date.now = () => now() + aheadMs
     await first.close()
-    const { token, isDoubtful } = await received(second)
-    t.strictSame({ token, isDoubtful, asked }, { token: 'again', isDoubtful: true, asked: 3 })
+    const { token, isPossibleRedelivery } = await received(second)
+    t.strictSame({ token, isDoubtful: isPossibleRedelivery, asked }, { token: 'again', isDoubtful: true, asked: 3 })
   })
 
   await t.test('leases are published again after the server was killed', async (t) => {

@@ -1,8 +1,8 @@
 import t from 'tap'
-import { Lease } from '../../../lib/queue/jetstream/leases.js'
+import { ChunkedLease } from '../../../lib/queue/jetstream/leases.js'
 
 t.test('a lease lists its deliveries once, and again when they change or it is renewed', async (t) => {
-  const lease = new Lease()
+  const lease = new ChunkedLease()
   t.strictSame([...lease.changes()], [])
   lease.add(1, 'a')
   lease.add(2, 'b')
@@ -11,14 +11,14 @@ t.test('a lease lists its deliveries once, and again when they change or it is r
   lease.delete(1)
   lease.delete(1)
   t.strictSame([...lease.changes()], [[0, 'b']])
-  lease.renew()
+  lease.republish()
   t.strictSame([...lease.changes()], [[0, 'b']])
   lease.delete(2)
   t.strictSame([...lease.changes()], [[0, '']], 'an empty lease is published as well')
 })
 
 t.test('the pieces of a large lease fit into messages, and only changed ones are published', async (t) => {
-  const lease = new Lease()
+  const lease = new ChunkedLease()
   const count = 2_500
   for (let id = 0; id < count; id++) lease.add(id, `${'x'.repeat(196)}${String(id).padStart(4, '0')}`)
   const pieces = [...lease.changes()]

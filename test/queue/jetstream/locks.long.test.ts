@@ -1,7 +1,7 @@
 import { jetstream } from '@nats-io/jetstream'
 import { connect } from '@nats-io/transport-node'
 import t, { type Test } from 'tap'
-import { need } from '../../../lib/queue/capabilities.js'
+import { requireCapability } from '../../../lib/queue/capabilities.js'
 import type { EngineLock } from '../../../lib/queue/engine.js'
 import { open } from '../../../lib/queue/jetstream/engine.js'
 import { fileMs } from '../../fixtures/limits.js'
@@ -20,7 +20,8 @@ t.test('locks on JetStream', { skip: missing('nats-server') ?? false }, async (t
   const process = async (t: Test): Promise<(name: string) => Promise<EngineLock | undefined>> => {
     const engine = await open(server.url, { name: 'q', keepMs: 60_000 })
     t.teardown(() => engine.close())
-    return (name) => need(engine, 'locks', 'lock').lock({ name, signal: AbortSignal.abort(), lost: () => undefined })
+    return (name) =>
+      requireCapability(engine, 'locks', 'lock').lock({ name, signal: AbortSignal.abort(), lost: () => undefined })
   }
   const subjectOf = (name: string): string => `q.lock.${Buffer.from(name).toString('base64url')}`
   const store = (name: string, holder: string, leaseMs: number): Promise<unknown> =>

@@ -2,7 +2,7 @@ import type { JetStreamManager } from '@nats-io/jetstream'
 import { headers } from '@nats-io/transport-node'
 import sinon from 'sinon'
 import t, { type Test } from 'tap'
-import { Messages } from '../../../lib/queue/jetstream/messages.js'
+import { StreamClient } from '../../../lib/queue/jetstream/messages.js'
 import { FakeNatsConnection } from '../fixtures/nats-connection.js'
 
 const stored = Buffer.from('{"stream":"q_jobs","seq":1}')
@@ -12,7 +12,7 @@ const none = new Uint8Array(0)
 /** A server that gives these answers in turn, undefined for no responders, and then stores all messages. */
 function answering(t: Test, ...answers: readonly (Buffer | undefined)[]) {
   const nats = new FakeNatsConnection()
-  const messages = new Messages(nats.connection, {} as JetStreamManager, headers, 'q')
+  const messages = new StreamClient(nats.connection, {} as JetStreamManager, headers, 'q')
   t.teardown(() => messages.close())
   nats.onRequest = (at) => {
     const data = at < answers.length ? answers[at] : stored
@@ -40,7 +40,7 @@ t.test('a request outlasts two elections if there are replicas, and fails sooner
   t.teardown(() => clock.restore())
   const { messages } = answering(t)
   const afterElections = (left: number): Promise<string> =>
-    messages.persist(async () => {
+    messages.withRetry(async () => {
       if (left-- === 0) return 'answered'
       clock.tick(9_000)
       throw new Error('no leader')

@@ -1,8 +1,8 @@
 import { connect, headers } from '@nats-io/transport-node'
 import { jetstreamManager } from '@nats-io/jetstream'
 import t from 'tap'
-import { messageOf } from '../../../lib/common/thrown.js'
-import { Messages } from '../../../lib/queue/jetstream/messages.js'
+import { errorMessage } from '../../../lib/common/thrown.js'
+import { StreamClient } from '../../../lib/queue/jetstream/messages.js'
 import { fileMs } from '../../fixtures/limits.js'
 import { until } from '../../fixtures/until.js'
 import { missing, nats } from '../fixtures/servers.js'
@@ -15,11 +15,11 @@ t.test('errors say why reconnecting fails, until it succeeds', { skip: missing('
   const reconnects = { maxReconnectAttempts: -1, reconnectTimeWait: 20, ignoreAuthErrorAbort: true }
   const nc = await connect({ servers: server.url, user: 'app', pass: 'old-secret', ...reconnects })
   t.teardown(() => nc.close())
-  const messages = new Messages(nc, await jetstreamManager(nc), headers, 'q')
+  const messages = new StreamClient(nc, await jetstreamManager(nc), headers, 'q')
   // The server's refusals aren't retried, so the error comes immediately.
   const refusal = Object.assign(new Error('refused'), { code: 10_003 })
   const reaches = (expected: string): Promise<void> =>
-    until(async () => (await messages.persist(() => Promise.reject(refusal)).catch(messageOf)) === expected)
+    until(async () => (await messages.withRetry(() => Promise.reject(refusal)).catch(errorMessage)) === expected)
 
   await server.kill()
   await reaches('JetStream: refused; reconnecting failed: connection refused')

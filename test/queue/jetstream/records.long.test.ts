@@ -2,7 +2,7 @@ import { jetstreamManager } from '@nats-io/jetstream'
 import { connect, headers } from '@nats-io/transport-node'
 import t, { type Test } from 'tap'
 import type { NewJob } from '../../../lib/queue/engine.js'
-import { Messages } from '../../../lib/queue/jetstream/messages.js'
+import { StreamClient } from '../../../lib/queue/jetstream/messages.js'
 import { StreamRecords } from '../../../lib/queue/jetstream/records.js'
 import { Streams } from '../../../lib/queue/jetstream/streams.js'
 import { fileMs } from '../../fixtures/limits.js'
@@ -36,7 +36,7 @@ t.test('records on JetStream', { skip: missing('nats-server') ?? false }, async 
   const opened = async (t: Test, name: string, add = async (_: NewJob): Promise<void> => undefined) => {
     const nc = await connect({ servers: server.url })
     const jsm = await jetstreamManager(nc)
-    const messages = new Messages(nc, jsm, headers, name)
+    const messages = new StreamClient(nc, jsm, headers, name)
     t.teardown(async () => {
       await nc.close()
       messages.close()
@@ -70,7 +70,7 @@ t.test('records on JetStream', { skip: missing('nats-server') ?? false }, async 
     }
     await Promise.all(Array.from({ length: 12 }, (_, i) => streams.consumer(`s${i}`)))
     t.ok(most <= 2, `${most} at a time`)
-    t.equal((await streams.consumersOf('jobs')).length, 12)
+    t.equal((await streams.listConsumers('jobs')).length, 12)
   })
 
   await t.test('a reader sees each change although a replica is behind', async (t) => {

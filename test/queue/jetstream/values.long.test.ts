@@ -1,9 +1,9 @@
 import { jetstreamManager } from '@nats-io/jetstream'
 import { connect, headers } from '@nats-io/transport-node'
 import t, { type Test } from 'tap'
-import { need } from '../../../lib/queue/capabilities.js'
+import { requireCapability } from '../../../lib/queue/capabilities.js'
 import { open } from '../../../lib/queue/jetstream/engine.js'
-import { Messages } from '../../../lib/queue/jetstream/messages.js'
+import { StreamClient } from '../../../lib/queue/jetstream/messages.js'
 import { Streams } from '../../../lib/queue/jetstream/streams.js'
 import { StreamValues } from '../../../lib/queue/jetstream/values.js'
 import { openQueue, Queue } from '../../../lib/work/index.js'
@@ -24,7 +24,7 @@ t.test('values on one server', { skip }, async (t) => {
   const opened = async (t: Test, name: string) => {
     const nc = await connect({ servers: server.url })
     const jsm = await jetstreamManager(nc)
-    const messages = new Messages(nc, jsm, headers, name)
+    const messages = new StreamClient(nc, jsm, headers, name)
     t.teardown(async () => {
       await nc.close()
       messages.close()
@@ -35,7 +35,7 @@ t.test('values on one server', { skip }, async (t) => {
   }
 
   /** The next message is stored, `meanwhile` runs, and then the answer is lost. */
-  const loseAnswer = (messages: Messages, meanwhile = async (_: number): Promise<unknown> => undefined): void => {
+  const loseAnswer = (messages: StreamClient, meanwhile = async (_: number): Promise<unknown> => undefined): void => {
     const store = messages.store.bind(messages)
     messages.store = async (...args) => {
       messages.store = store
@@ -104,7 +104,7 @@ t.test('values on a cluster', { skip }, async (t) => {
 
   const queues = [await opened(), await opened(), await opened()]
   t.teardown(() => Promise.all(queues.map((queue) => queue.close())))
-  const all = queues.map(({ engine }) => need(engine, 'values', 'the test'))
+  const all = queues.map(({ engine }) => requireCapability(engine, 'values', 'the test'))
   const [one, other] = all as [StreamValues, StreamValues]
 
   await t.test('a value outlasts more refused creations than the stream keeps versions', async (t) => {

@@ -1,9 +1,9 @@
 import { spawnSync } from 'node:child_process'
 import { closeSync, existsSync, fstatSync, openSync, readdirSync } from 'node:fs'
 import t from 'tap'
-import { lifeLocks } from '../../../lib/queue/lmdb/life-lock.js'
-import { Neighbours } from '../../../lib/queue/lmdb/neighbours.js'
-import { Gate } from '../../../lib/queue/lmdb/opening.js'
+import { createLivenessLocks } from '../../../lib/queue/lmdb/life-lock.js'
+import { SiblingProcesses } from '../../../lib/queue/lmdb/neighbours.js'
+import { TransactionGate } from '../../../lib/queue/lmdb/opening.js'
 import { until } from '../../fixtures/until.js'
 import { folder } from '../fixtures/neighbour.js'
 import { isWindows } from '../../fixtures/platform.js'
@@ -32,8 +32,8 @@ t.test(
   { skip: isWindows },
   async (t) => {
     const [path, system, id] = [await folder(t), macOS(), 'the_other_id']
-    const locks = lifeLocks('darwin', system.open)
-    const neighbours = new Neighbours(path, new Gate(), locks)
+    const locks = createLivenessLocks('darwin', system.open)
+    const neighbours = new SiblingProcesses(path, new TransactionGate(), locks)
     t.teardown(() => neighbours.close())
     await neighbours.listen()
     // a socket that refuses, as one with a full backlog does there
@@ -42,7 +42,7 @@ t.test(
     spawnSync(process.execPath, ['--eval', listenAndDie, socket], { env: {} })
     locks?.hold(socket)
     const dead: string[] = []
-    neighbours.meet([id], { notified: () => undefined, died: (each) => dead.push(each) })
+    neighbours.connectTo([id], { onNotice: () => undefined, onProcessDied: (each) => dead.push(each) })
     await until(() => system.refusals + dead.length > 0)
     t.strictSame(dead, [])
     closeSync(system.held.get(`${socket}.lock`) as number)
@@ -61,7 +61,7 @@ t.test(
 t.test('a refusal counts alone without a lock file or without locks, but not after another error', async (t) => {
   const socket = `${await folder(t)}/socket`
   const failing = (code: string) =>
-    lifeLocks('darwin', () => {
+    createLivenessLocks('darwin', () => {
       throw failure(code)
     })
   t.strictSame(
@@ -69,5 +69,5 @@ t.test('a refusal counts alone without a lock file or without locks, but not aft
     [false, false, true],
   )
   t.doesNotThrow(() => failing('ENOTSUP')?.hold(socket)())
-  t.equal(lifeLocks('linux'), undefined)
+  t.equal(createLivenessLocks('linux'), undefined)
 })

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { lookLine } from '../../../lib/queue/embedded/notices.js'
+import { recheckNotice } from '../../../lib/queue/embedded/notices.js'
 import { until } from '../../fixtures/until.js'
 import { connectTo, folder, neighbourIn } from '../fixtures/neighbour.js'
 
@@ -10,11 +10,11 @@ t.test("new neighbours both look at the queue, as they missed each other's notic
   neighbours.notify('job s\n')
   greet()
   await until(() => lines().length > 0 && heard.length > 0)
-  t.strictSame(lines(), [lookLine], 'the new process')
-  t.strictSame(heard, [lookLine], 'the other one')
+  t.strictSame(lines(), [recheckNotice], 'the new process')
+  t.strictSame(heard, [recheckNotice], 'the other one')
   neighbours.notify('job s\n')
   await until(() => lines().length > 1)
-  t.strictSame(lines(), [lookLine, 'job s'])
+  t.strictSame(lines(), [recheckNotice, 'job s'])
 })
 
 t.test('neighbours receive notices from each other, and the death of one is reported', async (t) => {
@@ -28,8 +28,8 @@ t.test('neighbours receive notices from each other, and the death of one is repo
   t.strictSame(
     [one.heard, other.heard],
     [
-      [lookLine, 'job b'],
-      [lookLine, 'job a'],
+      [recheckNotice, 'job b'],
+      [recheckNotice, 'job a'],
     ],
   )
   other.neighbours.close()
@@ -54,6 +54,6 @@ t.test('notices for a neighbour that does not read take little memory, and it lo
   const grown = process.memoryUsage().external + process.memoryUsage().heapUsed - before
   t.ok(grown < 32 << 20, `${grown >> 20} MiB of 64`)
   socket.resume()
-  await until(() => lines().at(-1) === lookLine && lines().length > 1)
+  await until(() => lines().at(-1) === recheckNotice && lines().length > 1)
   t.ok(lines().length < 40_000, `${lines().length} lines were sent`)
 })

@@ -3,7 +3,7 @@ import { rename } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import t from 'tap'
-import type { Gate } from '../../../lib/queue/lmdb/opening.js'
+import type { TransactionGate } from '../../../lib/queue/lmdb/opening.js'
 import { until } from '../../fixtures/until.js'
 import { connectTo, folder, neighbourIn, type TestNeighbour } from '../fixtures/neighbour.js'
 import { isWindows } from '../../fixtures/platform.js'
@@ -13,11 +13,11 @@ t.test('no process commits while another opens the folder', async (t) => {
   const [writes, opens] = [await neighbourIn(t, path), await neighbourIn(t, path)]
   const order: string[] = []
   let end = (): void => undefined
-  const current = writes.gate.pass(() => new Promise<void>((resolve) => (end = resolve))).then(() => order.push('old'))
+  const current = writes.gate.run(() => new Promise<void>((resolve) => (end = resolve))).then(() => order.push('old'))
   await new Promise((resolve) => setImmediate(resolve))
-  const opened = opens.neighbours.opening.alone(() => {
+  const opened = opens.neighbours.openCoordinator.runExclusive(() => {
     // requested now, this transaction has to wait
-    void writes.gate.pass(async () => order.push('new'))
+    void writes.gate.run(async () => order.push('new'))
     order.push('opened')
   })
   await until(() => writes.gate.isHeld)
@@ -31,8 +31,8 @@ t.test('eight processes that open at once take turns', async (t) => {
   const path = await folder(t)
   const all = await Promise.all(Array.from({ length: 8 }, () => neighbourIn(t, path)))
   let committing = 0
-  const commit = async (gate: Gate): Promise<void> => {
-    await gate.pass(async () => {
+  const commit = async (gate: TransactionGate): Promise<void> => {
+    await gate.run(async () => {
       committing++
       for (let turn = 0; turn < 5; turn++) await new Promise((resolve) => setImmediate(resolve))
       committing--
@@ -41,7 +41,7 @@ t.test('eight processes that open at once take turns', async (t) => {
   const seen: number[] = []
   await Promise.all(
     all.map(async ({ neighbours, gate }) => {
-      await neighbours.opening.alone(() => seen.push(committing))
+      await neighbours.openCoordinator.runExclusive(() => seen.push(committing))
       for (let i = 0; i < 20; i++) await commit(gate)
     }),
   )
@@ -61,11 +61,11 @@ t.test('a process with a lower id goes first, even if it comes after the others 
   // a third process is still committing, so both have to wait for it
   const slow = await neighbourIn(t, path)
   let end = (): void => undefined
-  void slow.gate.pass(() => new Promise<void>((resolve) => (end = resolve)))
+  void slow.gate.run(() => new Promise<void>((resolve) => (end = resolve)))
   const order: string[] = []
-  const late = second.neighbours.opening.alone(() => order.push('second'))
+  const late = second.neighbours.openCoordinator.runExclusive(() => order.push('second'))
   await until(() => slow.gate.isHeld && first.gate.isHeld)
-  const early = first.neighbours.opening.alone(() => order.push('first'))
+  const early = first.neighbours.openCoordinator.runExclusive(() => order.push('first'))
   await until(() => second.gate.isHeld)
   end()
   await Promise.all([early, late])
@@ -85,7 +85,7 @@ t.test('the folder opens although a process is dead and another one does not ans
   const silent = createServer().listen(neighbours.sockets.addressOf('silent'))
   await once(silent, 'listening')
   t.teardown(() => silent.close())
-  t.equal(await neighbours.opening.alone(() => 'opened'), 'opened')
+  t.equal(await neighbours.openCoordinator.runExclusive(() => 'opened'), 'opened')
 })
 
 t.test('commits resume when an opening process disconnects', async (t) => {
@@ -96,7 +96,7 @@ t.test('commits resume when an opening process disconnects', async (t) => {
   t.strictSame(lines(), ['wait', 'go'])
   t.ok(neighbour.gate.isHeld)
   socket.destroy()
-  t.equal(await neighbour.gate.pass(async () => 'passed'), 'passed')
+  t.equal(await neighbour.gate.run(async () => 'passed'), 'passed')
 })
 
 t.test(
@@ -114,13 +114,17 @@ t.test(
     t.strictSame(lines(), ['twin'])
     t.notOk(gate.isHeld)
     const other = await neighbourIn(t, path)
-    t.equal(await other.neighbours.opening.alone(() => 'opened'), 'opened', 'the same process may open it twice')
+    t.equal(
+      await other.neighbours.openCoordinator.runExclusive(() => 'opened'),
+      'opened',
+      'the same process may open it twice',
+    )
     const twin = createServer((asker) => asker.end('wait\ntwin\n')).listen(join(path, 'twin.sock'))
     await once(twin, 'listening')
     t.teardown(() => twin.close())
     const refused = { code: 'ERR_QUEUE', message: new RegExp(`also with id ${process.pid}.*--pid`) }
     await t.rejects(
-      neighbours.opening.alone(() => t.fail('opened')),
+      neighbours.openCoordinator.runExclusive(() => t.fail('opened')),
       refused,
     )
     await until(() => !other.gate.isHeld)

@@ -1,8 +1,8 @@
 import { inspect } from 'node:util'
 import pg from 'pg'
 import t from 'tap'
-import { configOf, isPool, poolUrl, shownUrl } from '../../../lib/queue/postgres/address.js'
-import { connectMsOf } from '../../../lib/queue/postgres/connection.js'
+import { getPoolConfig, isPool, poolUrl, redactUrl } from '../../../lib/queue/postgres/address.js'
+import { getConnectTimeoutMs } from '../../../lib/queue/postgres/connection.js'
 import { openQueue } from '../../../lib/work/index.js'
 
 t.test('a URL is shown without its login and its query', async (t) => {
@@ -14,7 +14,7 @@ t.test('a URL is shown without its login and its query', async (t) => {
     ['postgres://me:secret@/app?host=/run/postgresql', 'postgres:///app'],
     ['postgres://', 'postgres://'],
   ] as const) {
-    t.equal(shownUrl(url), shown)
+    t.equal(redactUrl(url), shown)
   }
 })
 
@@ -30,12 +30,12 @@ t.test('a URL with a mistake is refused without its password', async (t) => {
 
 t.test('the copy of a pool has its hidden secrets and the defaults of pg', async (t) => {
   const pool = new pg.Pool({ host: 'db', database: 'app', password: 'secret', ssl: { key: 'key', ca: 'ca' }, max: 50 })
-  t.match(configOf(pool), { host: 'db', password: 'secret', ssl: { key: 'key', ca: 'ca' }, max: undefined })
+  t.match(getPoolConfig(pool), { host: 'db', password: 'secret', ssl: { key: 'key', ca: 'ca' }, max: undefined })
   t.equal(poolUrl(pool), 'postgres://db/app')
   const { ssl } = pg.defaults
   pg.defaults.ssl = true
   try {
-    t.match(configOf(new pg.Pool({ host: 'db' })), { ssl: true })
+    t.match(getPoolConfig(new pg.Pool({ host: 'db' })), { ssl: true })
   } finally {
     pg.defaults.ssl = ssl
   }
@@ -43,14 +43,14 @@ t.test('the copy of a pool has its hidden secrets and the defaults of pg', async
 
 t.test('the copy of a pool has its settings for sockets and logins, but not its limits for statements', async (t) => {
   const copied = { keepAlive: true, keepAliveInitialDelayMillis: 7, scramMaxIterations: 1e6 }
-  t.match(configOf(new pg.Pool({ ...copied, query_timeout: 1 })), { ...copied, query_timeout: undefined })
+  t.match(getPoolConfig(new pg.Pool({ ...copied, query_timeout: 1 })), { ...copied, query_timeout: undefined })
 })
 
 t.test('the time to connect comes from the pool, the URL or the environment, and is never endless', async (t) => {
   const limits = (variable: string): number[] => {
     process.env['PGCONNECT_TIMEOUT'] = variable
     const ofUrls = [0, 2, 1e9].map((seconds) => ({ connectionString: `postgres://db?connect_timeout=${seconds}` }))
-    const found = [{}, { connectionTimeoutMillis: 9 }, ...ofUrls].map(connectMsOf)
+    const found = [{}, { connectionTimeoutMillis: 9 }, ...ofUrls].map(getConnectTimeoutMs)
     delete process.env['PGCONNECT_TIMEOUT']
     return found
   }
@@ -67,7 +67,7 @@ t.test('a pool that connects by functions has no copy', async (t) => {
     { onConnect: () => undefined },
     { Client: Other },
   ]) {
-    t.equal(configOf(new pg.Pool(options as pg.PoolConfig)), undefined, Object.keys(options).join())
+    t.equal(getPoolConfig(new pg.Pool(options as pg.PoolConfig)), undefined, Object.keys(options).join())
   }
 })
 

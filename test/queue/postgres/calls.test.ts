@@ -1,8 +1,8 @@
 import t from 'tap'
-import { batched, Calls } from '../../../lib/queue/postgres/calls.js'
+import { batched, CallQueue } from '../../../lib/queue/postgres/calls.js'
 
 t.test('a statement takes one call for each key, and a bounded number of calls and bytes', async (t) => {
-  const calls = new Calls<string, void>()
+  const calls = new CallQueue<string, void>()
   const take = (): string[] => calls.take((item) => item.charAt(0)).map(({ item }) => item)
   for (const item of ['a1', 'a2', 'b1', 'a3']) void calls.add(item)
   t.strictSame([take(), take(), take(), take()], [['a1', 'b1'], ['a2'], ['a3'], []])

@@ -4,7 +4,7 @@ import t from 'tap'
 import { deferred } from '../../../lib/common/async/wait.js'
 import { defineEntity, Entities } from '../../../lib/entities/index.js'
 import { Telepathine } from '../../../lib/index.js'
-import { Connection } from '../../../lib/queue/postgres/connection.js'
+import { PgConnection } from '../../../lib/queue/postgres/connection.js'
 import { Queue } from '../../../lib/queue/queue.js'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
 import { fileMs } from '../../fixtures/limits.js'
@@ -202,7 +202,7 @@ t.test('a server that stays up', options, async (t) => {
 
   await t.test('a pipelining client closes without the answer that it waits for', async (t) => {
     const pool = new pg.Pool({ connectionString: server.url, pipeline: true })
-    const connection = await Connection.open(pool, '', () => undefined)
+    const connection = await PgConnection.open(pool, '', () => undefined)
     const answer = t.rejects(connection.query('select pg_sleep(600)'), /terminated/)
     await Promise.all([once(pool, 'remove'), connection.close(), answer])
   })

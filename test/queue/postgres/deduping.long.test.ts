@@ -1,7 +1,7 @@
 import type pg from 'pg'
 import t, { type Test } from 'tap'
 import type { DedupedJob, Delivery, Engine } from '../../../lib/queue/engine.js'
-import { transactionsOf } from '../../../lib/queue/postgres/transactions.js'
+import { createTransactions } from '../../../lib/queue/postgres/transactions.js'
 import { fileMs } from '../../fixtures/limits.js'
 import { until } from '../../fixtures/until.js'
 import { noPostgres, password, postgres } from '../fixtures/postgres.js'
@@ -25,7 +25,7 @@ t.test('dedupe on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
     const schema = new TestSchema(server.url)
     const tapped = await schema.open(t)
     const { engine } = tapped
-    const transactions = transactionsOf(engine, engine.setup, engine.notices)
+    const transactions = createTransactions(engine, engine.setup, engine.notices)
     const begin = async (): Promise<pg.Client> => {
       const client = await schema.connect()
       t.teardown(() => client.end())

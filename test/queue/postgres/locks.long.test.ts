@@ -1,5 +1,5 @@
 import t from 'tap'
-import { eventsOf, functionsVersion } from '../../../lib/queue/postgres/wire.js'
+import { groupEvents, functionsVersion } from '../../../lib/queue/postgres/wire.js'
 import { noPostgres, postgres } from '../fixtures/postgres.js'
 import { TestSchema } from './fixtures/engines.js'
 
@@ -19,7 +19,7 @@ t.test('a waiter learns who is first, and how many requests are ahead', { skip: 
     const tried_locks = [{ id: 1, name: '\\x6c', is_once: false }]
     const args = { process: waiter.engine.notices.process, number: ++number, is_look: false, tried_locks }
     const rows = await schema.sql<{ it: unknown }>(`select @.step_${functionsVersion}($1, null) it`, [args])
-    return eventsOf(rows.map(({ it }) => it))
+    return groupEvents(rows.map(({ it }) => it))
   }
   await tryLock()
   const { behind: before } = await tryLock()

@@ -1,10 +1,10 @@
 import sinon from 'sinon'
 import t, { type Test } from 'tap'
 import { systemClock } from '../../../lib/common/time/clock.js'
-import type { Lease } from '../../../lib/queue/postgres/lease.js'
-import { Locks } from '../../../lib/queue/postgres/locks.js'
-import { lookMs, type Steps } from '../../../lib/queue/postgres/steps.js'
-import { eventsOf, type StepArguments, toHex } from '../../../lib/queue/postgres/wire.js'
+import type { ProcessLease } from '../../../lib/queue/postgres/lease.js'
+import { PgLocks } from '../../../lib/queue/postgres/locks.js'
+import { reconcileIntervalMs, type BatchRunner } from '../../../lib/queue/postgres/steps.js'
+import { groupEvents, type BatchArguments, toHex } from '../../../lib/queue/postgres/wire.js'
 
 /**
  * Processes without notices that share one lock, on virtual time. A step takes 1 ms.
@@ -19,7 +19,7 @@ function sharedLock(t: Test, count: number, reportsPlaces = true) {
   let line: { readonly process: number; readonly id: number; readonly turn: number }[] = []
   let turns = 0
 
-  const answer = (process: number, { ended_locks = [], tried_locks = [] }: StepArguments): unknown[] => {
+  const answer = (process: number, { ended_locks = [], tried_locks = [] }: BatchArguments): unknown[] => {
     line = line.filter((it) => it.process !== process || !ended_locks.includes(it.id))
     counts.tries += tried_locks.length
     return tried_locks.flatMap(({ id }) => {
@@ -33,22 +33,22 @@ function sharedLock(t: Test, count: number, reportsPlaces = true) {
   const processes = Array.from({ length: count }, (_, process) => {
     let isRequested = false
     const step = (isLook: boolean): void => {
-      const args: StepArguments = {}
-      locks.contribute(args, isLook)(eventsOf(answer(process, args)))
+      const args: BatchArguments = {}
+      locks.contribute(args, isLook)(groupEvents(answer(process, args)))
       if (args.ended_locks?.length) locks.wake(toHex('l'))
     }
     const request = (): void => {
       if (!isRequested) setTimeout(() => ((isRequested = false), step(false)), 1)
       isRequested = true
     }
-    const locks = new Locks({ request } as Steps, { term: 1 } as Lease, Infinity)
-    setInterval(() => step(true), lookMs)
+    const locks = new PgLocks({ request } as BatchRunner, { term: 1 } as ProcessLease, Infinity)
+    setInterval(() => step(true), reconcileIntervalMs)
     return locks
   })
   /** Requests the lock in the processes by turns, and holds it for `holdMs` each time. */
   const request = async (requests: number, holdMs: number): Promise<void> => {
     for (let n = 0; n < requests; n++) {
-      const locks = processes[n % count] as Locks
+      const locks = processes[n % count] as PgLocks
       void locks.lock({ name: 'l', signal: new AbortController().signal, lost: () => undefined }).then((lock) => {
         counts.holders++
         if (holdMs < Infinity) setTimeout(() => void lock?.release(), holdMs)
@@ -81,7 +81,7 @@ t.test('a line that stands still backs off until only the looks try', async (t) 
   await clock.tickAsync(5_500)
   t.ok(counts.tries <= 32, `${counts.tries} tries`)
   counts.tries = 0
-  await clock.tickAsync(10 * lookMs)
+  await clock.tickAsync(10 * reconcileIntervalMs)
   t.equal(counts.tries, 10)
 })
 
@@ -90,6 +90,6 @@ t.test('a slow line makes only its first waiters poll', async (t) => {
   await request(50, 10_000)
   await clock.tickAsync(9_000)
   counts.tries = 0
-  await clock.tickAsync(10 * lookMs)
+  await clock.tickAsync(10 * reconcileIntervalMs)
   t.ok(counts.tries < 1.5 * 50 * 10, `${counts.tries} tries, of which the looks make nearly 500`)
 })

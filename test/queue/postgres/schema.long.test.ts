@@ -4,7 +4,7 @@ import pg from 'pg'
 import t, { type Test } from 'tap'
 import * as presentCore from '../../../lib/index.js'
 import { schemaSql } from '../../../lib/queue/postgres/schema.js'
-import { functionsVersion, type Installed } from '../../../lib/queue/postgres/wire.js'
+import { functionsVersion, type SchemaInfo } from '../../../lib/queue/postgres/wire.js'
 import * as presentWork from '../../../lib/work/index.js'
 import { fileMs } from '../../fixtures/limits.js'
 import { releasedPackage } from '../../fixtures/release.js'
@@ -31,7 +31,7 @@ async function start(t: Test, release: typeof present, url: string, { name }: Te
     await queue.close()
   })
   await peer.start().joined()
-  return { url, queue, work, version: (queue.engine.setup as Installed).version }
+  return { url, queue, work, version: (queue.engine.setup as SchemaInfo).version }
 }
 
 type Member = Awaited<ReturnType<typeof start>>

@@ -3,9 +3,9 @@ import { setMaxListeners } from 'node:events'
 import t from 'tap'
 import { deferred } from '../../../lib/common/async/wait.js'
 import type { Delivery, Engine } from '../../../lib/queue/engine.js'
-import { linksMax, sentBytesMax } from '../../../lib/queue/postgres/sql/define.js'
-import { transactionsOf } from '../../../lib/queue/postgres/transactions.js'
-import { jobArgument } from '../../../lib/queue/postgres/wire.js'
+import { maxLinks, maxArgumentBytes } from '../../../lib/queue/postgres/sql/define.js'
+import { createTransactions } from '../../../lib/queue/postgres/transactions.js'
+import { toJobArgument } from '../../../lib/queue/postgres/wire.js'
 import { until } from '../../fixtures/until.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 import { noPostgres, postgres } from '../fixtures/postgres.js'
@@ -31,7 +31,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     tap.cut()
     const client = await schema.connect()
     t.teardown(() => client.end())
-    const args = { process: tap.engine.notices.process, jobs: [jobArgument(job('second', after('first')))] }
+    const args = { process: tap.engine.notices.process, jobs: [toJobArgument(job('second', after('first')))] }
     await schema.sql('select from @.stage($1, null)', [JSON.stringify(args)])
     await client.query(schema.expand('begin; select from @.inbox for update'))
     const rows = await schema.sql<{ depths: unknown[] }>(`select * from @.depths('{}', null)`)
@@ -58,7 +58,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     const { engine } = await schema.open(t)
     const client = await schema.connect()
     t.teardown(() => client.end())
-    const transactions = transactionsOf(engine, engine.setup, engine.notices)
+    const transactions = createTransactions(engine, engine.setup, engine.notices)
     const adapter = { query: (text: string, values: unknown[]) => client.query(text, values) }
     t.strictSame(await warningsOf(() => transactions.add(client, job('a'), undefined)), [])
     t.match(await warningsOf(() => transactions.add(adapter, job('b'), undefined)), [/a failover can lose/])
@@ -139,7 +139,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     heir.engine.notices.refused(gone.engine.notices.process)
     await until(() => received.length === 2)
     t.match(received, [
-      { token: 'begun', attempt: 2, isDoubtful: false },
+      { token: 'begun', attempt: 2, isPossibleRedelivery: false },
       { token: 'parked', attempt: 1 },
     ])
     t.equal(await tryLock(heir.engine), undefined)
@@ -166,7 +166,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     await schema.sql('update @.processes set expires = 0 where id = $1', [process])
     await evict()
     const delivery = await first(await receiving(heir.engine))
-    t.match(delivery, { attempt: 2, isDoubtful: true })
+    t.match(delivery, { attempt: 2, isPossibleRedelivery: true })
     t.equal(await heir.engine.isCurrent(delivery), true)
     await heir.engine.control.cancel('a', failure)
     t.equal(await heir.engine.isCurrent(delivery), false)
@@ -356,14 +356,14 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
         t.strictSame(await schema.sql(`select state from @.jobs where token = 'heir'`), [{ state: 'blocked' }])
       } else {
         await schema.sql('select @.stage($1, null)', [
-          { process: tap.engine.notices.process, jobs: [jobArgument(keyed)] },
+          { process: tap.engine.notices.process, jobs: [toJobArgument(keyed)] },
         ])
         t.ok(await tap.engine.control.cancel('k', failure))
       }
       const [{ most } = { most: Infinity }] = await schema.sql<{ most: number }>(
         'select count(*)::integer as most from @.touched group by by order by 1 desc',
       )
-      t.ok(most <= 2 * linksMax, `${most} links in one statement`)
+      t.ok(most <= 2 * maxLinks, `${most} links in one statement`)
       const left = await schema.sql(
         `select is_failed, count(*)::integer from @.links where waiter <> 'heir' group by 1`,
       )
@@ -376,7 +376,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     const schema = newSchema()
     const tap = await schema.open(t)
     const { engine } = tap
-    const blob = randomBytes(3 * sentBytesMax + 1)
+    const blob = randomBytes(3 * maxArgumentBytes + 1)
     const sizes = async () =>
       (await schema.sql<{ length: number }>('select length(bytes) from @.blobs order by id')).map(
         ({ length }) => length,
@@ -385,7 +385,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     await t.rejects(engine.putBlob('b', blob, false), { code: 'ERR_QUEUE' })
     t.equal(await engine.blob('b'), undefined)
     await engine.putBlob('b', blob, false)
-    t.strictSame(await sizes(), [sentBytesMax, sentBytesMax, sentBytesMax, 1])
+    t.strictSame(await sizes(), [maxArgumentBytes, maxArgumentBytes, maxArgumentBytes, 1])
     t.strictSame(await schema.sql('select from @.blobs where expires is not null'), [])
     t.ok(blob.equals((await engine.blob('b')) as Uint8Array))
     await engine.putBlob('b', blob.subarray(1), false)

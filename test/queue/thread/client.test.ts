@@ -26,14 +26,14 @@ class FakeThread extends EventEmitter {
       starts.emit('start', thread)
       return thread as unknown as Worker
     })
-    first.report({ kind: 'open', priorityMax: 0, methods })
+    first.report({ kind: 'open', maxPriority: 0, methods })
     return { engine, first, next: async () => ((await once(starts, 'start')) as [FakeThread])[0] }
   }
 
   static engine(): { thread: FakeThread; engine: Engine } {
     const thread = new FakeThread()
     const { engine } = new ThreadClient(() => thread as unknown as Worker)
-    thread.report({ kind: 'open', priorityMax: 0, methods })
+    thread.report({ kind: 'open', maxPriority: 0, methods })
     return { thread, engine }
   }
 
@@ -88,7 +88,7 @@ const delivery = (id: number): Delivery => ({
   service: 's',
   bytes: new Uint8Array(1),
   attempt: 1,
-  isDoubtful: false,
+  isPossibleRedelivery: false,
 })
 
 t.test('a job that arrives after its consumer has stopped is requeued, without counting as an attempt', async (t) => {
@@ -191,7 +191,7 @@ t.test('a new thread continues the consumers and watches of a failed one', async
   failing.report({ kind: 'failed', serial: 0, error: { code: 'ERR_QUEUE', message: 'no server' } })
   const second = await again
   await t.rejects(engine.depths(), down)
-  second.report({ kind: 'open', priorityMax: 0, methods })
+  second.report({ kind: 'open', maxPriority: 0, methods })
   const [join, consume, watch, ...others] = (await second.take()) as [ThreadRequest, ThreadRequest, ThreadRequest]
   t.strictSame([join.method, join.args], ['join', ['peer']])
   second.done(join)
@@ -223,7 +223,7 @@ t.test('a new thread tries to start a consumer until it succeeds, or the consume
   const replaced = next()
   first.emit('exit', 1)
   const second = await replaced
-  second.report({ kind: 'open', priorityMax: 0, methods })
+  second.report({ kind: 'open', maxPriority: 0, methods })
   second.failed(await second.one('consume'), 'ERR_QUEUE')
   const request = await second.one('consume')
   const stopping = consumer.stop()
@@ -241,7 +241,7 @@ t.test('a closed queue rejects all requests, and its thread is not replaced', as
     started++
     return thread as unknown as Worker
   })
-  thread.report({ kind: 'open', priorityMax: 0, methods })
+  thread.report({ kind: 'open', maxPriority: 0, methods })
   const pending = engine.depths()
   const closing = engine.close()
   const [, close] = (await thread.take()) as [ThreadRequest, ThreadRequest]

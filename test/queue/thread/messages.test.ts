@@ -1,12 +1,12 @@
 import { once } from 'node:events'
 import { MessageChannel } from 'node:worker_threads'
 import t from 'tap'
-import { detached, Mailbox } from '../../../lib/queue/thread/messages.js'
+import { copyBufferViews, MessageBatcher } from '../../../lib/queue/thread/messages.js'
 
 t.test('items of one turn of the event loop arrive as one message, in order', async (t) => {
   const { port1, port2 } = new MessageChannel()
   t.teardown(() => port1.close())
-  const mailbox = new Mailbox<number>(port1)
+  const mailbox = new MessageBatcher<number>(port1)
   const received = async (): Promise<unknown> => ((await once(port2, 'message')) as unknown[])[0]
   mailbox.send(1)
   mailbox.send(2)
@@ -19,12 +19,12 @@ t.test('items of one turn of the event loop arrive as one message, in order', as
 
 t.test('bytes are sent without the rest of a large buffer', (t) => {
   const large = new Uint8Array(1_000_000).fill(7)
-  const part = detached(large.subarray(10, 13))
+  const part = copyBufferViews(large.subarray(10, 13))
   t.strictSame([...part], [7, 7, 7])
   t.ok(part.buffer.byteLength < 2 * Buffer.poolSize, 'at most one pool, which Node.js 26 pads')
-  t.equal(detached(large), large, 'a whole buffer is not copied')
+  t.equal(copyBufferViews(large), large, 'a whole buffer is not copied')
   const job = Object.freeze({ token: 'x', bytes: large.subarray(10, 13) })
-  const [sent] = detached([job] as const)
+  const [sent] = copyBufferViews([job] as const)
   t.ok(sent.token === 'x' && sent.bytes.buffer !== large.buffer, 'also within arrays and objects')
   t.end()
 })

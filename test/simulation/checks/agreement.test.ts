@@ -1,5 +1,5 @@
 import t from 'tap'
-import { Agreement, agreeMaxMs } from '../../../simulation/checks/agreement.js'
+import { AgreementCheck, agreementTimeoutMs } from '../../../simulation/checks/agreement.js'
 import { CheckHarness } from '../fixtures/harness.js'
 
 /** Two peers, each with a number that only rises. */
@@ -8,13 +8,13 @@ class Pair {
   isCut = false
   readonly harness = new CheckHarness(
     (context) =>
-      new Agreement(context, 'numbers agree', {
-        knowledgeOf: ({ index }) => {
+      new AgreementCheck(context, 'numbers agree', {
+        snapshot: ({ index }) => {
           const known = this.#at(index)
           return (observer) =>
             this.#at(observer.index) < known ? { expected: String(known), found: 'less' } : undefined
         },
-        reach: () => !this.isCut,
+        canCommunicate: () => !this.isCut,
       }),
   )
 
@@ -36,7 +36,7 @@ class Pair {
 t.test('a peer that is always a little behind passes', async (t) => {
   const pair = new Pair()
   t.strictSame(
-    pair.waits(agreeMaxMs * 3, () => (pair.known.observer = pair.known.owner++)),
+    pair.waits(agreementTimeoutMs * 3, () => (pair.known.observer = pair.known.owner++)),
     [],
   )
 })
@@ -44,7 +44,7 @@ t.test('a peer that is always a little behind passes', async (t) => {
 t.test('catches a peer that learns nothing while the other one goes on', async (t) => {
   const pair = new Pair()
   t.strictSame(
-    pair.waits(agreeMaxMs + 2_000, () => pair.known.owner++),
+    pair.waits(agreementTimeoutMs + 2_000, () => pair.known.owner++),
     ['numbers agree'],
   )
 })
@@ -53,17 +53,17 @@ t.test('time counts only while the peers can reach each other', async (t) => {
   const pair = new Pair()
   pair.isCut = true
   pair.known.owner = 2
-  t.strictSame(pair.waits(agreeMaxMs * 2), [])
+  t.strictSame(pair.waits(agreementTimeoutMs * 2), [])
   pair.isCut = false
-  t.strictSame(pair.waits(agreeMaxMs), [])
+  t.strictSame(pair.waits(agreementTimeoutMs), [])
   t.strictSame(pair.waits(2_000), ['numbers agree'])
 })
 
 t.test('what a peer knew before its restart is not expected of others', async (t) => {
   const pair = new Pair()
   pair.known.owner = 2
-  pair.waits(agreeMaxMs)
+  pair.waits(agreementTimeoutMs)
   pair.harness.owner.epoch++
   pair.known.owner = 0
-  t.strictSame(pair.waits(agreeMaxMs * 2), [])
+  t.strictSame(pair.waits(agreementTimeoutMs * 2), [])
 })

@@ -1,9 +1,9 @@
 import t from 'tap'
-import { Callbacks } from '../../../simulation/checks/callbacks.js'
+import { CallbacksCheck } from '../../../simulation/checks/callbacks.js'
 import { CheckHarness, value } from '../fixtures/harness.js'
 
 t.test('values that match their notices pass', async (t) => {
-  const c = new CheckHarness((context) => new Callbacks(context))
+  const c = new CheckHarness((context) => new CallbacksCheck(context))
   c.observer.has('peer1', 'k', '2')
   c.hears(c.set('k', '1'), c.set('k', '2'), c.deleted('gone'))
   t.strictSame(c.found, [], 'the second change replaced the first')
@@ -11,7 +11,7 @@ t.test('values that match their notices pass', async (t) => {
 
 t.test('a different, a missing and a deleted value are violations', async (t) => {
   const invariant = 'callbacks agree with what can be read'
-  const c = new CheckHarness((context) => new Callbacks(context))
+  const c = new CheckHarness((context) => new CallbacksCheck(context))
   c.observer.has('peer1', 'k', 'other')
   c.hears(c.set('k', '1'))
   t.strictSame(c.found, [invariant])
@@ -22,7 +22,7 @@ t.test('a different, a missing and a deleted value are violations', async (t) =>
 })
 
 t.test('a value that the owner has already replaced passes', async (t) => {
-  const c = new CheckHarness((context) => new Callbacks(context))
+  const c = new CheckHarness((context) => new CallbacksCheck(context))
   c.meets()
   for (const text of ['1', '2']) c.wrote('k', text)
   c.observer.has('peer1', 'k', '2')
@@ -32,7 +32,7 @@ t.test('a value that the owner has already replaced passes', async (t) => {
 
 t.test('a value may be read after its expiry only if the owner has set it again', async (t) => {
   const isViolated = (...deadlinesMs: number[]): boolean => {
-    const c = new CheckHarness((context) => new Callbacks(context))
+    const c = new CheckHarness((context) => new CallbacksCheck(context))
     c.meets()
     for (const deadlineMs of deadlinesMs) c.wrote('k', '1', deadlineMs)
     c.nowMs = 1_000
@@ -47,7 +47,7 @@ t.test('a value may be read after its expiry only if the owner has set it again'
 })
 
 t.test('a peer may set its own expired key again before the notice', async (t) => {
-  const c = new CheckHarness((context) => new Callbacks(context))
+  const c = new CheckHarness((context) => new CallbacksCheck(context))
   c.observer.has('peer0', 'k', 'new')
   c.hears({ kind: 'expired', peer: 'peer0', key: 'k', value: new Uint8Array(0), deadline: 0 })
   t.strictSame(c.found, [])
@@ -55,9 +55,9 @@ t.test('a peer may set its own expired key again before the notice', async (t) =
 
 t.test('a deleted key may have the value of any later incarnation, but not of an earlier one', async (t) => {
   const isViolated = (text: string): boolean => {
-    const c = new CheckHarness((context) => new Callbacks(context))
+    const c = new CheckHarness((context) => new CallbacksCheck(context))
     for (const incarnation of [1, 2, 3, 4]) {
-      if (incarnation > 1) c.checker.began(c.owner, incarnation)
+      if (incarnation > 1) c.checker.onStart(c.owner, incarnation)
       c.wrote('k', `of ${incarnation}`)
     }
     c.meets(2)

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { agrees, differences } from '../../../simulation/checks/convergence.js'
+import { isInSync, findDifferences } from '../../../simulation/checks/convergence.js'
 import { FakePeer } from '../fixtures/harness.js'
 
 function pair(): [FakePeer, FakePeer] {
@@ -13,8 +13,8 @@ function pair(): [FakePeer, FakePeer] {
 
 t.test('converged peers have no differences', async (t) => {
   const [a, b] = pair()
-  t.strictSame(differences([a, b]), [])
-  t.ok(agrees(a, b))
+  t.strictSame(findDifferences([a, b]), [])
+  t.ok(isInSync(a, b))
 })
 
 t.test('each difference is described', async (t) => {
@@ -30,6 +30,6 @@ t.test('each difference is described', async (t) => {
   for (const [plant, found] of faults) {
     const [a, b] = pair()
     plant(a)
-    t.strictSame(differences([a, b]), [found])
+    t.strictSame(findDifferences([a, b]), [found])
   }
 })

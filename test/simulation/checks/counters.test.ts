@@ -1,5 +1,5 @@
 import t from 'tap'
-import { Counters } from '../../../simulation/checks/counters.js'
+import { CountersCheck } from '../../../simulation/checks/counters.js'
 import { CheckHarness } from '../fixtures/harness.js'
 
 interface Harness {
@@ -14,7 +14,7 @@ interface Harness {
 
 function harness(): Harness {
   const known = [new Map(), new Map()] as Map<string, number>[]
-  const c = new CheckHarness((context) => new Counters(context, ({ index }) => new Map(known[index])))
+  const c = new CheckHarness((context) => new CountersCheck(context, ({ index }) => new Map(known[index])))
   return {
     get found() {
       return c.found
@@ -25,9 +25,9 @@ function harness(): Harness {
     },
     reads: (shares) => {
       known[0] = new Map(Object.entries(shares))
-      c.check.stepped(c.observer)
+      c.check.onStep(c.observer)
     },
-    lacks: () => c.check.knowledgeOf(c.owner)(c.observer)?.expected,
+    lacks: () => c.check.snapshot(c.owner)(c.observer)?.expected,
   }
 }
 

@@ -1,19 +1,19 @@
 import t from 'tap'
-import { Detection } from '../../../simulation/checks/detection.js'
+import { DetectionCheck } from '../../../simulation/checks/detection.js'
 import { CheckHarness, FakePeer } from '../fixtures/harness.js'
 
 const failed = { kind: 'peer:stop', peer: 'peer1', reason: 'failed' } as const
 
-function harness(): CheckHarness<Detection> {
-  const made = new CheckHarness((context) => new Detection(context, 5_000))
+function harness(): CheckHarness<DetectionCheck> {
+  const made = new CheckHarness((context) => new DetectionCheck(context, 5_000))
   made.meets()
   made.observer.sees('peer1', { state: 'alive' })
   return made
 }
 
-function crash(c: CheckHarness<Detection>): void {
-  c.check.crashed(c.owner, [c.observer])
-  c.checker.ended(c.owner, 'crashed')
+function crash(c: CheckHarness<DetectionCheck>): void {
+  c.check.recordCrash(c.owner, [c.observer])
+  c.checker.onEnd(c.owner, 'crashed')
 }
 
 t.test('a crash that is detected in time passes, and its time is measured', async (t) => {
@@ -24,7 +24,7 @@ t.test('a crash that is detected in time passes, and its time is measured', asyn
   c.nowMs = 9_000
   c.sweeps()
   t.strictSame(c.found, [])
-  t.strictSame(c.check.deaths[0]?.tookMs, [1_500])
+  t.strictSame(c.check.deaths[0]?.detectionTimesMs, [1_500])
   t.equal(c.check.falseVerdicts, 0)
 })
 
@@ -48,9 +48,9 @@ t.test('a running peer counts as falsely dead once until it is alive again', asy
 t.test('a peer that two observers declare dead is one false death', async (t) => {
   const c = harness()
   const second = new FakePeer(2)
-  c.checker.noticed(second, [{ kind: 'peer:new', peer: 'peer1', incarnation: 1, metadata: new Uint8Array(0) }])
+  c.checker.onNotices(second, [{ kind: 'peer:new', peer: 'peer1', incarnation: 1, metadata: new Uint8Array(0) }])
   c.hears(failed)
-  c.checker.noticed(second, [failed])
+  c.checker.onNotices(second, [failed])
   t.strictSame([c.check.falseDeaths, c.check.falseVerdicts], [1, 2])
   c.hears({ kind: 'peer:start', peer: 'peer1' }, failed)
   t.strictSame([c.check.falseDeaths, c.check.falseVerdicts], [1, 3], 'the second still considers it dead')
@@ -58,7 +58,7 @@ t.test('a peer that two observers declare dead is one false death', async (t) =>
 
 t.test('an observer that knows only an earlier incarnation need not detect the crash', async (t) => {
   const c = harness()
-  c.checker.began(c.owner, 2)
+  c.checker.onStart(c.owner, 2)
   crash(c)
   c.nowMs = 5_001
   c.sweeps()
@@ -67,13 +67,13 @@ t.test('an observer that knows only an earlier incarnation need not detect the c
 
 t.test('stalls of the observer do not count as detection time', async (t) => {
   let stalledMs = 100
-  const c = new CheckHarness((context) => new Detection(context, 5_000, () => stalledMs))
+  const c = new CheckHarness((context) => new DetectionCheck(context, 5_000, () => stalledMs))
   c.meets()
   c.observer.sees('peer1', { state: 'alive' })
   crash(c)
   c.nowMs = 2_500
   stalledMs = 800
   c.hears(failed)
-  t.strictSame(c.check.deaths[0]?.tookMs, [1_800])
-  t.equal(c.check.deaths[0]?.tookWithStallsMs, 2_500)
+  t.strictSame(c.check.deaths[0]?.detectionTimesMs, [1_800])
+  t.equal(c.check.deaths[0]?.lastDetectionWithStallsMs, 2_500)
 })

@@ -1,21 +1,21 @@
 import t from 'tap'
-import { Dispatch, type Gauges } from '../../../simulation/checks/dispatch.js'
+import { DispatchCheck, type Gauges } from '../../../simulation/checks/dispatch.js'
 
 const gauges: Gauges = {
   pending: 0,
   waiting: 0,
-  pendingMax: 10,
+  maxPending: 10,
   inflight: 0,
-  inflightMax: 10,
+  maxInflight: 10,
   heldBytes: 0,
-  heldBytesMax: 10,
+  maxHeldBytes: 10,
 }
 
 function harness() {
   const found: string[] = []
   const time = { nowMs: 0 }
   const report = (invariant: string): void => void found.push(invariant)
-  const check = new Dispatch({ report, nowMs: () => time.nowMs })
+  const check = new DispatchCheck({ report, nowMs: () => time.nowMs })
   const made = (id: number, idempotent = false): void => check.made({ id, caller: 'a', idempotent, dueMs: 100 })
   return { check, found, time, made }
 }
@@ -23,25 +23,25 @@ function harness() {
 t.test('calls with one correct outcome pass, also repeated idempotent ones', async (t) => {
   const { check, found, time, made } = harness()
   made(1)
-  check.executed(1, 'b')
-  check.swept('a', { ...gauges, pending: 1 })
-  check.settles(1, { value: 1 })
+  check.recordExecution(1, 'b')
+  check.checkDispatcher('a', { ...gauges, pending: 1 })
+  check.recordOutcome(1, { value: 1 })
   made(2, true)
-  for (const worker of ['b', 'c', 'd']) check.executed(2, worker)
-  check.settles(2, { code: 'ERR_PEER_LOST', maybeExecuted: true })
+  for (const worker of ['b', 'c', 'd']) check.recordExecution(2, worker)
+  check.recordOutcome(2, { code: 'ERR_PEER_LOST', maybeExecuted: true })
   made(3)
-  check.settles(3, { code: 'ERR_BUSY', maybeExecuted: false })
+  check.recordOutcome(3, { code: 'ERR_BUSY', maybeExecuted: false })
   made(4)
-  check.stalls('a', 500)
+  check.recordStall('a', 500)
   time.nowMs = 510
-  check.settles(4, { code: 'ERR_TIMEOUT', maybeExecuted: true })
+  check.recordOutcome(4, { code: 'ERR_TIMEOUT', maybeExecuted: true })
   made(6, true)
-  check.executed(6, 'b')
-  check.settles(6, { code: 'ERR_BUSY', maybeExecuted: false })
+  check.recordExecution(6, 'b')
+  check.recordOutcome(6, { code: 'ERR_BUSY', maybeExecuted: false })
   made(5)
-  check.abandoned('a')
-  check.swept('a', gauges)
-  check.quiet('a', gauges)
+  check.abandonCalls('a')
+  check.checkDispatcher('a', gauges)
+  check.checkIdle('a', gauges)
   t.strictSame(found, [])
   t.equal(check.settled, 5)
 })
@@ -49,22 +49,22 @@ t.test('calls with one correct outcome pass, also repeated idempotent ones', asy
 t.test('a second outcome is a violation, even if only the gauges show it', async (t) => {
   const { check, found, made } = harness()
   made(1)
-  check.executed(1, 'b')
-  check.settles(1, { value: 1 })
-  check.settles(1, { code: 'ERR_TIMEOUT', maybeExecuted: true })
+  check.recordExecution(1, 'b')
+  check.recordOutcome(1, { value: 1 })
+  check.recordOutcome(1, { code: 'ERR_TIMEOUT', maybeExecuted: true })
   t.strictSame(found, ['one outcome'])
   made(2)
-  check.swept('a', gauges)
+  check.checkDispatcher('a', gauges)
   t.strictSame(found, ['one outcome', 'one outcome'])
 })
 
 t.test('a call that runs twice is a violation, and an idempotent one that runs too often', async (t) => {
   const { check, found, made } = harness()
   made(1)
-  check.executed(1, 'b')
-  check.executed(1, 'c')
+  check.recordExecution(1, 'b')
+  check.recordExecution(1, 'c')
   made(2, true)
-  for (const worker of ['b', 'c', 'd', 'e']) check.executed(2, worker)
+  for (const worker of ['b', 'c', 'd', 'e']) check.recordExecution(2, worker)
   t.strictSame(found, ['begun once unless idempotent', 'begun once unless idempotent'])
 })
 
@@ -72,21 +72,21 @@ t.test('the result of another call, or of no call, is a violation', async (t) =>
   const { check, found, made } = harness()
   made(1)
   made(2)
-  check.executed(1, 'b')
-  check.settles(1, { value: 2 })
-  check.settles(2, { value: 2 })
-  check.executed(3, 'b')
+  check.recordExecution(1, 'b')
+  check.recordOutcome(1, { value: 2 })
+  check.recordOutcome(2, { value: 2 })
+  check.recordExecution(3, 'b')
   t.strictSame(found, ['results are true', 'results are true', 'nothing made up'])
 })
 
 t.test('an error that wrongly denies the execution of a call is a violation', async (t) => {
   const { check, found, made } = harness()
   made(1)
-  check.executed(1, 'b')
-  check.settles(1, { code: 'ERR_BUSY', maybeExecuted: false })
+  check.recordExecution(1, 'b')
+  check.recordOutcome(1, { code: 'ERR_BUSY', maybeExecuted: false })
   made(2)
-  check.settles(2, { code: 'ERR_PEER_LOST', maybeExecuted: false })
-  check.executed(2, 'b')
+  check.recordOutcome(2, { code: 'ERR_PEER_LOST', maybeExecuted: false })
+  check.recordExecution(2, 'b')
   t.strictSame(found, ['errors are true', 'errors are true'])
 })
 
@@ -95,15 +95,15 @@ t.test('a late outcome and a missing outcome are violations', async (t) => {
   made(1)
   made(2)
   time.nowMs = 130
-  check.settles(1, { code: 'ERR_TIMEOUT', maybeExecuted: true })
-  check.swept('a', { ...gauges, pending: 0 })
+  check.recordOutcome(1, { code: 'ERR_TIMEOUT', maybeExecuted: true })
+  check.checkDispatcher('a', { ...gauges, pending: 0 })
   t.strictSame(found, ['settled by its deadline', 'settled by its deadline'])
 })
 
 t.test('exceeded limits are violations, and calls that are left at the end', async (t) => {
   const { check, found } = harness()
-  check.swept('a', { ...gauges, inflight: 11 })
-  check.swept('a', { ...gauges, heldBytes: -1 })
-  check.quiet('a', { ...gauges, inflight: 1 })
+  check.checkDispatcher('a', { ...gauges, inflight: 11 })
+  check.checkDispatcher('a', { ...gauges, heldBytes: -1 })
+  check.checkIdle('a', { ...gauges, inflight: 1 })
   t.strictSame(found, ['queues are bounded', 'queues are bounded', 'nothing is left'])
 })

@@ -1,10 +1,10 @@
 import t from 'tap'
-import { Events } from '../../../simulation/checks/events.js'
+import { EventsCheck } from '../../../simulation/checks/events.js'
 import { Simulation } from '../../../simulation/index.js'
 import { CheckHarness } from '../fixtures/harness.js'
 
 function harness(...said: readonly string[]): CheckHarness {
-  const made = new CheckHarness((context) => new Events(context))
+  const made = new CheckHarness((context) => new EventsCheck(context))
   made.meets()
   made.hears({ kind: 'joined' })
   made.nowMs = 10
@@ -66,11 +66,11 @@ t.test(
       ['missed events are reported'],
     )
     t.strictSame(
-      found((c) => Object.assign(c.observer, { isReleased: true })),
+      found((c) => Object.assign(c.observer, { isPastRelease: true })),
       [],
     )
     t.strictSame(
-      found((c) => c.checker.ended(c.owner, 'crashed')),
+      found((c) => c.checker.onEnd(c.owner, 'crashed')),
       [],
     )
   },
@@ -79,7 +79,7 @@ t.test(
 t.test('events from before a restarted observer has joined may be skipped', async (t) => {
   const c = harness('1')
   c.observer.epoch++
-  c.checker.began(c.observer, 11)
+  c.checker.onStart(c.observer, 11)
   c.meets()
   c.nowMs = 20
   c.said('e', '2')

@@ -1,9 +1,9 @@
 import t from 'tap'
-import { History } from '../../../simulation/checks/history.js'
+import { KeyHistoryCheck } from '../../../simulation/checks/history.js'
 import { CheckHarness } from '../fixtures/harness.js'
 
 function harness(): CheckHarness {
-  const made = new CheckHarness((context) => new History(context))
+  const made = new CheckHarness((context) => new KeyHistoryCheck(context))
   made.meets()
   return made
 }
@@ -227,8 +227,8 @@ t.test('an unknown incarnation and the return of an old one are violations', asy
 t.test('a value of an earlier incarnation is a violation', async (t) => {
   const c = harness()
   c.wrote('k', 'old')
-  c.checker.ended(c.owner, 'crashed')
-  c.checker.began(c.owner, 2)
+  c.checker.onEnd(c.owner, 'crashed')
+  c.checker.onStart(c.owner, 2)
   c.wrote('k', 'new')
   c.meets(2)
   c.hears(c.set('k', 'new'))
@@ -241,7 +241,7 @@ t.test('a peer that believes may have values that other peers set, but no others
   const c = harness()
   const record = c.checker.truth.current('peer1')
   if (record !== undefined) record.canAdopt = true
-  c.checker.truth.wrote('peer0', 'k', new TextEncoder().encode('adopted'), Infinity)
+  c.checker.truth.recordWrite('peer0', 'k', new TextEncoder().encode('adopted'), Infinity)
   c.hears(c.set('k', 'adopted'))
   t.strictSame(c.found, [])
   c.hears(c.set('k', 'invented'))

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { Liveness } from '../../../simulation/checks/liveness.js'
+import { LivenessCheck } from '../../../simulation/checks/liveness.js'
 import { CheckHarness } from '../fixtures/harness.js'
 
 const start = { kind: 'peer:start', peer: 'peer1' } as const
@@ -7,7 +7,7 @@ const failed = { kind: 'peer:stop', peer: 'peer1', reason: 'failed' } as const
 const left = { kind: 'peer:stop', peer: 'peer1', reason: 'left' } as const
 
 function harness(): CheckHarness {
-  const made = new CheckHarness((context) => new Liveness(context))
+  const made = new CheckHarness((context) => new LivenessCheck(context))
   made.meets()
   return made
 }
@@ -43,14 +43,14 @@ t.test('a dead peer that returns without a newer heartbeat is a violation', asyn
 
 t.test('a peer that left and returns without a new incarnation is a violation', async (t) => {
   const c = harness()
-  c.checker.ended(c.owner, 'left')
+  c.checker.onEnd(c.owner, 'left')
   c.hears(left)
   c.hears(start)
   t.strictSame(c.found, ['left stays left'])
   const again = harness()
-  again.checker.ended(again.owner, 'left')
+  again.checker.onEnd(again.owner, 'left')
   again.hears(left)
-  again.checker.began(again.owner, 2)
+  again.checker.onStart(again.owner, 2)
   again.meets(2)
   t.strictSame(again.found, [], 'a new incarnation may return')
 })
@@ -63,7 +63,7 @@ t.test('a leave message that was never sent is a violation', async (t) => {
 
 t.test('a crashed peer that returns long after its last message is a violation', async (t) => {
   const c = harness()
-  c.checker.ended(c.owner, 'crashed')
+  c.checker.onEnd(c.owner, 'crashed')
   c.hears(failed)
   c.nowMs = 1_000
   c.hears(start)
@@ -76,7 +76,7 @@ t.test('a crashed peer that returns long after its last message is a violation',
 
 t.test('a replayed message can make a crashed peer look alive, but not long after', async (t) => {
   const c = harness()
-  c.checker.ended(c.owner, 'crashed')
+  c.checker.onEnd(c.owner, 'crashed')
   c.hears(failed)
   c.nowMs = c.checker.truth.replayedAtMs = 100_000
   c.hears(start)

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { Maps, type MapReading, type MapWrite } from '../../../simulation/checks/maps.js'
+import { SharedMapsCheck, type MapReading, type MapWrite } from '../../../simulation/checks/maps.js'
 import { CheckHarness } from '../fixtures/harness.js'
 
 interface Harness {
@@ -12,7 +12,7 @@ interface Harness {
 /** A check of one key, with a reading that the test changes. */
 function harness(): Harness {
   let reading: MapReading = { id: undefined, stamp: 0 }
-  const c = new CheckHarness((context) => new Maps(context, () => reading))
+  const c = new CheckHarness((context) => new SharedMapsCheck(context, () => reading))
   return {
     get found() {
       return c.found
@@ -24,12 +24,12 @@ function harness(): Harness {
       const write = { key: 'k', id: 1, isDeletion: false, stamp: 1, bytes: 0, deadlineMs: Infinity, ...changes }
       const before = reading
       reading = { id: write.isDeletion ? undefined : write.id, stamp: write.stamp }
-      c.check.wrote(c.owner, write)
+      c.check.recordWrite(c.owner, write)
       reading = before
     },
     reads: (next) => {
       reading = next
-      c.check.stepped(c.observer)
+      c.check.onStep(c.observer)
     },
   }
 }

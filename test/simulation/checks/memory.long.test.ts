@@ -1,42 +1,42 @@
 import t from 'tap'
-import { Memory } from '../../../simulation/checks/memory.js'
+import { MemoryLeakCheck } from '../../../simulation/checks/memory.js'
 
 t.test('memory that is not released is a violation', async (t) => {
   const found: string[] = []
   let bytes = 100_000_000
-  const memory = new Memory(
+  const memory = new MemoryLeakCheck(
     (invariant) => void found.push(invariant),
     () => bytes,
   )
-  memory.begin()
+  memory.measureBaseline()
   bytes = 120_000_000
-  memory.end()
+  memory.compareWithBaseline()
   t.strictSame(found, [])
   bytes = 140_000_000
-  memory.end()
+  memory.compareWithBaseline()
   t.strictSame(found, ['memory comes back'])
 })
 
 t.test('the check does not count buffers that have just become garbage', async (t) => {
   const found: string[] = []
-  const memory = new Memory((invariant) => void found.push(invariant))
-  memory.begin()
+  const memory = new MemoryLeakCheck((invariant) => void found.push(invariant))
+  memory.measureBaseline()
   const buffers = Array.from({ length: 20_000 }, () => new ArrayBuffer(8_192))
   buffers.length = 0
-  memory.end()
+  memory.compareWithBaseline()
   t.strictSame(found, [])
 })
 
 t.test('the check counts memory in use, but not garbage', async (t) => {
   const found: string[] = []
-  const memory = new Memory((invariant) => void found.push(invariant))
-  memory.begin()
+  const memory = new MemoryLeakCheck((invariant) => void found.push(invariant))
+  memory.measureBaseline()
   const make = (): number[][] => Array.from({ length: 100 }, () => Array.from({ length: 200_000 }, () => 1))
   t.equal(make().length, 100)
-  memory.end()
+  memory.compareWithBaseline()
   t.strictSame(found, [])
   const held = make()
-  memory.end()
+  memory.compareWithBaseline()
   t.strictSame(found, ['memory comes back'])
   t.equal(held.length, 100)
 })

@@ -1,9 +1,9 @@
 import t from 'tap'
-import { Versions } from '../../../simulation/checks/versions.js'
+import { VersionsCheck } from '../../../simulation/checks/versions.js'
 import { CheckHarness } from '../fixtures/harness.js'
 
 function harness(): CheckHarness {
-  const made = new CheckHarness((context) => new Versions(context))
+  const made = new CheckHarness((context) => new VersionsCheck(context))
   made.meets()
   return made
 }
@@ -75,9 +75,9 @@ t.test('a version that falls between two notices is a violation at the next step
   const c = harness()
   c.observer.sees('peer1', { maxVersion: 3 })
   c.sweeps()
-  for (let i = 0; i < 2; i++) c.checker.stepped(c.observer)
+  for (let i = 0; i < 2; i++) c.checker.onStep(c.observer)
   t.strictSame(c.found, [])
   c.observer.sees('peer1', { maxVersion: 2 })
-  for (let i = 0; i < 2; i++) c.checker.stepped(c.observer)
+  for (let i = 0; i < 2; i++) c.checker.onStep(c.observer)
   t.ok(c.found.includes('versions rise'))
 })

@@ -2,12 +2,12 @@ import t from 'tap'
 import { defaultConfig } from '../../../lib/gossip/config.js'
 import { BarePeer } from '../../../simulation/peers/bare-peer.js'
 import { standardChecks } from '../../../simulation/checks/standard.js'
-import { nameOf } from '../../../simulation/world/machine.js'
+import { peerNameForIndex } from '../../../simulation/world/machine.js'
 import { World } from '../../../simulation/world/world.js'
 
 function cluster(count: number, seed = 1): { world: World; peers: BarePeer[] } {
   const world = new World({ seed, checks: standardChecks })
-  const peers = Array.from({ length: count }, (_, i) => new BarePeer(world, i === 0 ? [] : [nameOf(0)]))
+  const peers = Array.from({ length: count }, (_, i) => new BarePeer(world, i === 0 ? [] : [peerNameForIndex(0)]))
   for (const peer of peers) peer.start()
   world.run(2_000)
   return { world, peers }
@@ -56,7 +56,10 @@ t.test('a peer that restarts with an earlier clock replaces its old incarnation'
 t.test('a new peer catches up with an owner that deletes keys all the time', async (t) => {
   const world = new World({ seed: 1, checks: standardChecks, conditions: { latencyMs: [50, 60] } })
   const config = { ...defaultConfig, tombstoneGraceMs: 5_000 }
-  const [owner, newcomer] = [[], [nameOf(0)]].map((seeds) => new BarePeer(world, seeds, config)) as [BarePeer, BarePeer]
+  const [owner, newcomer] = [[], [peerNameForIndex(0)]].map((seeds) => new BarePeer(world, seeds, config)) as [
+    BarePeer,
+    BarePeer,
+  ]
   owner.start()
   for (let i = 0; i < 400; i++) owner.set(`stays ${i}`, new Uint8Array(10_000))
   const comeAndGo = (from: number, to: number): void => {

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { BarePeer } from '../../../simulation/peers/bare-peer.js'
-import { bootstrapMessage } from '../../../simulation/peers/bootstrap.js'
-import { nameOf } from '../../../simulation/world/machine.js'
+import { encodeBootstrapMessage } from '../../../simulation/peers/bootstrap.js'
+import { peerNameForIndex } from '../../../simulation/world/machine.js'
 import { World } from '../../../simulation/world/world.js'
 import { defaultConfig } from '../../../lib/gossip/config.js'
 
@@ -15,9 +15,9 @@ t.test('peers that receive the message form a working cluster', async (t) => {
     'no peer knows another',
   )
   const newPeers = peers.map(({ name, gossip }) => ({ name, incarnation: gossip.view.incarnation }))
-  const message = bootstrapMessage(newPeers, defaultConfig)
-  for (const peer of peers.slice(1)) peer.transport?.frameArrives(message, nameOf(0))
-  peers[0]?.transport?.frameArrives(bootstrapMessage(newPeers.toReversed(), defaultConfig), nameOf(29))
+  const message = encodeBootstrapMessage(newPeers, defaultConfig)
+  for (const peer of peers.slice(1)) peer.transport?.frameArrives(message, peerNameForIndex(0))
+  peers[0]?.transport?.frameArrives(encodeBootstrapMessage(newPeers.toReversed(), defaultConfig), peerNameForIndex(29))
   t.ok(
     peers.every((peer) => peer.live().length === peers.length - 1),
     'each peer knows all others',
@@ -29,9 +29,9 @@ t.test('peers that receive the message form a working cluster', async (t) => {
   world.run(3_000)
   peers[3]?.set('key', Uint8Array.of(7))
   world.run(1_000)
-  for (const peer of peers) t.strictSame([...(peer.read(nameOf(3), 'key')?.value ?? [])], [7])
+  for (const peer of peers) t.strictSame([...(peer.read(peerNameForIndex(3), 'key')?.value ?? [])], [7])
 })
 
 t.test('an empty cluster is refused', async (t) => {
-  t.throws(() => bootstrapMessage([], defaultConfig), RangeError)
+  t.throws(() => encodeBootstrapMessage([], defaultConfig), RangeError)
 })

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { plot, svg } from '../../../simulation/report/chart.js'
+import { plot, plotSVG } from '../../../simulation/report/chart.js'
 
 const curve = [
   [0, 0],
@@ -30,7 +30,7 @@ t.test('a text chart shows the curve', async (t) => {
 })
 
 t.test('an SVG chart has the curve, its scale and an escaped title', async (t) => {
-  const picture = svg(curve, 'linear', 'a < b & c', 248, 196)
+  const picture = plotSVG(curve, 'linear', 'a < b & c', 248, 196)
   t.match(picture, 'points="48.0,148.0 124.0,98.0 200.0,48.0"')
   t.match(picture, '>a &lt; b &amp; c</text>')
   t.match(picture, '>20 ms</text>')
@@ -51,7 +51,7 @@ t.test('a logarithmic chart shows both the first millisecond and the tail', asyn
     '  0 % ├───────┬───────┬───────┬───────┬',
     '    0.1 ms   1 ms   10 ms   100 ms   1 s',
   ])
-  const picture = svg(latencies, 'logarithmic', '', 496, 196)
+  const picture = plotSVG(latencies, 'logarithmic', '', 496, 196)
   t.match(picture, 'points="48.0,148.0 117.9,147.0 148.0,98.0 429.0,48.0"')
   t.match(picture, 'x="348.0" y="166" text-anchor="middle">100 ms<')
 })
@@ -69,5 +69,5 @@ t.test('a logarithmic axis has round labels around any range of times', async (t
   t.strictSame(labels(10, 10), ['5 ms', '10 ms'])
   t.strictSame(labels(0, 0.001), ['0.0005 ms', '0.001 ms'])
   t.strictSame(labels(0.3, 60_000), ['0.1 ms', '1 ms', '10 ms', '100 ms', '1 s', '10 s', '100 s'])
-  t.notMatch(svg([[0, 1]], 'logarithmic', ''), 'NaN')
+  t.notMatch(plotSVG([[0, 1]], 'logarithmic', ''), 'NaN')
 })

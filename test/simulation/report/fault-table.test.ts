@@ -1,8 +1,8 @@
 import t from 'tap'
-import { faultTable, type FaultFigures } from '../../../simulation/report/fault-table.js'
+import { formatFaultTable, type FaultResults } from '../../../simulation/report/fault-table.js'
 
 t.test('has an aligned row for each fault, and words for what never happened', async (t) => {
-  const deaf: FaultFigures = {
+  const deaf: FaultResults = {
     fault: 'deaf',
     droppedMs: 3_412.5,
     droppedBy: 9,
@@ -14,7 +14,7 @@ t.test('has an aligned row for each fault, and words for what never happened', a
     keyed: { calls: 1_200, failed: 100 },
     convergedMs: 400,
   }
-  t.strictSame(faultTable([deaf, { ...deaf, fault: 'loss-in', droppedMs: null, convergedMs: null }]), [
+  t.strictSame(formatFaultTable([deaf, { ...deaf, fault: 'loss-in', droppedMs: null, convergedMs: null }]), [
     '         sick peer           false deaths  failed calls  failed calls  slowest  healed',
     'fault    dropped      flaps  healthy/sick  without key   with key      write    after',
     'deaf     3.4 s, by 9  2      1 / 8         3 of 1,200    100 of 1,200  30.0 s   0.4 s',

@@ -1,7 +1,7 @@
 /** Fixed seeds that have never failed. Those that once failed are in `chaos.long.test.ts`. */
 import t from 'tap'
 import { chaos } from '../../../simulation/scenarios/chaos.js'
-import { isWell, replay } from '../../../simulation/scenarios/shrink.js'
+import { hasPassed, formatReplayCommand } from '../../../simulation/scenarios/shrink.js'
 import { defaultSettings } from '../fixtures/settings.js'
 
 for (let seed = 101; seed <= 120; seed++) {
@@ -9,9 +9,9 @@ for (let seed = 101; seed <= 120; seed++) {
     const settings = { ...defaultSettings, seed, peers: undefined }
     const outcome = await chaos.run(settings, () => {})
     t.strictSame(
-      [outcome.violations.slice(0, 3), isWell(outcome)],
+      [outcome.violations.slice(0, 3), hasPassed(outcome)],
       [[], true],
-      replay(chaos, settings, 'npm run simulate --'),
+      formatReplayCommand(chaos, settings, 'npm run simulate --'),
     )
   })
 }

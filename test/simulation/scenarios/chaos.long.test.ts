@@ -1,7 +1,7 @@
 import t from 'tap'
 import { chaos, signed } from '../../../simulation/scenarios/chaos.js'
 import type { Scenario } from '../../../simulation/scenarios/scenario.js'
-import { isWell, replay } from '../../../simulation/scenarios/shrink.js'
+import { hasPassed, formatReplayCommand } from '../../../simulation/scenarios/shrink.js'
 import { defaultSettings } from '../fixtures/settings.js'
 
 /** Seeds that failed before a fix. They ran without the message fuzzer. */
@@ -11,8 +11,8 @@ for (const seed of seeds) {
   t.test(`chaos succeeds with seed ${seed}`, async (t) => {
     const settings = { ...defaultSettings, seed, without: ['stranger'] }
     const outcome = await chaos.run(settings, () => {})
-    t.strictSame(outcome.violations.slice(0, 3), [], replay(chaos, settings, 'npm run simulate --'))
-    t.ok(isWell(outcome), 'and the cluster converges')
+    t.strictSame(outcome.violations.slice(0, 3), [], formatReplayCommand(chaos, settings, 'npm run simulate --'))
+    t.ok(hasPassed(outcome), 'and the cluster converges')
   })
 }
 
@@ -29,7 +29,7 @@ for (const [scenario, seed, peers] of runs) {
   t.test(`${scenario.name} succeeds with seed ${seed} and all kinds of step`, async (t) => {
     const settings = { ...defaultSettings, seed, peers }
     const outcome = await scenario.run(settings, () => {})
-    t.strictSame(outcome.violations.slice(0, 3), [], replay(scenario, settings, 'npm run simulate --'))
-    t.ok(isWell(outcome), 'and the cluster converges')
+    t.strictSame(outcome.violations.slice(0, 3), [], formatReplayCommand(scenario, settings, 'npm run simulate --'))
+    t.ok(hasPassed(outcome), 'and the cluster converges')
   })
 }

@@ -6,7 +6,7 @@ t.setTimeout(fileMs)
 
 t.test('suspicions do not multiply in a large cluster that loses a fifth of its packets', async (t) => {
   const peers = 1_000
-  const suspicionsMax = 60
+  const maxSuspicions = 60
   const cluster = new Cluster({ peers, seed: 1, conditions: { loss: 0.2, latencyMs: [0.5, 1.5] } })
   t.ok(cluster.assemble(() => {}))
   let suspicions = 0
@@ -15,7 +15,7 @@ t.test('suspicions do not multiply in a large cluster that loses a fifth of its 
     if (notice.kind === 'suspected' && notice.by === name) suspicions++
     if (notice.kind === 'peer:stop') deaths++
   }
-  cluster.world.runUntil(() => suspicions > suspicionsMax, 15_000, 100)
-  t.ok(suspicions <= suspicionsMax, `${suspicions} suspicions`)
+  cluster.world.runUntil(() => suspicions > maxSuspicions, 15_000, 100)
+  t.ok(suspicions <= maxSuspicions, `${suspicions} suspicions`)
   t.equal(deaths, 0)
 })

@@ -1,13 +1,13 @@
 import t from 'tap'
 import type { Telepathine } from '../../../lib/telepathine.js'
-import { Drops } from '../../../simulation/scenarios/drops.js'
+import { DeathCounter } from '../../../simulation/scenarios/drops.js'
 import { Simulation } from '../../../simulation/simulation.js'
 
 /** Four peers, of which the first is the sick one. */
-async function counted(): Promise<{ sim: Simulation; drops: Drops }> {
+async function counted(): Promise<{ sim: Simulation; drops: DeathCounter }> {
   const sim = new Simulation({ peers: 4 })
   await sim.run(2_000)
-  return { sim, drops: new Drops(sim, sim.peers[0] as Telepathine) }
+  return { sim, drops: new DeathCounter(sim, sim.peers[0] as Telepathine) }
 }
 
 async function isolate(sim: Simulation, index: number): Promise<void> {
@@ -21,16 +21,16 @@ t.test('counts each return of the sick peer as a flap, and keeps the time of its
   const { sim, drops } = await counted()
   await isolate(sim, 0)
   await isolate(sim, 0)
-  const { droppedMs, ...counts } = drops.ofSickPeer()
+  const { droppedMs, ...counts } = drops.sickPeerStats()
   t.ok(Number(droppedMs) > 1_000 && Number(droppedMs) < 10_000, `dropped after ${droppedMs} ms`)
   t.strictSame(counts, { droppedBy: 3, flaps: 2 })
-  t.strictSame(drops.ofHealthyPeers(), { falseDeaths: 0, falseDeathsAtSick: 6 })
+  t.strictSame(drops.healthyPeerStats(), { falseDeaths: 0, falseDeathsAtSick: 6 })
 })
 
 t.test('counts the deaths of a healthy peer apart for the sick observer', async (t) => {
   const { sim, drops } = await counted()
   sim.crash(1)
   await sim.run(10_000)
-  t.strictSame(drops.ofSickPeer(), { droppedMs: null, droppedBy: 0, flaps: 0 })
-  t.strictSame(drops.ofHealthyPeers(), { falseDeaths: 2, falseDeathsAtSick: 1 })
+  t.strictSame(drops.sickPeerStats(), { droppedMs: null, droppedBy: 0, flaps: 0 })
+  t.strictSame(drops.healthyPeerStats(), { falseDeaths: 2, falseDeathsAtSick: 1 })
 })

@@ -1,8 +1,8 @@
 import t, { type Test } from 'tap'
 import type { Notice } from '../../../lib/gossip/effects.js'
-import { Fetching } from '../../../lib/gossip/tables/fetching.js'
-import { Stamps } from '../../../lib/peer/stamps.js'
-import { Tracked } from '../../../lib/maps/presence.js'
+import { TableRepairReceiver } from '../../../lib/gossip/tables/fetching.js'
+import { HybridLogicalClock } from '../../../lib/peer/stamps.js'
+import { PresenceTracker } from '../../../lib/maps/presence.js'
 import { maps } from '../../../simulation/scenarios/chaos.js'
 import type { Outcome } from '../../../simulation/scenarios/scenario.js'
 import { defaultSettings } from '../fixtures/settings.js'
@@ -38,21 +38,21 @@ t.test('a run that meets the known fault of equal timestamps counts it, and pass
 })
 
 t.test('a write that ignores the one it replaces is found', async (t) => {
-  const { write } = Stamps.prototype
-  plant(t, Stamps.prototype, 'write', function (this: Stamps, bytes: Uint8Array) {
+  const { write } = HybridLogicalClock.prototype
+  plant(t, HybridLogicalClock.prototype, 'write', function (this: HybridLogicalClock, bytes: Uint8Array) {
     write.call(this, bytes)
   })
   t.ok(await isViolated('a later write wins'))
 })
 
 t.test('entries and shares that no peer repairs are found', async (t) => {
-  plant(t, Fetching.prototype, 'want', () => undefined)
+  plant(t, TableRepairReceiver.prototype, 'enqueue', () => undefined)
   for (const invariant of ['maps agree', 'counters agree']) t.ok(await isViolated(invariant), invariant)
 })
 
 t.test('presence lists that miss the end of an entry are found', async (t) => {
-  const { notices } = Tracked.prototype
-  plant(t, Tracked.prototype, 'notices', function (this: Tracked, batch: readonly Notice[]) {
+  const { notices } = PresenceTracker.prototype
+  plant(t, PresenceTracker.prototype, 'notices', function (this: PresenceTracker, batch: readonly Notice[]) {
     notices.call(
       this,
       batch.filter(({ kind }) => kind !== 'delete'),

@@ -1,6 +1,6 @@
 import t from 'tap'
 import type { Outcome, Scenario, Settings } from '../../../simulation/scenarios/scenario.js'
-import { isWell, replay, shrink } from '../../../simulation/scenarios/shrink.js'
+import { hasPassed, formatReplayCommand, shrink } from '../../../simulation/scenarios/shrink.js'
 import { defaultSettings } from '../fixtures/settings.js'
 
 const asked: Settings = { ...defaultSettings, seed: 5 }
@@ -25,20 +25,23 @@ t.test('shrink omits irrelevant kinds of step, and finds the fewest steps that f
   t.equal(least.steps, 40)
   t.notOk(least.without.includes('pause'))
   t.ok(least.without.includes('clog') && least.without.includes('set'))
-  t.notOk(isWell(await scenario.run(least, () => {})))
-  t.match(replay(scenario, least, 'simulate'), /^simulate chaos --seed 5 --steps 40 --without stranger,corruption,/)
+  t.notOk(hasPassed(await scenario.run(least, () => {})))
+  t.match(
+    formatReplayCommand(scenario, least, 'simulate'),
+    /^simulate chaos --seed 5 --steps 40 --without stranger,corruption,/,
+  )
 })
 
 t.test('a run succeeds if it violates no invariant and converges', async (t) => {
   const well = await scenario.run({ ...asked, steps: 1 }, () => {})
-  t.ok(isWell(well))
-  t.notOk(isWell({ ...well, isConverged: false }))
+  t.ok(hasPassed(well))
+  t.notOk(hasPassed({ ...well, isConverged: false }))
 })
 
 t.test('the command contains all settings', async (t) => {
   const settings: Settings = { ...asked, peers: 4, loss: 0.5, latencyMs: [1, 2], times: 7, seconds: 9, pausing: 0.1 }
   t.equal(
-    replay({ ...scenario, name: 'crash', options: ['crashes', 'seconds'] }, settings, 'simulate'),
+    formatReplayCommand({ ...scenario, name: 'crash', options: ['crashes', 'seconds'] }, settings, 'simulate'),
     'simulate crash --seed 5 --peers 4 --loss 0.5 --latency 1,2 --crashes 7 --seconds 9 --pausing 0.1',
   )
 })

@@ -1,16 +1,16 @@
 import t from 'tap'
 import { thresholds } from '../../../lib/common/pure/thresholds.js'
-import { draw } from '../../../simulation/search/draw.js'
+import { generatePlan } from '../../../simulation/search/draw.js'
 import { features, type Plan, type Step } from '../../../simulation/search/plan.js'
 import { commandsIn } from '../../../simulation/search/rewrite.js'
 import { applySwitches, switchesFor } from '../../../simulation/search/switches.js'
-import { smallPersistenceValues } from '../../../simulation/search/thresholds.js'
+import { loweredPersistenceThresholds } from '../../../simulation/search/thresholds.js'
 
-const plans = Array.from({ length: 300 }, (_, seed) => applySwitches(draw(seed), switchesFor(false)).plan)
+const plans = Array.from({ length: 300 }, (_, seed) => applySwitches(generatePlan(seed), switchesFor(false)).plan)
 const sorted = (items: Iterable<string>) => [...new Set(items)].sort()
 
 t.test('a seed gives the same plan each time, and that survives JSON', async (t) => {
-  for (const seed of [1, 125, 250]) t.strictSame(JSON.parse(JSON.stringify(draw(seed))), draw(seed))
+  for (const seed of [1, 125, 250]) t.strictSame(JSON.parse(JSON.stringify(generatePlan(seed))), generatePlan(seed))
 })
 
 t.test('the switches leave plans with every feature, step, command and threshold', async (t) => {
@@ -18,7 +18,7 @@ t.test('the switches leave plans with every feature, step, command and threshold
   t.strictSame(sorted(plans.flatMap(({ world }) => world.features)), sorted(features))
   t.strictSame(
     sorted(plans.flatMap(({ world }) => Object.keys(world.thresholds))),
-    sorted(Object.keys(thresholds).filter((name) => !(name in smallPersistenceValues))),
+    sorted(Object.keys(thresholds).filter((name) => !(name in loweredPersistenceThresholds))),
   )
   t.strictSame(sorted(steps.map((step) => (step.op === 'end' ? step.how : step.op))), [
     'catchUp',
@@ -80,7 +80,7 @@ t.test('the 60 days pass with at most two dials of a missing seed each second, a
   const runs = Array.from({ length: 100 }, (_, index) => {
     const up = new Map<number, readonly number[]>()
     let hasEnded = false
-    for (const step of draw(125 + 250 * index).steps) {
+    for (const step of generatePlan(125 + 250 * index).steps) {
       if (step.op === 'wait' && step.ms === 60 * 86_400_000) break
       if (step.op === 'start') up.set(step.machine, step.seeds === 'name' ? [] : step.seeds)
       if (step.op === 'end' && up.delete(step.machine)) hasEnded = true
@@ -98,7 +98,10 @@ t.test('the switches for releases spare only the peers of a release from the fau
     { ...start, machine: 1 },
   ]
   const switched = (step: Step): Plan['steps'] =>
-    applySwitches({ world: draw(1).world, steps: [...starts, step] }, switchesFor(true, false)).plan.steps.slice(2)
+    applySwitches(
+      { world: generatePlan(1).world, steps: [...starts, step] },
+      switchesFor(true, false),
+    ).plan.steps.slice(2)
   t.strictSame(switched({ op: 'deafen', machine: 1 }), [{ op: 'deafen', machine: 1 }])
   t.match(switched({ op: 'deafen', machine: 0 }), [{ op: 'link', from: 1, to: 0 }])
   t.strictSame(switched({ op: 'narrow', mtu: 1_280 }), [{ op: 'narrow', mtu: 1_280, spared: [0] }])
@@ -126,7 +129,7 @@ t.test('counterHandoff is on for none, some or all of the processes that count',
 })
 
 t.test('maxPeers leaves room for a cluster that grows from one peer to ten', async (t) => {
-  const { world, steps } = draw(1_798_708_032)
+  const { world, steps } = generatePlan(1_798_708_032)
   t.equal(steps.filter(({ op }) => op === 'start').length, 10)
   t.equal(Math.min(...world.profiles.map(({ maxPeers }) => maxPeers)), 10)
 })

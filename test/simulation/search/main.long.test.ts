@@ -1,15 +1,15 @@
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import t from 'tap'
-import { present, releaseIn } from '../../../simulation/release.js'
-import { formatPlan, readPlan, type KeptPlan } from '../../../simulation/search/plan-file.js'
-import { discoveryFaults, recentFaults, silentGaps } from '../../../simulation/search/released-faults.js'
-import { hasDiscoveryFaults, hasRecentFaults, hasSilentGaps, lacksPulls } from '../../../simulation/search/switches.js'
+import { present, loadRelease } from '../../../simulation/release.js'
+import { formatPlan, readPlan, type SavedPlan } from '../../../simulation/search/plan-file.js'
+import { discoveryBugs, bugsThroughV15, silentGapBugs } from '../../../simulation/search/released-faults.js'
+import { hasDiscoveryBugs, hasBugsThroughV15, hasSilentGaps, lacksPulls } from '../../../simulation/search/switches.js'
 import { besideReleases, releasedPackage, releases } from '../../fixtures/release.js'
 import { search } from './fixtures/search.js'
 
 /** Writes a kept plan to a file, with an earlier release for each start. */
-async function writeReleased(name: string, file: string): Promise<KeptPlan> {
+async function writeReleased(name: string, file: string): Promise<SavedPlan> {
   const plan = await readPlan(`test/simulation/search/kept/${name}.json`)
   const steps = plan.steps.map((step) => (step.op === 'start' ? { ...step, release: 0 } : step))
   await writeFile(file, formatPlan({ ...plan, steps }))
@@ -42,9 +42,9 @@ t.test('fixed seeds break no rule with signed logs', async (t) => {
 })
 
 const lastAffected = [
-  ...Object.keys(recentFaults).map((name) => ({ name, version: '1.5.0', commit: '8a3ce06' })),
-  ...Object.keys(silentGaps).map((name) => ({ name, version: '1.7.0', commit: '84d611b' })),
-  ...Object.keys(discoveryFaults).map((name) => ({ name, version: '1.8.0', commit: '882367a' })),
+  ...Object.keys(bugsThroughV15).map((name) => ({ name, version: '1.5.0', commit: '8a3ce06' })),
+  ...Object.keys(silentGapBugs).map((name) => ({ name, version: '1.7.0', commit: '84d611b' })),
+  ...Object.keys(discoveryBugs).map((name) => ({ name, version: '1.8.0', commit: '882367a' })),
 ]
 
 for (const { name, version, commit } of lastAffected) {
@@ -58,15 +58,15 @@ for (const { name, version, commit } of lastAffected) {
 }
 
 t.test('the switches for 1.5.0, 1.7.0 and 1.8.0 hide no fault of a later release', async (t) => {
-  t.notOk(hasRecentFaults(await releaseIn(await releasedPackage('4c08375'))))
-  t.notOk(hasRecentFaults(present))
+  t.notOk(hasBugsThroughV15(await loadRelease(await releasedPackage('4c08375'))))
+  t.notOk(hasBugsThroughV15(present))
   t.notOk(hasSilentGaps(present))
-  for (const release of [present, { ...present, version: '1.10.0' }]) t.notOk(hasDiscoveryFaults(release))
+  for (const release of [present, { ...present, version: '1.10.0' }]) t.notOk(hasDiscoveryBugs(release))
 })
 
 t.test('only releases up to 1.6.0 are excused on low-bandwidth links', async (t) => {
   for (const { version, commit } of releases.filter((each) => ['1.6.0', '1.7.0'].includes(each.version))) {
-    t.equal(lacksPulls(await releaseIn(await releasedPackage(commit))), version === '1.6.0')
+    t.equal(lacksPulls(await loadRelease(await releasedPackage(commit))), version === '1.6.0')
   }
   t.notOk(lacksPulls(present))
 })

@@ -1,11 +1,11 @@
 import t from 'tap'
 import { rules, type Rule } from '../../../simulation/search/model/rules.js'
-import { openFaults } from '../../../simulation/search/open-faults.js'
+import { knownIssues } from '../../../simulation/search/open-faults.js'
 import { search } from './fixtures/search.js'
 
 /** How often the fixed seeds must check a rule. Those that are listed count only rare errors, reports and waits. */
-const checksMin = 20
-const rareChecksMin: Partial<Record<Rule, number>> = { crash: 1, rejection: 1, refusal: 5, patience: 5, rejected: 3 }
+const minChecks = 20
+const minRareChecks: Partial<Record<Rule, number>> = { crash: 1, rejection: 1, refusal: 5, patience: 5, rejected: 3 }
 /** Few seeds reach these rules, so stored plans do. */
 const plans: Partial<Record<Rule, string>> = {
   omission: 'fixtures/omissions',
@@ -25,9 +25,9 @@ t.test('fixed seeds break no rule, and the report counts what they hit', async (
     if (planned !== undefined) t.equal(planned.code, 0, planned.output)
     const report = planned?.output ?? output
     // a rule that an open fault switches off must still be reached
-    const group = Object.values(openFaults).includes(rule) ? 'excused' : 'checks'
+    const group = Object.values(knownIssues).includes(rule) ? 'excused' : 'checks'
     const count = Number(new RegExp(`^${group}: .*\\b${rule} (\\d+)`, 'm').exec(report)?.[1] ?? 0)
-    const least = group === 'excused' ? 1 : (rareChecksMin[rule] ?? checksMin)
+    const least = group === 'excused' ? 1 : (minRareChecks[rule] ?? minChecks)
     t.ok(count >= least, `${group} of ${rule}: ${count}, at least ${least}`)
   }
 })

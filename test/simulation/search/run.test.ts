@@ -2,7 +2,7 @@ import t from 'tap'
 import { thresholds } from '../../../lib/common/pure/thresholds.js'
 import type { TelepathineOptions } from '../../../lib/peer/options.js'
 import { present, type Release } from '../../../simulation/release.js'
-import { draw, withSignedLogs } from '../../../simulation/search/draw.js'
+import { generatePlan, withSignedLogs } from '../../../simulation/search/draw.js'
 import type { Fact } from '../../../simulation/search/facts.js'
 import type { Plan, Step } from '../../../simulation/search/plan.js'
 import { run } from '../../../simulation/search/run.js'
@@ -11,7 +11,7 @@ import { plainWorld } from './fixtures/world.js'
 
 const burst = { op: 'set', space: 'keys', key: 'a', shape: 'text', size: 30, count: 200, heedsDrain: true } as const
 const plan: Plan = {
-  world: { ...draw(1).world, features: ['keys'], pace: 'lan', thresholds: { pageBits: 2 } },
+  world: { ...generatePlan(1).world, features: ['keys'], pace: 'lan', thresholds: { pageBits: 2 } },
   steps: [
     { op: 'start', machine: 0, seeds: [], profile: 0, listens: true, release: 0 },
     { op: 'start', machine: 1, seeds: [0], profile: 0, listens: true },
@@ -47,13 +47,13 @@ t.test('a plan gives the same facts each time, and leaves the thresholds as they
 })
 
 t.test('a plan with certificates signs its logs, and gives the same facts each time', async (t) => {
-  const signed = withSignedLogs({ ...plan, world: { ...plan.world, thresholds: { signedBatchMax: 16 } } })
+  const signed = withSignedLogs({ ...plan, world: { ...plan.world, thresholds: { maxSignedBatch: 16 } } })
   const [first, second]: [Fact[], Fact[]] = [[], []]
   const { findings, tally } = await run(signed, { unchecked, trace: (fact) => first.push(fact) })
   await run(signed, { unchecked, trace: (fact) => second.push(fact) })
   t.strictSame(findings, [])
   t.strictSame(second, first)
-  t.ok(tally.count('thresholds', 'signedBatchMax') > 0)
+  t.ok(tally.count('thresholds', 'maxSignedBatch') > 0)
 })
 
 t.test('a successor continues a writer ID, unless it runs an earlier release', async (t) => {

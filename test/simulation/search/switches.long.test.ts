@@ -1,7 +1,7 @@
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { openFaults } from '../../../simulation/search/open-faults.js'
+import { knownIssues } from '../../../simulation/search/open-faults.js'
 import { readPlan } from '../../../simulation/search/plan-file.js'
 import { run } from '../../../simulation/search/run.js'
 import { applySwitches, switchesFor } from '../../../simulation/search/switches.js'
@@ -16,15 +16,15 @@ async function broken(name: string, switches: readonly string[]): Promise<string
 
 t.test('each open fault has a kept plan', async (t) => {
   t.strictSame(
-    Object.keys(openFaults).filter((name) => !kept.includes(name)),
+    Object.keys(knownIssues).filter((name) => !kept.includes(name)),
     [],
   )
 })
 
 for (const name of kept) {
-  t.test(`${name} ${name in openFaults ? 'is still there, and its switch avoids it' : 'stays mended'}`, async (t) => {
+  t.test(`${name} ${name in knownIssues ? 'is still there, and its switch avoids it' : 'stays mended'}`, async (t) => {
     t.strictSame(await broken(name, switchesFor(false)), [])
-    if (!(name in openFaults)) return
+    if (!(name in knownIssues)) return
     const { rule } = await readPlan(join(folder, `${name}.json`))
     const others = switchesFor(false).filter((other) => other !== name)
     t.ok((await broken(name, others)).includes(rule), 'if it is mended, move its switch to releasedfaults.ts')

@@ -1,11 +1,11 @@
 import t from 'tap'
-import { Pace, playMs } from '../../../simulation/watch/pace.js'
+import { PlaybackTiming, playbackMs } from '../../../simulation/watch/pace.js'
 import { madeUpFilm } from '../fixtures/films.js'
 
 t.test('a busy millisecond plays longer than a quiet second', async (t) => {
-  const pace = new Pace(madeUpFilm(50))
+  const pace = new PlaybackTiming(madeUpFilm(50))
   t.ok(pace.realAt(1) > pace.realAt(1_000) - pace.realAt(1))
-  t.strictSame([pace.virtualAt(0), pace.virtualAt(playMs)], [0, 1_000])
+  t.strictSame([pace.virtualAt(0), pace.virtualAt(playbackMs)], [0, 1_000])
   const times = Array.from({ length: 201 }, (_, i) => pace.virtualAt(i * 100))
   t.strictSame(
     times,
@@ -15,7 +15,7 @@ t.test('a busy millisecond plays longer than a quiet second', async (t) => {
 
 t.test('captions of the same moment each get time to be read', async (t) => {
   const captions = [0, 0, 0, 5].map((atMs) => ({ atMs, text: '', about: [] }))
-  const pace = new Pace(madeUpFilm(2, { captions, changes: [] }))
+  const pace = new PlaybackTiming(madeUpFilm(2, { captions, changes: [] }))
   t.strictSame(
     [0, 6_000, 12_000, 18_000].map((ms) => pace.captionAt(ms)),
     [0, 1, 2, 3],

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { picture } from '../../../simulation/watch/picture.js'
+import { renderFilmSVG } from '../../../simulation/watch/picture.js'
 import { top } from '../../fixtures/script.js'
 import { madeUpFilm, recorded } from '../fixtures/films.js'
 
@@ -15,14 +15,14 @@ t.test('the picture of README.md shows the current protocol; `npm run picture` w
   t.match(read('README.md'), `\`npm run simulate -- ${run}\``)
   const { film } = await recorded('converge', { peers: Number(peers), loss: Number(loss) })
   const stored = read(file)
-  t.ok(stored === picture(film), `${file} is current; if not, run: npm run picture`)
+  t.ok(stored === renderFilmSVG(film), `${file} is current; if not, run: npm run picture`)
   t.ok(Buffer.byteLength(stored) < 100_000, 'it is under 100 kB')
   t.notMatch(stored, /<script|\son\w+=|href="[^#]/, 'it has no scripts and loads nothing')
   for (const label of ['lost', 'heartbeat', 'request', 'delta']) t.ok(stored.includes(`>${label}</text>`), label)
 })
 
 t.test('without animations a picture is the last frame, with all captions', async (t) => {
-  const drawn = picture(madeUpFilm(5))
+  const drawn = renderFilmSVG(madeUpFilm(5))
   const still = drawn.replaceAll(/<g opacity="0".*?<\/g>|<\w+ [^>]* opacity="0"[^>]*\/>/g, '')
   t.strictSame(still.match(/(?<=<use href=")#s\d/g), Array(5).fill('#s1'))
   for (const text of ['It begins.', 'One waits.', 'It is over.']) t.match(still, `>${text}</text>`)

@@ -2,7 +2,7 @@ import t from 'tap'
 import { pick, seededRandom } from '../../../lib/common/pure/random.js'
 import { BarePeer } from '../../../simulation/peers/bare-peer.js'
 import { standardChecks } from '../../../simulation/checks/standard.js'
-import { nameOf } from '../../../simulation/world/machine.js'
+import { peerNameForIndex } from '../../../simulation/world/machine.js'
 import { MessageFuzzer } from '../../../simulation/world/message-fuzzer.js'
 import { World } from '../../../simulation/world/world.js'
 import { long } from '../../fixtures/long.js'
@@ -12,7 +12,7 @@ const headBytes = 32
 
 t.test('peers reject noise, damaged messages and other clusters, and ignore repeated messages', async (t) => {
   const world = new World({ seed: 1, checks: standardChecks })
-  const peers = Array.from({ length: 4 }, (_, i) => new BarePeer(world, i === 0 ? [] : [nameOf(0)]))
+  const peers = Array.from({ length: 4 }, (_, i) => new BarePeer(world, i === 0 ? [] : [peerNameForIndex(0)]))
   for (const peer of peers) peer.start()
   const reasons = new Map<string, number>()
   world.onNotices = (_, notices) => {
@@ -38,7 +38,7 @@ t.test('peers reject noise, damaged messages and other clusters, and ignore repe
 
 long('random bytes after a valid header cause no exception and no large allocation', async (t) => {
   const world = new World({ seed: 3 })
-  const peers = Array.from({ length: 3 }, (_, i) => new BarePeer(world, i === 0 ? [] : [nameOf(0)]))
+  const peers = Array.from({ length: 3 }, (_, i) => new BarePeer(world, i === 0 ? [] : [peerNameForIndex(0)]))
   for (const peer of peers) peer.start()
   const heads: Uint8Array[] = []
   world.onDelivery = (_, bytes) => void (heads.length < 200 && heads.push(bytes.slice(0, headBytes)))

@@ -2,7 +2,7 @@ import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { Server } from 'socket.io'
 import t from 'tap'
-import { portOf } from '../../../lib/peer/port.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
 import { createAdapter } from '../../../lib/socketio/index.js'
 import { type Options, VirtualClient, VirtualCluster, VirtualServer } from './fixtures/virtual.js'
 
@@ -210,7 +210,7 @@ t.test('a server that has lost packets ends the sessions and connections that ne
   await cluster.sim.run(1_000)
   t.equal(outcome(await cluster.connect(a, away)), false)
   t.notOk(staying.isOpen)
-  t.match([...portOf(a.peer).problems.losses.values()], [{ what: 'packets', code: 'ERR_PEER_LOST' }])
+  t.match([...getPeerPort(a.peer).problems.losses.values()], [{ what: 'packets', code: 'ERR_PEER_LOST' }])
   t.equal(outcome(await cluster.connect(a, staying)), false)
   t.strictSame(outcome(await cluster.connect(a, other)), [0, 1], 'another holder has the packet')
 })
@@ -332,7 +332,7 @@ t.test('clients that return together share the transfer of their packets', async
   await cluster.sim.run(20)
   a.io.emit('news', 1, 'x'.repeat(50_000))
   await cluster.sim.run(100)
-  const received = (): number => portOf(b.peer).counters.frames.received.bytes
+  const received = (): number => getPeerPort(b.peer).counters.frames.received.bytes
   const before = received()
   for (const client of clients) client.open(b)
   await cluster.sim.run(1_000)
@@ -350,7 +350,7 @@ t.test('many clients that return together get their replays over several turns',
   for (const client of clients) client.read().drop()
   await cluster.sim.run(20)
   const counts = new Map<number, number>()
-  const { clock } = portOf(a.peer)
+  const { clock } = getPeerPort(a.peer)
   a.io.on('connection', () => counts.set(clock.now(), (counts.get(clock.now()) ?? 0) + 1))
   for (const client of clients) client.open(a)
   await cluster.sim.run(1_000)

@@ -40,7 +40,7 @@ t.test('queued calls start in order once there is room, in a later turn', async 
   t.strictSame(started, ['a', 'b', 'e: ERR_OVERLOAD'], 'as many calls wait as may be under way')
   t.throws(() => queue.check(), { code: 'ERR_OVERLOAD' })
   queue.pending--
-  queue.freed()
+  queue.callEnded()
   t.equal(started.length, 3)
   soon.shift()?.()
   t.strictSame(started.slice(3), ['c'])

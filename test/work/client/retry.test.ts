@@ -1,72 +1,82 @@
 import t from 'tap'
 import { seededRandom } from '../../../lib/common/pure/random.js'
-import { Refusal } from '../../../lib/work/wire/frame.js'
+import { RejectionReason } from '../../../lib/work/wire/frame.js'
 import {
   type AttemptFailure,
   type AttemptHistory,
   backoffMs,
-  nextStep,
+  decideNextStep,
   RetryBudget,
 } from '../../../lib/work/client/retry.js'
 
 const newHistory = (idempotent = false): AttemptHistory => ({
   idempotent,
   hasOutput: false,
-  bounces: 0,
-  moves: 0,
-  losses: 0,
+  busyRetries: 0,
+  reroutes: 0,
+  lostAttempts: 0,
 })
-const refused = (why: Refusal): AttemptFailure => ({ kind: 'refused', why, retryAfterMs: 1 })
+const refused = (why: RejectionReason): AttemptFailure => ({ kind: 'refused', why, retryAfterMs: 1 })
 
 t.test('a call refused as busy is retried twice, within the budget', async (t) => {
   const history = newHistory()
-  const steps = [1, 2, 3].map(() => nextStep(refused(Refusal.busy), history, new RetryBudget()))
+  const steps = [1, 2, 3].map(() => decideNextStep(refused(RejectionReason.busy), history, new RetryBudget()))
   t.strictSame(steps, ['elsewhere', 'elsewhere', 'settle'])
 })
 
 t.test('a call that was not begun is retried elsewhere, idempotent or not, up to a limit', async (t) => {
-  for (const failure of [refused(Refusal.draining), refused(Refusal.unknown), { kind: 'unsent' } as const]) {
+  for (const failure of [
+    refused(RejectionReason.draining),
+    refused(RejectionReason.unknown),
+    { kind: 'unsent' } as const,
+  ]) {
     const history = newHistory()
-    t.equal(nextStep(failure, history, new RetryBudget()), 'elsewhere')
-    for (let i = 0; i < 15; i++) nextStep(failure, history, new RetryBudget())
-    t.equal(nextStep(failure, history, new RetryBudget()), 'settle')
+    t.equal(decideNextStep(failure, history, new RetryBudget()), 'elsewhere')
+    for (let i = 0; i < 15; i++) decideNextStep(failure, history, new RetryBudget())
+    t.equal(decideNextStep(failure, history, new RetryBudget()), 'settle')
   }
 })
 
 t.test('a lost call is retried if it is idempotent and has no output, up to three attempts', async (t) => {
   const budget = new RetryBudget()
   const lost = { kind: 'lost' } as const
-  t.equal(nextStep(lost, newHistory(), budget), 'settle')
+  t.equal(decideNextStep(lost, newHistory(), budget), 'settle')
   const history = newHistory(true)
   t.strictSame(
-    [1, 2, 3].map(() => nextStep(lost, history, budget)),
+    [1, 2, 3].map(() => decideNextStep(lost, history, budget)),
     ['later', 'later', 'settle'],
   )
-  t.equal(nextStep(lost, { ...newHistory(true), hasOutput: true }, budget), 'settle')
+  t.equal(decideNextStep(lost, { ...newHistory(true), hasOutput: true }, budget), 'settle')
 })
 
 t.test('a refusal that another worker would repeat is final', async (t) => {
-  for (const why of [Refusal.denied, Refusal.keyReused, Refusal.tooLarge, Refusal.malformed, Refusal.expired]) {
-    t.equal(nextStep(refused(why), newHistory(true), new RetryBudget()), 'settle')
+  for (const why of [
+    RejectionReason.denied,
+    RejectionReason.keyReused,
+    RejectionReason.tooLarge,
+    RejectionReason.malformed,
+    RejectionReason.expired,
+  ]) {
+    t.equal(decideNextStep(refused(why), newHistory(true), new RetryBudget()), 'settle')
   }
 })
 
 t.test('the budget allows retries for a fifth of the calls, and none while most workers are busy', async (t) => {
   const budget = new RetryBudget()
-  for (let i = 0; i < 100; i++) budget.spend()
-  t.notOk(budget.spend(), 'spent')
+  for (let i = 0; i < 100; i++) budget.trySpend()
+  t.notOk(budget.trySpend(), 'spent')
   let retries = 0
   for (let i = 0; i < 1_000; i++) {
-    budget.callMade()
-    budget.answered('other')
-    if (budget.spend()) retries++
+    budget.recordCall()
+    budget.recordResponse('other')
+    if (budget.trySpend()) retries++
   }
   t.ok(retries >= 195 && retries <= 200, String(retries))
-  for (let i = 0; i < 1_000; i++) budget.callMade()
-  for (let i = 0; i < 60; i++) budget.answered('busy')
-  t.notOk(budget.spend(), 'most workers are busy')
-  for (let i = 0; i < 60; i++) budget.answered('other')
-  t.ok(budget.spend())
+  for (let i = 0; i < 1_000; i++) budget.recordCall()
+  for (let i = 0; i < 60; i++) budget.recordResponse('busy')
+  t.notOk(budget.trySpend(), 'most workers are busy')
+  for (let i = 0; i < 60; i++) budget.recordResponse('other')
+  t.ok(budget.trySpend())
 })
 
 t.test('the pause is random from 0 to 50 ms, doubled with each further loss', async (t) => {

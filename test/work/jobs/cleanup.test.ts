@@ -1,6 +1,6 @@
 import t, { type Test } from 'tap'
 import { TelepathineError } from '../../../lib/common/errors.js'
-import { unsent } from '../../../lib/queue/failures.js'
+import { markUnsent } from '../../../lib/queue/failures.js'
 import { type DiscardOptions, openQueue } from '../../../lib/work/index.js'
 import { long } from '../../fixtures/long.js'
 import { until } from '../../fixtures/until.js'
@@ -40,7 +40,7 @@ long('a failure after the first batch does not claim that nothing was discarded'
   const page: typeof lists.page = (name, state, limit, from, manner) =>
     from === undefined
       ? lists.page(name, state, limit, from, manner)
-      : Promise.reject(unsent(new TelepathineError('ERR_QUEUE', 'away')))
+      : Promise.reject(markUnsent(new TelepathineError('ERR_QUEUE', 'away')))
   Object.defineProperty(queue.engine, 'lists', { value: { ...lists, page } })
   await t.rejects(work.discardAll('mail', { dryRun: true }), { code: 'ERR_QUEUE', maybeExecuted: false })
   const error = await work.discardAll('mail').catch((thrown) => thrown)

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { type ErrorCode, Telepathine, TelepathineError } from '../../../lib/index.js'
 import { Queue } from '../../../lib/queue/queue.js'
-import { holdersName } from '../../../lib/work/jobs/holders.js'
+import { jobLookupService } from '../../../lib/work/jobs/holders.js'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
 import { long } from '../../fixtures/long.js'
 import { until } from '../../fixtures/until.js'
@@ -20,7 +20,7 @@ function doubtful(): Queue {
   const engine = new ManualEngine()
   const consume = engine.consume.bind(engine)
   engine.consume = (service, concurrency, deliver) =>
-    consume(service, concurrency, (delivery) => deliver({ ...delivery, isDoubtful: true }))
+    consume(service, concurrency, (delivery) => deliver({ ...delivery, isPossibleRedelivery: true }))
   return new Queue('doubtful', engine)
 }
 
@@ -105,13 +105,13 @@ long('a live peer that does not answer counts as holding the job', async (t) => 
   const silent = new Dispatcher(peer)
   t.teardown(() => peer.stop())
   let asked = 0
-  const withdraw = silent.serve(holdersName, () => {
+  const withdraw = silent.serve(jobLookupService, () => {
     asked++
     throw new TelepathineError('ERR_DENIED', 'no answer')
   })
   const begun: string[] = []
   b.work.serve('unsaid', (text: string) => void begun.push(text), { durable: true })
-  await until(() => b.work.workers(holdersName).length === 2)
+  await until(() => b.work.workers(jobLookupService).length === 2)
   await faults.deliver({ token: await b.work.enqueue('other', ''), service: 'unsaid', attempt: 2 })
   await until(() => asked === 2)
   t.strictSame(begun, [], 'the peer is asked again')
@@ -229,7 +229,7 @@ t.test('a closed queue ends all claims, so that others may begin the jobs', asyn
   const [token, next] = [await work.enqueue('held'), await work.enqueue('held')]
   const waits = crew.watch(work.outcome(token))
   await crew.sim.run(2_000)
-  const isHeld = (which: string) => crew.value(crew.work(1).request<boolean>(holdersName, which))
+  const isHeld = (which: string) => crew.value(crew.work(1).request<boolean>(jobLookupService, which))
   t.strictSame([await isHeld(token), await isHeld(next)], [true, true])
   await queue.close()
   t.match((await crew.settles(waits)).error, { code: 'ERR_QUEUE', message: 'the queue was closed' })

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { openQueue } from '../../../lib/work/index.js'
-import { overviewOf } from '../../../lib/work/jobs/overview.js'
+import { buildOverview } from '../../../lib/work/jobs/overview.js'
 import { until } from '../../fixtures/until.js'
 import { onCallContract } from '../fixtures/on-call-contract.js'
 import { folder, peerWith } from '../fixtures/queued.js'
@@ -27,7 +27,7 @@ t.test('the oldest due job is found behind jobs of a higher priority', async (t)
 
 t.test('running jobs need a worker if the engine counts delayed jobs among them', async (t) => {
   const isUnserved = (delayed: number | undefined, running: number, workers: string[] = []): boolean =>
-    overviewOf({ name: 'mail', waiting: 0, delayed, running, dead: 0 }, undefined, workers, 0).isUnserved
+    buildOverview({ name: 'mail', waiting: 0, delayed, running, dead: 0 }, undefined, workers, 0).isUnserved
   t.ok(isUnserved(undefined, 25))
   t.strictSame([isUnserved(undefined, 25, ['a']), isUnserved(undefined, 0), isUnserved(0, 25)], [false, false, false])
 })

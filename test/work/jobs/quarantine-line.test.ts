@@ -3,7 +3,7 @@ import { deferred } from '../../../lib/common/async/wait.js'
 import { seededRandom } from '../../../lib/common/pure/random.js'
 import { systemClock } from '../../../lib/common/time/clock.js'
 import { Telepathine } from '../../../lib/index.js'
-import { MemoryConnection, MemoryStore } from '../../../lib/queue/memory/connection.js'
+import { MemoryConnection, MemoryQueueState } from '../../../lib/queue/memory/connection.js'
 import { noFaults } from '../../../lib/queue/memory/faults.js'
 import { Dispatcher } from '../../../lib/work/index.js'
 import { MemoryQueue } from '../../../lib/work/queues/memory-queue.js'
@@ -12,7 +12,7 @@ import { warningsOf } from '../../fixtures/warnings.js'
 
 /** A peer with a queue of its own, whose only job has lost two workers. */
 async function withQuarantinedJob(t: Test) {
-  const store = new MemoryStore(60_000)
+  const store = new MemoryQueueState(60_000)
   const [peer, queue] = [await new Telepathine(0).start().ready(), new MemoryQueue(store)]
   t.teardown(() => peer.stop().then(() => queue.close()))
   const work = new Dispatcher(peer, { queue })

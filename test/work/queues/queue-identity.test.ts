@@ -1,5 +1,5 @@
 import t from 'tap'
-import { partsOf } from '../../../lib/work/dispatcher.js'
+import { getDispatcherInternals } from '../../../lib/work/dispatcher.js'
 import { Dispatcher, openQueue, type Queue } from '../../../lib/work/index.js'
 import { identityName } from '../../../lib/work/queues/queue-identity.js'
 import { Simulation } from '../../../simulation/index.js'
@@ -71,7 +71,7 @@ t.test('a copy of a database is another queue, but neither a moved database nor 
   for (const [at, peer] of sim.peers.entries()) {
     const queue = await openQueue('memory:')
     works.push(new Dispatcher(peer, { queue }))
-    Object.assign(partsOf(works[at]).router.durable!.engine.values!, { place: async () => places[at] })
+    Object.assign(getDispatcherInternals(works[at]).router.durable!.engine.values!, { place: async () => places[at] })
     await queue.engine.records!.replace({ name: identityName, revision: 0, bytes: Uint8Array.of(1) }, [])
     serve(works[at]!, 'bill')
   }

@@ -1,6 +1,6 @@
 import t from 'tap'
 import type { Telepathine } from '../../../lib/index.js'
-import { portOf } from '../../../lib/peer/port.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
 import type { QueueNotice } from '../../../lib/queue/engine.js'
 import { QueueNotices } from '../../../lib/work/queues/queue-notices.js'
 import { Simulation } from '../../../simulation/index.js'
@@ -13,7 +13,7 @@ function engineOn(peer: Telepathine, process: string) {
   const received: QueueNotice[] = []
   const refused: string[] = []
   let listener = (_: QueueNotice): void => undefined
-  const end = QueueNotices.connect(portOf(peer), {
+  const end = QueueNotices.connect(getPeerPort(peer), {
     process,
     listen: (given) => {
       listener = given
@@ -41,7 +41,7 @@ t.test('notices of any size reach the peers with such an engine, and no others',
     t.ok(received.some(({ hasCancelled }) => hasCancelled))
   }
   t.strictSame(sender?.received, [])
-  t.equal(portOf(without).counters.frames.received.messages, 0, 'an earlier release would reject them')
+  t.equal(getPeerPort(without).counters.frames.received.messages, 0, 'an earlier release would reject them')
 })
 
 long('each engine learns of a process whose port refuses, and of none that is silent or has left', async (t) => {
@@ -60,10 +60,10 @@ t.test('a malformed notice is rejected, and a late one is ignored', async (t) =>
   const sim = new Simulation({ peers: 2 })
   const [one, other] = sim.peers as [Telepathine, Telepathine]
   const [sender, receiver] = [engineOn(one, 'one'), engineOn(other, 'other')]
-  const rejected = t.capture(portOf(other), 'rejected')
+  const rejected = t.capture(getPeerPort(other), 'rejected')
   await sim.run(5_000)
   for (const bytes of [[], [0xc1], [1], [0x93, 0x91, 1, 0x90, 0x90]]) {
-    portOf(one).send(other.name, [Uint8Array.of(0x6e, ...bytes)])
+    getPeerPort(one).send(other.name, [Uint8Array.of(0x6e, ...bytes)])
   }
   await sim.run(1_000)
   sender.send({ services: ['late'] })

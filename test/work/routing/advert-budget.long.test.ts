@@ -1,7 +1,7 @@
 import t from 'tap'
 import { seededRandom } from '../../../lib/common/pure/random.js'
 import { sleep } from '../../../lib/common/async/wait.js'
-import { portOf } from '../../../lib/peer/port.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
 import { Dispatcher } from '../../../lib/work/index.js'
 import { Simulation } from '../../../simulation/index.js'
 import { fileMs } from '../../fixtures/limits.js'
@@ -14,7 +14,7 @@ async function balance(callers: number, select: 'p2c' | 'least-loaded' | 'random
   const random = seededRandom(1)
   const exponential = (mean: number): number => -Math.log(1 - random.unit()) * mean
   await sim.run(5_000)
-  const { clock } = portOf(sim.peers[0])
+  const { clock } = getPeerPort(sim.peers[0])
   const all = sim.peers.map((peer) => {
     const work = new Dispatcher(peer)
     work.serve('task', (ms) => sleep(clock, ms as number), { concurrency, queue: 1_000 })

@@ -9,7 +9,7 @@ function advertsOf(workers: number, foreignPerSecond = 0): number[] {
     for (let i = 0; i < foreignPerSecond; i++) budget.count(second * 1_000)
     for (const [i, worker] of all.entries()) {
       const now = (second + i / workers) * 1_000
-      if (!budget.allows({ inflight: 2, former: 1, ageMs: now - worker.at, surprise: 0 }, now)) continue
+      if (!budget.allows({ inflight: 2, previousInflight: 1, ageMs: now - worker.at, statusChange: 0 }, now)) continue
       budget.count(now)
       worker.at = now
       if (second > 120) worker.count++
@@ -38,8 +38,8 @@ t.test('a large change goes first, and calls probe only while adverts are held b
   const budget = new AdvertBudget(() => 100)
   t.notOk(budget.wantsProbe(0))
   for (let i = 0; i < 40; i++) budget.count(0)
-  const allows = (inflight: number, surprise: number) =>
-    budget.allows({ inflight, former: 0, ageMs: 1_000, surprise }, 0)
+  const allows = (inflight: number, statusChange: number) =>
+    budget.allows({ inflight, previousInflight: 0, ageMs: 1_000, statusChange }, 0)
   t.strictSame([allows(1, 0), allows(4, 0)], [false, true])
   t.strictSame([allows(0, 1), allows(0, 10)], [false, true], 'so does an unusual step of the status')
   let probes = 0

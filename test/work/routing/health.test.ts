@@ -1,17 +1,17 @@
 import t from 'tap'
-import { Health, mayEject, withoutEjected } from '../../../lib/work/routing/health.js'
+import { EndpointHealth, mayEject, withoutEjected } from '../../../lib/work/routing/health.js'
 
-const fail = (health: Health, times: number): boolean[] => Array.from({ length: times }, () => health.failed())
+const fail = (health: EndpointHealth, times: number): boolean[] => Array.from({ length: times }, () => health.failed())
 
 t.test('an endpoint is to be ejected after five failures without a success between', async (t) => {
-  const health = new Health()
+  const health = new EndpointHealth()
   t.strictSame(fail(health, 4), [false, false, false, false])
   health.succeeded()
   t.strictSame(fail(health, 5), [false, false, false, false, true])
 })
 
 t.test('each ejection is twice as long as the one before, until a call succeeds', async (t) => {
-  const health = new Health()
+  const health = new EndpointHealth()
   t.equal(health.eject(0), 10_000)
   t.ok(health.isEjected(9_999))
   t.notOk(health.isEjected(10_000))
@@ -23,7 +23,7 @@ t.test('each ejection is twice as long as the one before, until a call succeeds'
 })
 
 t.test('at most half of the endpoints are ejected', async (t) => {
-  const endpoints = Array.from({ length: 5 }, () => ({ health: new Health() }))
+  const endpoints = Array.from({ length: 5 }, () => ({ health: new EndpointHealth() }))
   let ejected = 0
   for (const { health } of endpoints) {
     if (!mayEject(endpoints, 0)) continue

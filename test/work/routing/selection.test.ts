@@ -1,8 +1,14 @@
 import t from 'tap'
 import { seededRandom } from '../../../lib/common/pure/random.js'
-import { type Choosable, choose, compareStatus, leastBusy, matches } from '../../../lib/work/routing/selection.js'
+import {
+  type WorkerCandidate,
+  choose,
+  compareStatus,
+  leastBusy,
+  matchesTags,
+} from '../../../lib/work/routing/selection.js'
 
-const place = (peer: string, more: Partial<Choosable> = {}): Choosable => ({
+const place = (peer: string, more: Partial<WorkerCandidate> = {}): WorkerCandidate => ({
   peer,
   pressure: 0,
   ownPressure: more.pressure ?? 0,
@@ -12,7 +18,7 @@ const place = (peer: string, more: Partial<Choosable> = {}): Choosable => ({
 })
 const no = (): number => 0
 
-function counts(draw: () => Choosable | undefined, times = 3_000): Record<string, number> {
+function counts(draw: () => WorkerCandidate | undefined, times = 3_000): Record<string, number> {
   const found: Record<string, number> = {}
   for (let i = 0; i < times; i++) {
     const peer = draw()?.peer ?? ''
@@ -111,7 +117,7 @@ t.test('round-robin takes turns', async (t) => {
 
 t.test('a key keeps its worker, keys are spread evenly, and few move when a worker leaves', async (t) => {
   const places = Array.from({ length: 5 }, (_, i) => place(`10.0.0.${i}:9000`))
-  const owner = (key: string, among: readonly Choosable[]) => choose({ key }, among, seededRandom(1), no)?.peer
+  const owner = (key: string, among: readonly WorkerCandidate[]) => choose({ key }, among, seededRandom(1), no)?.peer
   const keys = Array.from({ length: 2_000 }, (_, i) => `key ${i}`)
   const before = keys.map((key) => owner(key, places))
   t.strictSame(
@@ -131,8 +137,8 @@ t.test('a key keeps its worker, keys are spread evenly, and few move when a work
 
 t.test('a worker matches with any of some tags and all of others', async (t) => {
   const tags = new Set(['a', 'b'])
-  t.ok(matches(tags, { any: [], all: [] }))
-  t.ok(matches(tags, { any: ['a', 'x'], all: ['b'] }))
-  t.notOk(matches(tags, { any: ['x'], all: [] }))
-  t.notOk(matches(tags, { any: [], all: ['a', 'x'] }))
+  t.ok(matchesTags(tags, { any: [], all: [] }))
+  t.ok(matchesTags(tags, { any: ['a', 'x'], all: ['b'] }))
+  t.notOk(matchesTags(tags, { any: ['x'], all: [] }))
+  t.notOk(matchesTags(tags, { any: [], all: ['a', 'x'] }))
 })

@@ -1,6 +1,6 @@
 import t from 'tap'
 import type { Clock } from '../../../lib/common/time/clock.js'
-import { Waiters } from '../../../lib/work/routing/waiters.js'
+import { RegistryWaiters } from '../../../lib/work/routing/waiters.js'
 
 /** A clock whose timers fire when the test says so. */
 function manualClock() {
@@ -15,7 +15,7 @@ function manualClock() {
 const waiting = { what: 'waiting for 1 worker', signal: undefined }
 
 t.test('a waiter resolves once its condition is met', async (t) => {
-  const waiters = new Waiters(manualClock().clock)
+  const waiters = new RegistryWaiters(manualClock().clock)
   let isMet = false
   let isSettled = false
   const wait = waiters.wait(t, { ...waiting, isMet: () => isMet, timeoutMs: Infinity }).then(() => (isSettled = true))
@@ -29,7 +29,7 @@ t.test('a waiter resolves once its condition is met', async (t) => {
 
 t.test('a waiter fails after its timeout, when its signal aborts, and when its owner stops', async (t) => {
   const { timers, clock } = manualClock()
-  const waiters = new Waiters(clock)
+  const waiters = new RegistryWaiters(clock)
   const isMet = (): boolean => false
   const late = waiters.wait(t, { ...waiting, isMet, timeoutMs: 10 })
   timers[0]?.run()
@@ -47,7 +47,7 @@ t.test('a waiter fails after its timeout, when its signal aborts, and when its o
 
 t.test('a timeout of more than 24 days neither overflows the system timer nor ends early', async (t) => {
   const { timers, clock } = manualClock()
-  const wait = new Waiters(clock).wait(t, { ...waiting, isMet: () => false, timeoutMs: 3e9 })
+  const wait = new RegistryWaiters(clock).wait(t, { ...waiting, isMet: () => false, timeoutMs: 3e9 })
   t.equal(timers[0]?.ms, 2 ** 31 - 1)
   timers[0]?.run()
   t.equal(timers[1]?.ms, 3e9 - (2 ** 31 - 1))

@@ -1,22 +1,27 @@
 import fc from 'fast-check'
 import t from 'tap'
-import { timetableOf } from '../../../lib/common/time/timetable.js'
+import { createTimetable } from '../../../lib/common/time/timetable.js'
 import {
   type DueRules,
   dueTimes,
-  type Missed,
+  type MissedRunPolicy,
   nextTime,
-  passedOver,
-  type Progress,
+  skipUntilNow,
+  type ScheduleProgress,
 } from '../../../lib/work/schedules/due-times.js'
 import { holds } from '../../fixtures/holds.js'
 
 const hourMs = 3_600_000
 const start = 500_000 * hourMs
-const seconds = await timetableOf({ everyMs: 1_000 })
-const hours = await timetableOf({ everyMs: hourMs })
+const seconds = await createTimetable({ everyMs: 1_000 })
+const hours = await createTimetable({ everyMs: hourMs })
 const at = (nowMs: number) => ({ nowMs, missedBeforeMs: nowMs - 10_000 })
-const rulesOf = (missed: Missed, more: Partial<DueRules> = {}): DueRules => ({ missed, sinceMs: 0, limit: 10, ...more })
+const rulesOf = (missed: MissedRunPolicy, more: Partial<DueRules> = {}): DueRules => ({
+  missed,
+  sinceMs: 0,
+  limit: 10,
+  ...more,
+})
 
 t.test('missed times are due once, all, or not at all', async (t) => {
   for (const missed of ['last', 'all', 'none'] as const) {
@@ -24,7 +29,7 @@ t.test('missed times are due once, all, or not at all', async (t) => {
     t.strictSame(due(start - 2_000), [start - 1_000, start], `${missed}: only late`)
     t.equal(due(start), undefined, `${missed}: nothing new`)
   }
-  const due = (missed: Missed, more?: Partial<DueRules>, lastMs = start - 2 * hourMs) =>
+  const due = (missed: MissedRunPolicy, more?: Partial<DueRules>, lastMs = start - 2 * hourMs) =>
     dueTimes(hours, { lastMs, gaps: [] }, at(start + 600_000), rulesOf(missed, more))?.times
   t.strictSame(due('last'), [start])
   t.strictSame(due('all'), [start - hourMs, start])
@@ -38,7 +43,7 @@ t.test('missed times are due once, all, or not at all', async (t) => {
 })
 
 t.test('a schedule continues in the time that a clock has leapt over, and catches up there', async (t) => {
-  let progress: Progress = { lastMs: start, gaps: [] }
+  let progress: ScheduleProgress = { lastMs: start, gaps: [] }
   const step = (hour: number): number[] => {
     const due = dueTimes(hours, progress, at(start + hour * hourMs), rulesOf('last'))
     progress = due?.progress ?? progress
@@ -52,24 +57,24 @@ t.test('a schedule continues in the time that a clock has leapt over, and catche
 })
 
 t.test('a clock that is a little behind issues no time of a pause', async (t) => {
-  const resumed = passedOver({ lastMs: start, gaps: [] }, start + hourMs)
+  const resumed = skipUntilNow({ lastMs: start, gaps: [] }, start + hourMs)
   t.equal(dueTimes(seconds, resumed, at(start + hourMs - 5_000), rulesOf('all')), undefined)
 })
 
 t.test('no time is due twice or early, whatever the clocks do', async (t) => {
   const step = fc.record({
     nowMs: fc.integer({ min: 0, max: 60 }).map((n) => start + n * 7_300),
-    missed: fc.constantFrom<Missed>('last', 'all', 'none'),
+    missed: fc.constantFrom<MissedRunPolicy>('last', 'all', 'none'),
     limit: fc.constantFrom(undefined, 1, 100),
     isPassedOver: fc.integer({ min: 0, max: 5 }).map((n) => n === 0),
   })
   let count = 0
   holds(
     fc.property(fc.array(step, { maxLength: 40, size: 'max' }), (steps) => {
-      let progress = passedOver(undefined, start + 100_000)
+      let progress = skipUntilNow(undefined, start + 100_000)
       const issued = new Set<number>()
       for (const { nowMs, missed, limit, isPassedOver } of steps) {
-        if (isPassedOver) progress = passedOver(progress, nowMs)
+        if (isPassedOver) progress = skipUntilNow(progress, nowMs)
         const due = dueTimes(seconds, progress, at(nowMs), rulesOf(missed, { limit }))
         if (due === undefined) continue
         const isWrong = due.times.some((time) => time > nowMs || issued.has(time))

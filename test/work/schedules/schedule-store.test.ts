@@ -2,15 +2,15 @@ import t, { type Test } from 'tap'
 import { systemClock } from '../../../lib/common/time/clock.js'
 import { ClockedSlices } from '../../../lib/common/time/clocked-slices.js'
 import { deferred } from '../../../lib/common/async/wait.js'
-import { need } from '../../../lib/queue/capabilities.js'
+import { requireCapability } from '../../../lib/queue/capabilities.js'
 import type { Engine } from '../../../lib/queue/engine.js'
 import { openQueue } from '../../../lib/work/index.js'
 import { encodeDefinition, type ScheduleRecord } from '../../../lib/work/schedules/schedule.js'
 import { ScheduleStore } from '../../../lib/work/schedules/schedule-store.js'
 import { scheduleSettings } from '../../../lib/work/options.js'
-import { formOf } from '../../../lib/work/wire/payload.js'
+import { getPayloadForm } from '../../../lib/work/wire/payload.js'
 
-const parts = { when: { everyMs: 1_000 }, form: formOf(''), input: new Uint8Array(0) }
+const parts = { when: { everyMs: 1_000 }, form: getPayloadForm(''), input: new Uint8Array(0) }
 const definition = encodeDefinition({ ...scheduleSettings({}, 0), ...parts })
 
 function record(lastMs: number): ScheduleRecord {
@@ -21,7 +21,7 @@ function record(lastMs: number): ScheduleRecord {
 async function opened(t: Test, count: number, { reportsChanges = true } = {}) {
   const queue = await openQueue('memory:')
   t.teardown(() => queue.close())
-  const records = need(queue.engine, 'records', '')
+  const records = requireCapability(queue.engine, 'records', '')
   const reads = { count: 0, gate: Promise.resolve() }
   const counting: Engine['records'] = {
     ...records,

@@ -4,7 +4,7 @@ import { PassThrough, Readable } from 'node:stream'
 import t from 'tap'
 import { Telepathine } from '../../../lib/index.js'
 import { Dispatcher, type Handler, type ServeOptions } from '../../../lib/work/index.js'
-import { silenceMsMax } from '../../../lib/work/wire/silence.js'
+import { maxSilenceMs } from '../../../lib/work/wire/silence.js'
 import { long } from '../../fixtures/long.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 import { Crew, type Watched } from '../fixtures/crew.js'
@@ -91,11 +91,11 @@ long('a source that may finish without its caller is closed when it falls silent
       void caller[kind]('it', 0, { timeout: 0 })
       await sim.run(100)
       sim.crash(0)
-      await sim.run(0.9 * silenceMsMax)
+      await sim.run(0.9 * maxSilenceMs)
       source.emit('value')
-      await sim.run(0.9 * silenceMsMax)
+      await sim.run(0.9 * maxSilenceMs)
       t.has({ ...worker.stats, isClosed }, { inflight: 1, isClosed: false })
-      await sim.run(0.2 * silenceMsMax)
+      await sim.run(0.2 * maxSilenceMs)
       t.has({ ...worker.stats, isClosed }, { ...free, isClosed: true })
     }
   }

@@ -4,7 +4,7 @@ import type { PeerPort } from '../../../lib/peer/port.js'
 import { Advertiser } from '../../../lib/work/server/advertiser.js'
 import { serviceSettings } from '../../../lib/work/options.js'
 import { ServiceRegistry } from '../../../lib/work/routing/service-registry.js'
-import { Server } from '../../../lib/work/server/server.js'
+import { RPCServer } from '../../../lib/work/server/server.js'
 import { Service } from '../../../lib/work/server/service.js'
 import { Crew } from '../fixtures/crew.js'
 
@@ -48,7 +48,7 @@ class FakePort {
 
 function newAdvertiser() {
   const port = new FakePort()
-  const server = new Server(port as unknown as PeerPort, { maxPayloadBytes: 1e6, maxHeldBytes: 1e6, stacks: false })
+  const server = new RPCServer(port as unknown as PeerPort, { maxPayloadBytes: 1e6, maxHeldBytes: 1e6, stacks: false })
   const adverts = new Advertiser(
     port as unknown as PeerPort,
     server,

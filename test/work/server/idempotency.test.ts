@@ -1,24 +1,24 @@
 import t from 'tap'
 import { IdempotencyCache } from '../../../lib/work/server/idempotency.js'
-import { Form } from '../../../lib/work/wire/payload.js'
+import { PayloadForm } from '../../../lib/work/wire/payload.js'
 
 const bytes = (n: number): Uint8Array => new Uint8Array(n)
 
 t.test('a key leads to the running call, then to its result; another input is detected', async (t) => {
   const cache = new IdempotencyCache<string>()
   t.strictSame(cache.find('k', 'h', 0), { kind: 'new' })
-  cache.begin('k', 'h', 'call')
+  cache.start('k', 'h', 'call')
   t.strictSame(cache.find('k', 'h', 0), { kind: 'running', call: 'call' })
   t.strictSame(cache.find('k', 'other', 0), { kind: 'other' })
-  cache.succeeded('k', 'another call', bytes(1), Form.encoded, 0)
+  cache.succeeded('k', 'another call', bytes(1), PayloadForm.encoded, 0)
   t.equal(cache.find('k', 'h', 0).kind, 'running')
-  cache.succeeded('k', 'call', bytes(1), Form.encoded, 0)
-  t.strictSame(cache.find('k', 'h', 0), { kind: 'done', result: bytes(1), form: Form.encoded })
+  cache.succeeded('k', 'call', bytes(1), PayloadForm.encoded, 0)
+  t.strictSame(cache.find('k', 'h', 0), { kind: 'done', result: bytes(1), form: PayloadForm.encoded })
 })
 
 t.test('a failed call is forgotten', async (t) => {
   const cache = new IdempotencyCache<string>()
-  cache.begin('f', 'h', 'call')
+  cache.start('f', 'h', 'call')
   cache.failed('f', 'another call')
   t.equal(cache.find('f', 'h', 0).kind, 'running')
   cache.failed('f', 'call')
@@ -27,24 +27,24 @@ t.test('a failed call is forgotten', async (t) => {
 
 t.test('a result is kept for ten minutes', async (t) => {
   const cache = new IdempotencyCache<string>()
-  cache.begin('k', 'h', 'call')
-  cache.succeeded('k', 'call', bytes(1), Form.encoded, 1_000)
+  cache.start('k', 'h', 'call')
+  cache.succeeded('k', 'call', bytes(1), PayloadForm.encoded, 1_000)
   t.equal(cache.find('k', 'other', 600_999).kind, 'other')
   t.equal(cache.find('k', 'other', 601_000).kind, 'new')
 })
 
 t.test('calls and bytes are bounded: the oldest results go first, running calls stay', async (t) => {
   const cache = new IdempotencyCache<string>()
-  cache.begin('running', 'h', 'call')
+  cache.start('running', 'h', 'call')
   for (let i = 0; i < 10_005; i++) {
-    cache.begin(`k${i}`, 'h', 'call')
-    cache.succeeded(`k${i}`, 'call', bytes(1), Form.encoded, 0)
+    cache.start(`k${i}`, 'h', 'call')
+    cache.succeeded(`k${i}`, 'call', bytes(1), PayloadForm.encoded, 0)
   }
   t.equal(cache.find('k5', 'h', 0).kind, 'new')
   t.equal(cache.find('k6', 'h', 0).kind, 'done')
   t.equal(cache.find('running', 'h', 0).kind, 'running')
-  cache.begin('large', 'h', 'call')
-  cache.succeeded('large', 'call', bytes(64 << 20), Form.encoded, 0)
+  cache.start('large', 'h', 'call')
+  cache.succeeded('large', 'call', bytes(64 << 20), PayloadForm.encoded, 0)
   t.equal(cache.find('k10004', 'h', 0).kind, 'new')
   t.equal(cache.find('large', 'h', 0).kind, 'done')
 })

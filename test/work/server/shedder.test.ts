@@ -1,9 +1,9 @@
 import t from 'tap'
 import { defineEntity, Entities } from '../../../lib/entities/index.js'
 import { Telepathine } from '../../../lib/index.js'
-import { portOf } from '../../../lib/peer/port.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
 import { Dispatcher } from '../../../lib/work/index.js'
-import { Shedder } from '../../../lib/work/server/shedder.js'
+import { LoadShedder } from '../../../lib/work/server/shedder.js'
 import { StartQueue } from '../../../lib/work/server/start-queue.js'
 import { long } from '../../fixtures/long.js'
 import { Crew, type Watched } from '../fixtures/crew.js'
@@ -127,10 +127,15 @@ t.test('calls that end just before their deadline are late only if they were rea
     const starts = new StartQueue({ clock: clock as never, isReal: true }, () => (now += turnMs))
     starts.add({ gate: undefined })
     watch()
-    const callAt = (at: number) => ({ arrivedAt: at, unreadMs: starts.unreadMs, beganAt: at + 900, dueAt: at + 1_000 })
-    let shedder: Shedder | undefined
-    for (let at = 0; at < 800; at += 100) shedder = Shedder.after(shedder, callAt(at), 'returned', at + 920)
-    return shedder?.sheds(callAt(800), 1_700) === true
+    const callAt = (at: number) => ({
+      arrivedAt: at,
+      unreadMs: starts.unreadMs,
+      startedAt: at + 900,
+      dueAt: at + 1_000,
+    })
+    let shedder: LoadShedder | undefined
+    for (let at = 0; at < 800; at += 100) shedder = LoadShedder.update(shedder, callAt(at), 'returned', at + 920)
+    return shedder?.shouldShed(callAt(800), 1_700) === true
   }
   t.strictSame([shedsAfter(50), shedsAfter(150)], [false, true])
 })
@@ -190,15 +195,15 @@ t.test('shedding skips no push and no stream, and keeps the order of a key', asy
 
 t.test('a worker reports calls that time out in its queue, and no others', async (t) => {
   const { crew, call, load } = await worker(1, false, (ms) => ms)
-  const { problems } = portOf(crew.sim.peers[1]!)
-  problems.isWatching = true
+  const { problems } = getPeerPort(crew.sim.peers[1]!)
+  problems.isEnabled = true
   await load(1, 2_000, 1_500)
   await load(9, 0, 100)
   await crew.sim.run(1_000)
-  t.strictSame(problems.standing, [])
+  t.strictSame(problems.active, [])
   for (let i = 0; i < 20; i++) call(100)
   await crew.sim.run(1_100)
-  t.match(problems.standing, [{ kind: 'limit', cause: /"work" is overloaded/, remedy: /concurrency/ }])
+  t.match(problems.active, [{ kind: 'limit', cause: /"work" is overloaded/, remedy: /concurrency/ }])
 })
 
 t.test('a call with more time than the expired ones ever had is not shed', async (t) => {

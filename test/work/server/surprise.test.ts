@@ -1,13 +1,13 @@
 import t from 'tap'
-import { Surprise } from '../../../lib/work/server/surprise.js'
+import { StatusChangeDetector } from '../../../lib/work/server/surprise.js'
 
 /** The surprise of the last status, after a minute of others. */
 function surpriseOf(usual: (second: number) => unknown, last: unknown): number {
-  const surprise = new Surprise()
-  for (let second = 0; second < 60; second++) surprise.see(usual(second))
-  surprise.largest = 0
-  surprise.see(last)
-  return surprise.largest
+  const surprise = new StatusChangeDetector()
+  for (let second = 0; second < 60; second++) surprise.record(usual(second))
+  surprise.largestChange = 0
+  surprise.record(last)
+  return surprise.largestChange
 }
 
 t.test('a step counts by the usual steps of its status, whatever their scale and shape', async (t) => {

@@ -1,12 +1,12 @@
 import fc from 'fast-check'
 import t from 'tap'
 import {
-  addressAttempt,
+  writeAttemptFields,
   CallFlag,
   type CallHead,
   callMessage,
   readCall,
-  traceBytesMax,
+  maxTraceBytes,
 } from '../../../lib/work/wire/call-message.js'
 import { frameHead, messageHeadBytes, MessageKind, newMessage, readMessages } from '../../../lib/work/wire/frame.js'
 import { holds } from '../../fixtures/holds.js'
@@ -21,13 +21,13 @@ t.test('a call reads as it was written, at each of its attempts', async (t) => {
       fc.nat(2 ** 32 - 1),
       fc.integer({ min: 1, max: 255 }),
       fc.option(fc.nat(1e6), { nil: Infinity }),
-      fc.option(fc.uint8Array({ maxLength: traceBytesMax }), { nil: undefined }),
+      fc.option(fc.uint8Array({ maxLength: maxTraceBytes }), { nil: undefined }),
       (service, key, input, serial, attempt, budgetMs, trace) => {
         const { stream, keyed, traced } = CallFlag
         const flags = stream | (key === undefined ? 0 : keyed) | (trace === undefined ? 0 : traced)
         const keyBytes = key === undefined ? key : Buffer.from(key)
         const message = callMessage(flags, Buffer.from(service), keyBytes, input, trace)
-        addressAttempt(message, serial, attempt, budgetMs)
+        writeAttemptFields(message, serial, attempt, budgetMs)
         const bytes = Buffer.concat([frameHead(7, 9), message, newMessage(MessageKind.cancel, 3, 0)])
         const seen: unknown[] = []
         const isWell = readMessages(bytes, ({ kind, serial: of, at, end }) => {
@@ -52,8 +52,8 @@ t.test('a trace context that is too long makes a call malformed', async (t) => {
     const message = callMessage(CallFlag.traced, Buffer.from('s'), undefined, undefined, new Uint8Array(bytes))
     return readCall(message, messageHeadBytes, message.length)
   }
-  t.equal(read(traceBytesMax)?.trace?.length, traceBytesMax)
-  t.equal(read(traceBytesMax + 1), undefined)
+  t.equal(read(maxTraceBytes)?.trace?.length, maxTraceBytes)
+  t.equal(read(maxTraceBytes + 1), undefined)
 })
 
 t.test('hostile bytes never throw, and the input begins within the message', async () => {
@@ -68,6 +68,6 @@ t.test('hostile bytes never throw, and the input begins within the message', asy
 
 t.test('a time limit beyond 32 bits is sent as none, so that the worker does not end the call early', async (t) => {
   const message = callMessage(0, Buffer.from('a'), undefined, undefined)
-  addressAttempt(message, 1, 1, 2 ** 32 + 5)
+  writeAttemptFields(message, 1, 1, 2 ** 32 + 5)
   t.equal(readCall(message, 8, message.length)?.budgetMs, 0)
 })

@@ -1,13 +1,13 @@
 import { runInNewContext } from 'node:vm'
 import t from 'tap'
 import { RemoteError } from '../../../lib/work/errors.js'
-import { encodeRecord, readRecord, recordOf } from '../../../lib/work/wire/error-record.js'
-import { decodeValue, encodeValue, ownBytes } from '../../../lib/common/codec/values.js'
+import { encodeErrorRecord, readErrorRecord, toErrorRecord } from '../../../lib/work/wire/error-record.js'
+import { decodeValue, encodeValue, toOwnedBytes } from '../../../lib/common/codec/values.js'
 
 /** What is left of something that was thrown when it arrives, within so many bytes. */
-function sent(thrown: unknown, bytesMax = 1 << 20): RemoteError {
-  const bytes = encodeRecord(recordOf(thrown, false), (record) => ownBytes(encodeValue(record, bytesMax)))
-  return new RemoteError(readRecord(decodeValue(bytes)), 'a:1')
+function sent(thrown: unknown, maxBytes = 1 << 20): RemoteError {
+  const bytes = encodeErrorRecord(toErrorRecord(thrown, false), (record) => toOwnedBytes(encodeValue(record, maxBytes)))
+  return new RemoteError(readErrorRecord(decodeValue(bytes)), 'a:1')
 }
 
 t.test('a thrown object that is no error is described by its content', (t) => {
@@ -66,7 +66,9 @@ t.test('the stack of an error stays in the process, wherever the error is in the
     message: (inner) => ({ message: { inner } }),
   }
   const bytesOf = (thrown: unknown, withStack: boolean): string =>
-    Buffer.from(encodeRecord(recordOf(thrown, withStack), (record) => ownBytes(encodeValue(record, 1e6)))).toString()
+    Buffer.from(
+      encodeErrorRecord(toErrorRecord(thrown, withStack), (record) => toOwnedBytes(encodeValue(record, 1e6))),
+    ).toString()
   const wrong = Object.entries(inners).flatMap(([kind, inner]) =>
     Object.entries(wrappers).flatMap(([place, wrap]) => {
       const text = bytesOf(wrap(inner), false)
@@ -103,7 +105,7 @@ t.test('texts with frames arrive as the handler wrote them', (t) => {
     t.equal((wrapped.data as { error: Error }).error.message, text)
     t.match(wrapped.message, text.split('\n')[1])
     const plain = { text, when: new Date(5), url: new URL('a:b'), list: Array.from({ length: 12 }, () => 1), Date }
-    t.equal(sent(plain).message, recordOf(plain, true).message)
+    t.equal(sent(plain).message, toErrorRecord(plain, true).message)
   }
   t.end()
 })
@@ -123,7 +125,7 @@ t.test('an error that causes itself is recorded once, and the number of causes i
   )
   t.equal(many.errors?.length, 15)
   const forged = { message: 'many', errors: Array.from({ length: 1_000 }, () => ({ errors: [{}, {}] })) }
-  t.equal(readRecord(forged).errors?.length, 5, 'nor are more read than are written')
+  t.equal(readErrorRecord(forged).errors?.length, 5, 'nor are more read than are written')
   t.end()
 })
 

@@ -10,9 +10,9 @@ import {
   readMessages,
   readSerials,
   readU32,
-  Refusal,
-  refusalBytes,
-  refusalMessage,
+  RejectionReason,
+  rejectionBytes,
+  rejectionMessage,
   serialsMessages,
 } from '../../../lib/work/wire/frame.js'
 import { holds } from '../../fixtures/holds.js'
@@ -38,8 +38,8 @@ t.test('an incarnation in 32 bits is never 0 and differs from the next', async (
 t.test('numbers and serials read as they were written', async (t) => {
   const count = countMessage(MessageKind.credit, 5, 2 ** 32 - 1)
   t.equal(readU32(count, messageHeadBytes), 2 ** 32 - 1)
-  const refusal = refusalMessage(1, { stamp: 2, inflight: 3 }, Refusal.busy, 1e12)
-  t.equal(refusal.length, messageHeadBytes + refusalBytes)
+  const refusal = rejectionMessage(1, { stamp: 2, inflight: 3 }, RejectionReason.busy, 1e12)
+  t.equal(refusal.length, messageHeadBytes + rejectionBytes)
   const calls = Array.from({ length: 10_000 }, (_, i) => ({ serial: 2 ** 32 - 1 - i }))
   const messages = serialsMessages(MessageKind.verifyRunning, calls)
   t.equal(messages.length, 2)

@@ -1,10 +1,10 @@
 import t from 'tap'
 import { systemClock } from '../../../lib/common/time/clock.js'
-import { portOf } from '../../../lib/peer/port.js'
-import { partsOf } from '../../../lib/work/dispatcher.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
+import { getDispatcherInternals } from '../../../lib/work/dispatcher.js'
 import { Dispatcher } from '../../../lib/work/index.js'
-import { KeptAnswers } from '../../../lib/work/wire/kept-answers.js'
-import { silenceMsMax } from '../../../lib/work/wire/silence.js'
+import { ResponseReplayBuffer } from '../../../lib/work/wire/kept-answers.js'
+import { maxSilenceMs } from '../../../lib/work/wire/silence.js'
 import { Crew } from '../fixtures/crew.js'
 import { forEver } from '../fixtures/simulated.js'
 
@@ -66,14 +66,14 @@ t.test('a call without a connection ends with the blocked process, its machine, 
   for (const [silent, withinMs] of [
     [false, 5_000],
     [true, 8_000],
-    [undefined, silenceMsMax],
+    [undefined, maxSilenceMs],
   ] as const) {
     const crew = await Crew.of(2)
     crew.work(1).serve('it', forEver)
     await crew.sim.run(100)
     const call = crew.watch(crew.work(0).request('it', 0, { timeout: 0 }))
     await crew.sim.run(100)
-    crew.sim.pause(1, 2 * silenceMsMax)
+    crew.sim.pause(1, 2 * maxSilenceMs)
     reset(crew)
     await crew.sim.run(20_000)
     t.notOk(call.isSettled)
@@ -87,7 +87,7 @@ t.test('a worker repeats an answer only until the caller has confirmed it', asyn
   const crew = await Crew.of(2)
   crew.work(1).serve('it', () => 'answer')
   await crew.sim.run(100)
-  const port = portOf(crew.peer(1))
+  const port = getPeerPort(crew.peer(1))
   const send = port.send.bind(port)
   let sent = 0
   port.send = (to, parts) => ((sent += Number(Buffer.concat(parts).includes('answer'))), send(to, parts))
@@ -121,7 +121,7 @@ t.test('a call is not refused as lost ahead of its repeated result', async (t) =
   crew.work(1).serve('it', () => 'answer')
   await crew.sim.run(100)
   await crew.value(crew.work(0).request('it'))
-  const [caller, worker] = [partsOf(crew.work(0)).router, partsOf(crew.work(1)).router]
+  const [caller, worker] = [getDispatcherInternals(crew.work(0)).router, getDispatcherInternals(crew.work(1)).router]
   const [send, frame] = [worker.port.send.bind(worker.port), worker.frame.bind(worker)]
   worker.port.send = () => 0
   const call = crew.watch(crew.work(0).request('it'))
@@ -139,7 +139,7 @@ t.test('a call is not refused as lost ahead of its repeated result', async (t) =
 
 t.test('responses that exceed the resend limit remain a backlog until the caller confirms them', async (t) => {
   const probes: ((isAnswered: boolean) => void)[] = []
-  const answers = new KeptAnswers(systemClock, { post: () => undefined, probe: (ended) => probes.push(ended) })
+  const answers = new ResponseReplayBuffer(systemClock, { post: () => undefined, probe: (ended) => probes.push(ended) })
   const response = new Uint8Array(40_000)
   do answers.post(response)
   while (!answers.isEmpty)

@@ -1,9 +1,9 @@
 import t from 'tap'
 import type { Clock } from '../../../lib/common/time/clock.js'
 import { MessageKind } from '../../../lib/work/wire/frame.js'
-import { PieceReceiver, PieceSender } from '../../../lib/work/wire/pieces.js'
+import { FragmentReceiver, FragmentSender } from '../../../lib/work/wire/pieces.js'
 
-const { inputPiece, outputPiece } = MessageKind
+const { inputFragment, outputFragment } = MessageKind
 
 interface Sent {
   kind: number
@@ -15,7 +15,7 @@ interface Sent {
 
 function recordingSender(now = () => 0) {
   const sent: Sent[] = []
-  const sender = new PieceSender({ now }, (kind, serial, offset, isLast, bytes) => {
+  const sender = new FragmentSender({ now }, (kind, serial, offset, isLast, bytes) => {
     sent.push({ kind, serial, offset, isLast, bytes })
   })
   return { sender, sent }
@@ -32,35 +32,35 @@ const clock = {
 
 t.test('a large value is sent in pieces and assembled again', async (t) => {
   const { sender, sent } = recordingSender()
-  const receiver = new PieceReceiver()
+  const receiver = new FragmentReceiver()
   let isSent = false
   const large = value(500_000)
-  sender.add(inputPiece, 1, large, () => (isSent = true))
+  sender.add(inputFragment, 1, large, () => (isSent = true))
   for (const { offset, isLast, bytes } of sent) {
-    t.ok(receiver.take(offset, isLast, bytes))
-    sender.acked(inputPiece, 1, receiver.ack())
+    t.ok(receiver.append(offset, isLast, bytes))
+    sender.acked(inputFragment, 1, receiver.ack())
   }
   t.notOk(isSent, 'the last bytes are acknowledged once the value is assembled')
   let whole: Uint8Array | undefined
   receiver.assemble(clock, (bytes) => (whole = bytes))
   t.ok(whole !== undefined && Buffer.compare(whole, large) === 0)
-  sender.acked(inputPiece, 1, receiver.lastAck())
+  sender.acked(inputFragment, 1, receiver.lastAck())
   t.ok(isSent)
 })
 
 t.test('the sender keeps to its window and takes turns between values', async (t) => {
   const { sender, sent } = recordingSender()
-  sender.add(inputPiece, 1, value(3_000_000), () => undefined)
+  sender.add(inputFragment, 1, value(3_000_000), () => undefined)
   const atFirst = sent.length
   const waiting = sent.reduce((sum, { bytes }) => sum + bytes.length, 0)
   t.ok(waiting >= 256 << 10 && waiting < 320 << 10)
-  sender.add(outputPiece, 2, value(3_000_000), () => undefined)
+  sender.add(outputFragment, 2, value(3_000_000), () => undefined)
   t.equal(sent.length, atFirst, 'the window is full')
-  sender.acked(inputPiece, 1, 200_000)
+  sender.acked(inputFragment, 1, 200_000)
   const serials = sent.slice(atFirst).map(({ serial }) => serial)
   t.ok(serials.includes(1) && serials.includes(2))
-  sender.acked(inputPiece, 1, 1e9)
-  sender.acked(outputPiece, 99, 5)
+  sender.acked(inputFragment, 1, 1e9)
+  sender.acked(outputFragment, 99, 5)
   t.ok(sent.length < 70, 'a receiver that acknowledges more than was sent gains nothing')
 })
 
@@ -68,8 +68,8 @@ t.test('the sender keeps to its window and takes turns between values', async (t
 function mostUnacked(roundTripMs: number, bytesPerMs: number): number {
   let now = 0
   const { sender, sent } = recordingSender(() => now)
-  const receiver = new PieceReceiver()
-  sender.add(inputPiece, 1, new Uint8Array(20_000_000), () => undefined)
+  const receiver = new FragmentReceiver()
+  sender.add(inputFragment, 1, new Uint8Array(20_000_000), () => undefined)
   const acks: { at: number; bytes: number }[] = []
   let [unacked, most, arrivedAt, taken] = [0, 0, 0, 0]
   while (!receiver.isComplete) {
@@ -77,7 +77,7 @@ function mostUnacked(roundTripMs: number, bytesPerMs: number): number {
       const { offset, isLast, bytes } = sent[taken] as Sent
       unacked += bytes.length
       arrivedAt = Math.max(arrivedAt, now + roundTripMs / 2) + bytes.length / bytesPerMs
-      receiver.take(offset, isLast, bytes)
+      receiver.append(offset, isLast, bytes)
       const acked = receiver.ack()
       if (acked > 0) acks.push({ at: arrivedAt + roundTripMs / 2, bytes: acked })
     }
@@ -86,7 +86,7 @@ function mostUnacked(roundTripMs: number, bytesPerMs: number): number {
     if (ack === undefined) break
     now = ack.at
     unacked -= ack.bytes
-    sender.acked(inputPiece, 1, ack.bytes)
+    sender.acked(inputFragment, 1, ack.bytes)
   }
   return most
 }
@@ -108,7 +108,7 @@ for (const [release, ackBytes] of [
     const { sender, sent } = recordingSender()
     const large = new Uint8Array(300_000)
     let arrived = 0
-    for (let serial = 1; serial <= 50; serial++) sender.add(inputPiece, serial, large, () => arrived++)
+    for (let serial = 1; serial <= 50; serial++) sender.add(inputFragment, serial, large, () => arrived++)
     const unacked = new Map<number, number>()
     let most = 0
     for (const [at, { serial, isLast, bytes }] of sent.entries()) {
@@ -116,7 +116,7 @@ for (const [release, ackBytes] of [
       const count = (unacked.get(serial) ?? 0) + bytes.length
       const isAcked = isLast || count >= ackBytes
       unacked.set(serial, isAcked ? 0 : count)
-      if (isAcked) sender.acked(inputPiece, serial, count)
+      if (isAcked) sender.acked(inputFragment, serial, count)
     }
     t.equal(arrived, 50)
     t.ok(most < 30, `${most} pieces of 48 KiB were on their way`)
@@ -125,20 +125,20 @@ for (const [release, ackBytes] of [
 
 t.test('a cancelled value makes room in the window', async (t) => {
   const { sender, sent } = recordingSender()
-  sender.add(inputPiece, 1, value(3_000_000), () => t.fail('was not sent'))
-  sender.add(outputPiece, 2, value(100_000), () => undefined)
-  sender.cancel(inputPiece, 1)
+  sender.add(inputFragment, 1, value(3_000_000), () => t.fail('was not sent'))
+  sender.add(outputFragment, 2, value(100_000), () => undefined)
+  sender.cancel(inputFragment, 1)
   t.equal(sent.at(-1)?.serial, 2)
   t.ok(sent.at(-1)?.isLast)
-  t.strictSame(sender.cancelAll(inputPiece), [])
-  t.strictSame(sender.cancelAll(outputPiece), [2])
+  t.strictSame(sender.cancelAll(inputFragment), [])
+  t.strictSame(sender.cancelAll(outputFragment), [2])
 })
 
 t.test('the receiver refuses a piece after a gap or after the last', async (t) => {
-  const receiver = new PieceReceiver()
-  t.ok(receiver.take(0, false, value(10)))
-  t.notOk(receiver.take(11, false, value(10)))
-  t.notOk(receiver.take(0, false, value(10)))
-  t.ok(receiver.take(10, true, value(5)))
-  t.notOk(receiver.take(15, false, value(5)))
+  const receiver = new FragmentReceiver()
+  t.ok(receiver.append(0, false, value(10)))
+  t.notOk(receiver.append(11, false, value(10)))
+  t.notOk(receiver.append(0, false, value(10)))
+  t.ok(receiver.append(10, true, value(5)))
+  t.notOk(receiver.append(15, false, value(5)))
 })

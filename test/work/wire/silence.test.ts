@@ -1,6 +1,6 @@
 import t from 'tap'
-import { portOf } from '../../../lib/peer/port.js'
-import { silenceMsMax } from '../../../lib/work/wire/silence.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
+import { maxSilenceMs } from '../../../lib/work/wire/silence.js'
 import { long } from '../../fixtures/long.js'
 import { Crew } from '../fixtures/crew.js'
 
@@ -61,10 +61,10 @@ t.test('the wait ends with the process, with its machine, and at the bound of si
   for (const [silent, withinMs] of [
     [false, 20],
     [true, 8_000],
-    [undefined, silenceMsMax],
+    [undefined, maxSilenceMs],
   ] as const) {
     const { crew, sim, caller } = await blocking(2)
-    const call = crew.watch(caller.request('block', [2 * silenceMsMax], { timeout: 0 }))
+    const call = crew.watch(caller.request('block', [2 * maxSilenceMs], { timeout: 0 }))
     await sim.run(10_000)
     t.notOk(call.isSettled)
     if (silent !== undefined) sim.crash(1, { silent })
@@ -75,20 +75,20 @@ t.test('the wait ends with the process, with its machine, and at the bound of si
 
 t.test('the bound limits one silence, not the length of a call', async (t) => {
   const { crew, sim, caller } = await blocking(2)
-  crew.work(1).serve('long', () => crew.sleep(1, 1.5 * silenceMsMax).then(() => 'done'))
+  crew.work(1).serve('long', () => crew.sleep(1, 1.5 * maxSilenceMs).then(() => 'done'))
   await sim.run(100)
   const call = crew.watch(caller.request('long', 0, { timeout: 0 }))
   await sim.run(100)
   for (let i = 0; i < 2; i++) {
-    sim.pause(1, 0.9 * silenceMsMax)
-    await sim.run(0.9 * silenceMsMax + 1_000)
+    sim.pause(1, 0.9 * maxSilenceMs)
+    await sim.run(0.9 * maxSilenceMs + 1_000)
   }
   t.equal(call.value, 'done')
 })
 
 t.test('a stream fails instead of skipping a value that was lost', async (t) => {
   const crew = await Crew.of(2)
-  const port = portOf(crew.peer(1))
+  const port = getPeerPort(crew.peer(1))
   const send = port.send.bind(port)
   port.send = (to, parts) => (Buffer.concat(parts).includes('second') ? 0 : send(to, parts))
   crew.work(1).serve('words', async function* () {

@@ -1,10 +1,10 @@
 import { crossings, thresholds } from '../../../common/pure/thresholds.js'
 
-/** A connection is overloaded above this multiple of `queuedBytesHigh`. */
+/** A connection is overloaded above this multiple of `highWaterMarkBytes`. */
 const overloadFactor = 4
 
 /** The property of `Member` that only this file writes. */
-interface Holder {
+interface HasConnectionState {
   connection: Readonly<ConnectionState>
 }
 
@@ -14,77 +14,77 @@ export class ConnectionState {
 
   /** The number of consecutive datagrams that asked for a response and got none. */
   unansweredDatagrams = 0
-  datagramAnsweredAt = -Infinity
+  datagramResponseAt = -Infinity
   /** The shortest time in which the member has responded to a request. */
   roundTripMs: number | undefined = undefined
   /** When a broadcast started waiting for the connection to drain, or Infinity if none is waiting. */
   blockingSince = Infinity
   /**
    * The send backlog at the host's last report, plus the bytes sent since. The transport reports a drained connection
-   * only after the backlog has reached half of `queuedBytesHigh`, so a lower value can stay here indefinitely although
+   * only after the backlog has reached half of `highWaterMarkBytes`, so a lower value can stay here indefinitely although
    * the connection is idle. That's why callers only get the three comparisons below.
    */
   #lastKnownBacklogBytes = 0
 
   /** Whether a message would queue behind earlier writes. */
   get hasBacklog(): boolean {
-    return this.#lastKnownBacklogBytes >= thresholds.queuedBytesHigh / 2
+    return this.#lastKnownBacklogBytes >= thresholds.highWaterMarkBytes / 2
   }
 
   /** Whether local broadcasts should wait for the connection, or skip it. */
   get isCongested(): boolean {
-    return this.#lastKnownBacklogBytes >= thresholds.queuedBytesHigh
+    return this.#lastKnownBacklogBytes >= thresholds.highWaterMarkBytes
   }
 
   /** Whether even relayed broadcasts should skip it. Anti-entropy later sends only what is still current. */
   get isOverloaded(): boolean {
-    return this.#lastKnownBacklogBytes > overloadFactor * thresholds.queuedBytesHigh
+    return this.#lastKnownBacklogBytes > overloadFactor * thresholds.highWaterMarkBytes
   }
 
-  static #writable(member: Holder): ConnectionState {
+  static #writable(member: HasConnectionState): ConnectionState {
     const connection = member.connection as ConnectionState
     return connection === ConnectionState.initial ? (member.connection = new ConnectionState()) : connection
   }
 
   // ---- the send backlog
 
-  static addToBacklog(member: Holder, bytes: number): void {
+  static addToBacklog(member: HasConnectionState, bytes: number): void {
     ConnectionState.#writable(member).#lastKnownBacklogBytes += bytes
   }
 
   /** Records the backlog that the host has reported, and returns whether it has shrunk. */
-  static reportBacklog(member: Holder, bytes: number): boolean {
+  static reportBacklog(member: HasConnectionState, bytes: number): boolean {
     const connection = ConnectionState.#writable(member)
     const hasShrunk = bytes < connection.#lastKnownBacklogBytes
     connection.#lastKnownBacklogBytes = bytes
-    if (connection.isCongested) crossings.queuedBytesHigh++
+    if (connection.isCongested) crossings.highWaterMarkBytes++
     else connection.blockingSince = Infinity
     return hasShrunk
   }
 
-  static clearBacklog(member: Holder): void {
+  static clearBacklog(member: HasConnectionState): void {
     if (member.connection !== ConnectionState.initial) ConnectionState.reportBacklog(member, 0)
   }
 
   /** Records that a broadcast is waiting for the connection to drain. */
-  static markBlocking(member: Holder, now: number): void {
+  static markBlocking(member: HasConnectionState, now: number): void {
     if (member.connection.blockingSince === Infinity) ConnectionState.#writable(member).blockingSince = now
   }
 
   // ---- requests and responses
 
   /** Counts a datagram that asks for a response, and returns `unansweredDatagrams`. */
-  static countDatagram(member: Holder): number {
+  static countDatagram(member: HasConnectionState): number {
     return ++ConnectionState.#writable(member).unansweredDatagrams
   }
 
-  static markDatagramAnswered(member: Holder, now: number): void {
+  static markDatagramResponse(member: HasConnectionState, now: number): void {
     const connection = ConnectionState.#writable(member)
     connection.unansweredDatagrams = 0
-    connection.datagramAnsweredAt = now
+    connection.datagramResponseAt = now
   }
 
-  static recordRoundTrip(member: Holder, ms: number): void {
+  static recordRoundTrip(member: HasConnectionState, ms: number): void {
     const connection = ConnectionState.#writable(member)
     connection.roundTripMs = Math.min(connection.roundTripMs ?? ms, ms)
   }

@@ -5,7 +5,7 @@ import { Suspicion } from './suspicion.js'
 export type MemberState = 'alive' | 'suspect' | 'dead' | 'left'
 
 /** The properties of `Member` that only this file writes. */
-interface Holder {
+interface HasLivenessState {
   state: MemberState
   beat: number
   liveness: Readonly<LivenessState>
@@ -32,61 +32,61 @@ export class LivenessState {
   /** Whether it turned out to be alive after that, so that refusals prove nothing. */
   ignoresRefusals = false
   /** When it was last known to be alive, if this peer has slept since then, or else Infinity. See `waking.ts`. */
-  unheardSince = Infinity
+  lastSeenBeforeSleep = Infinity
 
-  static #writable(member: Holder): LivenessState {
+  static #writable(member: HasLivenessState): LivenessState {
     const { liveness } = member
     return liveness === LivenessState.initial ? (member.liveness = new LivenessState()) : liveness
   }
 
   /** A heartbeat never decreases, so a lower one is ignored. */
-  static raiseBeat(member: Holder, beat: number): void {
+  static raiseBeat(member: HasLivenessState, beat: number): void {
     if (beat > member.beat) member.beat = beat
   }
 
   // ---- watching
 
-  static watch(member: Holder, detector: PhiAccrualDetector): void {
+  static watch(member: HasLivenessState, detector: PhiAccrualDetector): void {
     LivenessState.#writable(member).detector = detector
   }
 
-  static setWatchedTemporarily(member: Holder, isTemporary: boolean): void {
+  static setWatchedTemporarily(member: HasLivenessState, isTemporary: boolean): void {
     LivenessState.#writable(member).isWatchedTemporarily = isTemporary
   }
 
-  static unwatch(member: Holder): void {
+  static unwatch(member: HasLivenessState): void {
     const liveness = LivenessState.#writable(member)
     liveness.detector = undefined
     liveness.isWatchedTemporarily = false
   }
 
-  static markProbed(member: Holder, now: number): void {
+  static markProbed(member: HasLivenessState, now: number): void {
     LivenessState.#writable(member).probedAt = now
   }
 
   // ---- suspicion
 
-  static suspect(member: Holder, beat: number, now: number): Readonly<Suspicion> {
+  static suspect(member: HasLivenessState, beat: number, now: number): Readonly<Suspicion> {
     member.state = 'suspect'
     return (LivenessState.#writable(member).suspicion = new Suspicion(beat, now))
   }
 
-  static clearSuspicion(member: Holder): void {
+  static clearSuspicion(member: HasLivenessState): void {
     LivenessState.#writable(member).suspicion = undefined
     if (member.state === 'suspect') member.state = 'alive'
   }
 
-  static markRefuted(member: Holder, beat: number): void {
+  static markRefuted(member: HasLivenessState, beat: number): void {
     LivenessState.#writable(member).refutedBeat = beat
   }
 
   // ---- death
 
-  static markRefused(member: Holder): void {
+  static markRefused(member: HasLivenessState): void {
     LivenessState.#writable(member).wasRefused = true
   }
 
-  static markStopped(member: Holder, how: 'dead' | 'left', at: number): void {
+  static markStopped(member: HasLivenessState, how: 'dead' | 'left', at: number): void {
     const liveness = LivenessState.#writable(member)
     member.state = how
     liveness.deadBeat = member.beat
@@ -94,7 +94,7 @@ export class LivenessState {
     liveness.suspicion = undefined
   }
 
-  static revive(member: Holder): void {
+  static revive(member: HasLivenessState): void {
     const liveness = LivenessState.#writable(member)
     member.state = 'alive'
     liveness.stoppedAt = Infinity
@@ -104,13 +104,13 @@ export class LivenessState {
 
   // ---- after this peer has slept
 
-  static markUnheard(member: Holder, since: number): void {
+  static markUnverified(member: HasLivenessState, since: number): void {
     const liveness = LivenessState.#writable(member)
-    liveness.unheardSince = Math.min(liveness.unheardSince, since)
+    liveness.lastSeenBeforeSleep = Math.min(liveness.lastSeenBeforeSleep, since)
   }
 
   /** Records that the member was alive at the time `at`. It stays unheard if that is in the past. */
-  static markHeard(member: Holder, at: number, now: number): void {
-    LivenessState.#writable(member).unheardSince = at >= now ? Infinity : at
+  static markSeen(member: HasLivenessState, at: number, now: number): void {
+    LivenessState.#writable(member).lastSeenBeforeSleep = at >= now ? Infinity : at
   }
 }

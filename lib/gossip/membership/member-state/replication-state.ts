@@ -1,7 +1,7 @@
 import type { OmissionCause } from '../../state/omissions.js'
 
 /** The property of `Member` that only this file writes. */
-interface Holder {
+interface HasReplicationState {
   replication: Readonly<ReplicationState>
 }
 
@@ -29,7 +29,7 @@ export class ReplicationState {
   /** When this peer last reported that it omitted entries of the member's log, per cause. */
   omissionReportedAt: Readonly<Partial<Record<OmissionCause, number>>> | undefined = undefined
 
-  static #writable(member: Holder): ReplicationState {
+  static #writable(member: HasReplicationState): ReplicationState {
     const { replication } = member
     return replication === ReplicationState.initial ? (member.replication = new ReplicationState()) : replication
   }
@@ -37,56 +37,56 @@ export class ReplicationState {
   // ---- what the member has received from this peer
 
   /** Receipts are cumulative and can arrive out of order, so a lower version is ignored. */
-  static ack(member: Holder, version: number): void {
+  static ack(member: HasReplicationState, version: number): void {
     if (version > member.replication.ackedVersion) ReplicationState.#writable(member).ackedVersion = version
   }
 
-  static markBypassed(member: Holder, version: number): void {
+  static markBypassed(member: HasReplicationState, version: number): void {
     ReplicationState.#writable(member).bypassedVersion = version
   }
 
   /** Forgets all versions of the local log, which a new incarnation has renumbered. */
-  static resetLocalVersions(member: Holder): void {
+  static resetLocalVersions(member: HasReplicationState): void {
     if (member.replication === ReplicationState.initial) return
     const replication = ReplicationState.#writable(member)
     replication.ackedVersion = replication.bypassedVersion = 0
   }
 
-  static ackTables(member: Holder, changes: number): void {
+  static ackTables(member: HasReplicationState, changes: number): void {
     ReplicationState.#writable(member).ackedTableChanges = changes
   }
 
-  static ackHandoff(member: Holder): void {
+  static ackHandoff(member: HasReplicationState): void {
     ReplicationState.#writable(member).hasAckedHandoff = true
   }
 
   // ---- what this peer is receiving of the member's log
 
-  static expectEntries(member: Holder, until: number): void {
+  static expectEntries(member: HasReplicationState, until: number): void {
     ReplicationState.#writable(member).incomingUntil = until
   }
 
-  static stopExpectingEntries(member: Holder): void {
+  static stopExpectingEntries(member: HasReplicationState): void {
     if (member.replication !== ReplicationState.initial) ReplicationState.#writable(member).incomingUntil = -Infinity
   }
 
-  static expectBroadcasts(member: Holder, until: number): void {
+  static expectBroadcasts(member: HasReplicationState, until: number): void {
     ReplicationState.#writable(member).broadcastsUntil = until
   }
 
-  static stopExpectingBroadcasts(member: Holder): void {
+  static stopExpectingBroadcasts(member: HasReplicationState): void {
     ReplicationState.#writable(member).broadcastsUntil = -Infinity
   }
 
-  static markOutOfOrder(member: Holder, version: number): void {
+  static markOutOfOrder(member: HasReplicationState, version: number): void {
     ReplicationState.#writable(member).outOfOrderVersion = version
   }
 
-  static setBeingPulled(member: Holder, isBeingPulled: boolean): void {
+  static setBeingPulled(member: HasReplicationState, isBeingPulled: boolean): void {
     ReplicationState.#writable(member).isBeingPulled = isBeingPulled
   }
 
-  static markOmissionReported(member: Holder, cause: OmissionCause, now: number): void {
+  static markOmissionReported(member: HasReplicationState, cause: OmissionCause, now: number): void {
     const replication = ReplicationState.#writable(member)
     replication.omissionReportedAt = { ...replication.omissionReportedAt, [cause]: now }
   }

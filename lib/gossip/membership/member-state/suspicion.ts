@@ -1,5 +1,5 @@
 /** The maximum number of observers that are counted for one suspicion. */
-const observersMax = 16
+const maxObservers = 16
 
 /** A suspicion that a member has failed. Callers only see it as `Readonly`, so every change goes through a method. */
 export class Suspicion {
@@ -30,7 +30,7 @@ export class Suspicion {
   }
 
   confirm(observer: string): void {
-    if (this.#observers.size < observersMax) this.#observers.add(observer)
+    if (this.#observers.size < maxObservers) this.#observers.add(observer)
   }
 
   /** Restarts the timeout, because an observer received a later heartbeat. */
@@ -40,7 +40,7 @@ export class Suspicion {
   }
 
   /** Excludes a stall of this process from the timeout. */
-  forgive(stalledMs: number, now: number): void {
+  subtractStall(stalledMs: number, now: number): void {
     this.since = Math.min(now, this.since + stalledMs)
     this.stopWaiting()
   }

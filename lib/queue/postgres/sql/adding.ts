@@ -1,9 +1,19 @@
 /** The SQL functions that add jobs. */
-import { bytesMax, clock, entry, has, helper, isIn, linkBytes, linksMax, rowsMax } from './define.js'
-import { recheckMsMin } from './waits.js'
+import {
+  maxResultBytes,
+  nowMsSql,
+  defineEntryPoint,
+  hasArg,
+  defineHelper,
+  stateIn,
+  linkCostBytes,
+  maxLinks,
+  maxRows,
+} from './define.js'
+import { minRecheckMs } from './waits.js'
 
 /** Turns a list of `JobArgument` into rows of the inbox, numbered in their order. */
-const parse = helper(
+const parse = defineHelper(
   'parse(list jsonb, now_ms bigint)',
   '@.inbox[]',
   `
@@ -17,24 +27,24 @@ end`,
 )
 
 /** Removes the oldest jobs from the inbox, as many as a statement may admit. */
-const unstage = helper(
+const unstage = defineHelper(
   'unstage(out staged @.inbox[], out has_more boolean)',
   'record',
   `
 declare
   job @.inbox;
   ids bigint[] := '{}';
-  bytes_left integer := ${bytesMax};
+  bytes_left integer := ${maxResultBytes};
 begin
   staged := '{}';
-  for job in select * from inbox order by id limit ${rowsMax} for update skip locked loop
+  for job in select * from inbox order by id limit ${maxRows} for update skip locked loop
     staged := array_append(staged, job);
     ids := array_append(ids, job.id);
-    bytes_left := bytes_left - length(job.bytes) - ${linkBytes} * coalesce(cardinality(job.predecessors), 0);
+    bytes_left := bytes_left - length(job.bytes) - ${linkCostBytes} * coalesce(cardinality(job.predecessors), 0);
     exit when bytes_left <= 0;
   end loop;
   if found then delete from inbox where id = any(ids); end if;
-  has_more := cardinality(staged) = ${rowsMax} or bytes_left <= 0;
+  has_more := cardinality(staged) = ${maxRows} or bytes_left <= 0;
 end`,
 )
 
@@ -42,7 +52,7 @@ end`,
  * Links a stored job to its predecessors, and blocks it if it has to wait. A failure goes into the link at once, as a
  * sweep that does not see this link yet may remove the outcome. Only an older job is a predecessor, so no circle forms.
  */
-const link = helper(
+const link = defineHelper(
   'link(job @.inbox, now_ms bigint)',
   'setof json',
   `
@@ -62,13 +72,13 @@ begin
   into unknown, must_wait from fates;
   if unknown is not null then return next json_build_array('orphan', job.token, job.id, job.service, unknown); end if;
   if must_wait and (job.due > now_ms) is not true and (job.expires > now_ms) is not false then
-    update jobs set state = 'blocked', due = least(expires, now_ms + ${recheckMsMin}) where token = job.token;
+    update jobs set state = 'blocked', due = least(expires, now_ms + ${minRecheckMs}) where token = job.token;
   end if;
 end`,
 )
 
-const expiredOf = (tokens: string): string =>
-  `array(select token from jobs where token = any(${tokens}) and ${isIn('done', 'failed')} and due + 0 <= now_ms)`
+const expiredTokensSql = (tokens: string): string =>
+  `array(select token from jobs where token = any(${tokens}) and ${stateIn('done', 'failed')} and due + 0 <= now_ms)`
 
 /**
  * Stores jobs from the inbox, and new jobs. The first job with each token wins, also if it is still in the inbox.
@@ -76,7 +86,7 @@ const expiredOf = (tokens: string): string =>
  * The links of an expired job must go before its key is used again. If they are too many for one statement, and with
  * `may_postpone`, no job is stored yet: the staged jobs return to the inbox, and the caller sends the new jobs again.
  */
-const admit = helper(
+const admit = defineHelper(
   'admit(staged @.inbox[], added @.inbox[], may_postpone boolean, now_ms bigint)',
   'setof json',
   `
@@ -86,12 +96,12 @@ declare
   expired text[];
   stored bigint[];
 begin
-  expired := ${expiredOf('array(select token from unnest(batch) where is_keyed)')};
+  expired := ${expiredTokensSql('array(select token from unnest(batch) where is_keyed)')};
   if cardinality(expired) > 0 then
     perform from counters where name = 'sweep' for update;
-    return query select * from forget#(${expiredOf('expired')},
-      case when may_postpone then ${linksMax} else ${2 ** 31 - 1} end, now_ms);
-    if may_postpone and cardinality(${expiredOf('expired')}) > 0 then
+    return query select * from forget#(${expiredTokensSql('expired')},
+      case when may_postpone then ${maxLinks} else ${2 ** 31 - 1} end, now_ms);
+    if may_postpone and cardinality(${expiredTokensSql('expired')}) > 0 then
       insert into inbox select * from unnest(staged);
       return next '["postponed"]';
       return next '["again"]';
@@ -124,7 +134,7 @@ end`,
 )
 
 /** Distinguishes this queue from queues in other databases and on other servers. A standby has the same place. */
-const place = entry(
+const place = defineEntryPoint(
   'place',
   `
 declare
@@ -145,7 +155,7 @@ end`,
  * Either the process's row or a matching place proves that the client uses the queue's database. Both are accepted,
  * because a stalled process loses its row, and a moved database has another place.
  */
-const stage = entry(
+const stage = defineEntryPoint(
   'stage',
   `
 declare
@@ -159,16 +169,16 @@ begin
     end if;
   end if;
   if payload is not null then perform write_blob#(args->'jobs'->0->>'blob', args, payload, null); end if;
-  if ${has('piece')} then return; end if;
+  if ${hasArg('piece')} then return; end if;
   perform raise_serials#();
   if args->'jobs'->0->'id' is not null then
-    job.token := dedupe#(args->'jobs'->0, true, ${clock});
+    job.token := dedupe#(args->'jobs'->0, true, ${nowMsSql});
     -- no step would learn of the commit otherwise
     insert into nudges (id, token, made_by) values (nextval('serials'), job.token, txid_current());
     return next to_json(job.token);
     return;
   end if;
-  job := (parse#(args->'jobs', ${clock}))[1];
+  job := (parse#(args->'jobs', ${nowMsSql}))[1];
   if job.predecessors is not null then
     with fates as materialized (
       select other, coalesce((select 'staged' from inbox where token = other limit 1),
@@ -185,4 +195,4 @@ begin
 end`,
 )
 
-export const addingFunctions = [parse, unstage, link, admit, place, stage]
+export const enqueueFunctions = [parse, unstage, link, admit, place, stage]

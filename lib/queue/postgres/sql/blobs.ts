@@ -3,20 +3,29 @@
  * They are written before the first row and expire after it, so a blob with its first row is whole. Release 1.2.0
  * writes all bytes into the first row.
  */
-import { bytesMax, clock, entry, has, helper, isPaged, nextPage, sentBytesMax } from './define.js'
+import {
+  maxResultBytes,
+  nowMsSql,
+  defineEntryPoint,
+  hasArg,
+  defineHelper,
+  isPaged,
+  nextPage,
+  maxArgumentBytes,
+} from './define.js'
 
 /** Most pieces that one statement returns. */
-const pagePieces = 2
+const chunksPerPage = 2
 /** The pieces of an upload that was broken off stay this long. */
-const unfinishedMs = 86_400_000
-const sweptMax = 200
-const sweptBytesMax = 8 * bytesMax
+const unfinishedUploadTtlMs = 86_400_000
+const maxSweepRows = 200
+const maxSweepBytes = 8 * maxResultBytes
 
-const pieceId = (number: string): string => `name || ' ' || lpad((${number})::text, 6, '0')`
-const isPiece = `id > name and id < name || '!'`
+const chunkIdSql = (number: string): string => `name || ' ' || lpad((${number})::text, 6, '0')`
+const isChunkSql = `id > name and id < name || '!'`
 
 /** Writes a `Piece` of a blob. */
-const write = helper(
+const write = defineHelper(
   'write_blob(name text, args jsonb, payload bytea, expiry bigint)',
   'void',
   `
@@ -24,25 +33,25 @@ declare
   pieces integer := coalesce((args->'pieces')::integer, 0);
   kept integer;
 begin
-  if ${has('piece')} then
-    insert into blobs values (${pieceId("args->>'piece'")}, ${clock} + ${unfinishedMs}, payload)
+  if ${hasArg('piece')} then
+    insert into blobs values (${chunkIdSql("args->>'piece'")}, ${nowMsSql} + ${unfinishedUploadTtlMs}, payload)
     on conflict (id) do update set bytes = excluded.bytes;
     return;
   end if;
   insert into blobs values (name, expiry, payload) on conflict do nothing;
   if not found then
     update blobs set expires = expiry, bytes = payload where id = name;
-    delete from blobs where ${isPiece} and id > ${pieceId('pieces')};
+    delete from blobs where ${isChunkSql} and id > ${chunkIdSql('pieces')};
   end if;
   if pieces = 0 then return; end if;
-  update blobs set expires = expiry + 1 where ${isPiece};
+  update blobs set expires = expiry + 1 where ${isChunkSql};
   get diagnostics kept = row_count;
   if kept <> pieces then raise using message = 'the blob ' || name || ' has expired during its upload'; end if;
 end`,
 )
 
 /** Marks a blob as expired and leaves it to the sweep, because deleting takes time in proportion to the size. */
-const expire = helper(
+const expire = defineHelper(
   'expire_blob(name text)',
   'void',
   `
@@ -52,29 +61,29 @@ end`,
 )
 
 /** Removes expired blobs. Returns whether more may be left. */
-const sweep = helper(
+const sweep = defineHelper(
   'sweep_blobs(before_ms bigint)',
   'boolean',
   `
 declare
   expired record;
   ids text[] := '{}';
-  bytes_left bigint := ${sweptBytesMax};
+  bytes_left bigint := ${maxSweepBytes};
 begin
   for expired in select id, length(bytes) as size from blobs where expires <= before_ms
-    order by expires limit ${sweptMax} for update skip locked
+    order by expires limit ${maxSweepRows} for update skip locked
   loop
     ids := array_append(ids, expired.id::text);
     bytes_left := bytes_left - expired.size;
     exit when bytes_left <= 0;
   end loop;
   if found then delete from blobs where id = any(ids); end if;
-  return cardinality(ids) = ${sweptMax} or bytes_left <= 0;
+  return cardinality(ids) = ${maxSweepRows} or bytes_left <= 0;
 end`,
 )
 
 /** Stores a piece of a blob, or removes the blob if there is no payload. */
-const put = entry(
+const put = defineEntryPoint(
   'put_blob',
   `
 begin
@@ -82,24 +91,24 @@ begin
     delete from blobs where id = args->>'id';
     perform expire_blob#(args->>'id');
   else
-    perform write_blob#(args->>'id', args, payload, ${clock} + (args->'keep')::bigint);
+    perform write_blob#(args->>'id', args, payload, ${nowMsSql} + (args->'keep')::bigint);
   end if;
 end`,
 )
 
 /** Returns a blob in pieces, as the text of a large blob would exceed the longest string. Null: the blob is gone. */
-const read = entry(
+const read = defineEntryPoint(
   'blob',
   `
 declare
   name text := args->>'id';
   sent integer := coalesce((args->'from')::integer, 0);
-  most integer := case when ${isPaged} then ${pagePieces} else 2 ^ 30 end;
+  most integer := case when ${isPaged} then ${chunksPerPage} else 2 ^ 30 end;
 begin
-  return query select case when at <= sent + most then to_json(substr(bytes, start, ${sentBytesMax}))
+  return query select case when at <= sent + most then to_json(substr(bytes, start, ${maxArgumentBytes}))
     else ${nextPage("'from', at - 1")} end
   from (select bytes, start, row_number() over (order by id, start) as at
-    from blobs, generate_series(1, greatest(length(bytes), 1), ${sentBytesMax}) start
+    from blobs, generate_series(1, greatest(length(bytes), 1), ${maxArgumentBytes}) start
     where id >= name and id < name || '!' and exists(select from blobs where id = name)) pieces
   where at > sent and at <= sent + most + 1 order by at;
   if not found and sent > 0 then return next 'null'; end if;

@@ -8,21 +8,21 @@
  * The handler of a cancelled job may still run. Its row then has a lease in `expires`, which the looks of its holder
  * renew. The successor waits for the end of that lease.
  */
-import { helper, isIn, neverMs, rowsMax } from './define.js'
-import { recheckMsMin } from './waits.js'
+import { defineHelper, stateIn, successorExpiryMs, maxRows } from './define.js'
+import { minRecheckMs } from './waits.js'
 
 /** The sweep first checks an id this long after its job is due. Later checks use the interval below. */
 const firstCheckMs = 60_000
-const checkMs = 3_600_000
+const checkIntervalMs = 3_600_000
 /** Most lock timeouts in one step. Each costs the step a millisecond. */
-const timeoutsMax = 20
+const maxLockTimeouts = 20
 
-const isOpen = isIn('ready', 'delayed', 'blocked', 'held')
+const isUnfinishedSql = stateIn('ready', 'delayed', 'blocked', 'held')
 /** Excludes doubtful jobs, because a worker that was declared dead may still run such a job and finish it. */
-const isWaiting = `${isIn('ready', 'delayed', 'blocked')} and holder is null and not is_doubtful`
+const isWaitingSql = `${stateIn('ready', 'delayed', 'blocked')} and holder is null and not is_doubtful`
 
 /** Locks an id for the user's transaction. It waits for other transactions as long as the user's settings allow. */
-export function lockOfId(id: string): string {
+export function lockDedupeIdSql(id: string): string {
   return `insert into @.dedupes as old (id, due) values (${id}, 0) on conflict (id) do update set due = old.due`
 }
 
@@ -30,7 +30,7 @@ export function lockOfId(id: string): string {
  * Applies a `DedupedArgument` whose id is locked. Returns the token of the waiting job; null if another statement has
  * locked that job, unless `may_wait`.
  */
-const dedupe = helper(
+const dedupe = defineHelper(
   'dedupe(given jsonb, may_wait boolean, now_ms bigint)',
   'text',
   `
@@ -41,13 +41,13 @@ declare
   running text;
 begin
   select * into latest from dedupes where id = given->>'id';
-  if exists(select from jobs where token = latest.token and ${isWaiting}) then
+  if exists(select from jobs where token = latest.token and ${isWaitingSql}) then
     if not may_wait then
-      select * into waiting from jobs where token = latest.token and ${isWaiting} for update skip locked;
+      select * into waiting from jobs where token = latest.token and ${isWaitingSql} for update skip locked;
       if not found then return null; end if;
     else
       begin
-        select * into strict waiting from jobs where token = latest.token and ${isWaiting} for update;
+        select * into strict waiting from jobs where token = latest.token and ${isWaitingSql} for update;
       -- A job that was taken meanwhile is locked all the same. The rollback frees it for its worker.
       exception when no_data_found then
       end;
@@ -55,15 +55,15 @@ begin
   end if;
 
   if waiting.token is null then
-    running := coalesce((select token from jobs where token = latest.token and ${isOpen}),
-      (select token from jobs where token = latest.earlier and ${isOpen}));
+    running := coalesce((select token from jobs where token = latest.token and ${isUnfinishedSql}),
+      (select token from jobs where token = latest.earlier and ${isUnfinishedSql}));
     if running is null then
       insert into jobs (token, id, due, rank, state, service, bytes)
       values (job.token, job.id, coalesce(job.due, now_ms), job.rank,
         case when job.due is null then 'ready' else 'delayed' end, job.service, job.bytes);
     else
       insert into jobs (token, id, due, since, expires, rank, state, service, bytes)
-      values (job.token, job.id, coalesce(job.due, now_ms + ${recheckMsMin}), now_ms, ${neverMs}, job.rank,
+      values (job.token, job.id, coalesce(job.due, now_ms + ${minRecheckMs}), now_ms, ${successorExpiryMs}, job.rank,
         case when job.due is null then 'blocked' else 'delayed' end, job.service, job.bytes);
       insert into links values (job.token, running);
     end if;
@@ -101,7 +101,7 @@ end$$;
 `
 
 /** Applies a list of `DedupedArgument` with different ids. Items without an event were not tried. */
-const dedupeSome = helper(
+const dedupeSome = defineHelper(
   'dedupe_some(list jsonb, now_ms bigint)',
   'setof json',
   `
@@ -123,25 +123,25 @@ begin
     end if;
     return next json_build_array('deduped', given.at, kept);
     if kept is not null then return next json_build_array('ready', given.it->'service'); end if;
-    exit when timeouts = ${timeoutsMax};
+    exit when timeouts = ${maxLockTimeouts};
   end loop;
 end`,
 )
 
 /** Removes ids whose jobs are finished. Returns whether more may be due. */
-const sweep = helper(
+const sweep = defineHelper(
   'sweep_ids(now_ms bigint)',
   'boolean',
   `
 declare
-  ids text[] := array(select id from dedupes where due <= now_ms order by due limit ${rowsMax} for update skip locked);
+  ids text[] := array(select id from dedupes where due <= now_ms order by due limit ${maxRows} for update skip locked);
 begin
   if cardinality(ids) = 0 then return false; end if;
   delete from dedupes latest where id = any(ids) and coalesce(
-    (select true from jobs where token = latest.token and not ${isIn('done', 'failed')}),
-    (select true from jobs where token = latest.earlier and not ${isIn('done', 'failed')})) is null;
-  update dedupes set due = now_ms + ${checkMs} where id = any(ids);
-  return cardinality(ids) = ${rowsMax};
+    (select true from jobs where token = latest.token and not ${stateIn('done', 'failed')}),
+    (select true from jobs where token = latest.earlier and not ${stateIn('done', 'failed')})) is null;
+  update dedupes set due = now_ms + ${checkIntervalMs} where id = any(ids);
+  return cardinality(ids) = ${maxRows};
 end`,
 )
 

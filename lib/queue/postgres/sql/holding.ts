@@ -1,14 +1,14 @@
 /** Jobs that a process takes, holds and settles. */
-import { slackMs } from '../../pace.js'
+import { maxCatchUpMs } from '../../pace.js'
 import { quarantineRank } from '../../quarantine.js'
-import { priorityMax } from '../wire.js'
-import { bytesMax, clock, comparedMax, helper, isIn, leaseMs, rowsMax } from './define.js'
-import { recheckMsMin } from './waits.js'
+import { maxPriority } from '../wire.js'
+import { maxResultBytes, nowMsSql, maxScannedRows, defineHelper, stateIn, leaseMs, maxRows } from './define.js'
+import { minRecheckMs } from './waits.js'
 
 /** Pause before retrying a rate limit whose row another process has locked. */
-const contendedMs = 5
+const contentionRetryMs = 5
 /** If a search passes more dead index entries than this, an old snapshot is keeping them from being removed. */
-const passedMax = 3_000
+const maxDeadIndexEntries = 3_000
 /** Floors stay this many serials behind, as jobs with lower ids may still be committed. */
 const floorLag = 500
 
@@ -17,7 +17,7 @@ const floorLag = 500
  * returns floors: for each rank, an id below which it found no job. A search with floors begins there, and misses
  * requeued jobs.
  */
-const findHead = helper(
+const findHead = defineHelper(
   'find_head(name bytea, inout floors bigint[], out head_rank integer, out head_id bigint, out passed bigint)',
   'record',
   `
@@ -28,26 +28,26 @@ begin
   if floors is null then
     passed := pg_stat_get_xact_tuples_returned(ready_index);
     select rank, id into head_rank, head_id from jobs where service = name and state = 'ready'
-      and rank <= ${priorityMax} order by rank, id limit 1;
+      and rank <= ${maxPriority} order by rank, id limit 1;
     passed := pg_stat_get_xact_tuples_returned(ready_index) - passed;
-    if passed <= ${passedMax} then return; end if;
-    floors := array_fill(0, array[${priorityMax + 1}]);
+    if passed <= ${maxDeadIndexEntries} then return; end if;
+    floors := array_fill(0, array[${maxPriority + 1}]);
   else
-    for place in 0..${priorityMax} loop
+    for place in 0..${maxPriority} loop
       select rank, id into head_rank, head_id from jobs
       where service = name and state = 'ready' and rank = place and id > floors[place + 1] order by rank, id limit 1;
       exit when found;
     end loop;
   end if;
   newest := nextval('serials');
-  for place in 0..coalesce(head_rank, ${priorityMax}) loop
+  for place in 0..coalesce(head_rank, ${maxPriority}) loop
     floors[place + 1] := case when place = head_rank then head_id else newest end - ${floorLag};
   end loop;
 end`,
 )
 
 /** A condition of the queries in `take`. */
-const isUnruled = `not exists(
+const isAllowedByControls = `not exists(
           select from rules where service = want.service and (is_paused or (per_second is not null and gap is null)))`
 
 /**
@@ -56,7 +56,7 @@ const isUnruled = `not exists(
  *
  * With `has_turn`, the first quarantined job of all wanted services is among them. If that is null, each want gets one.
  */
-const take = helper(
+const take = defineHelper(
   'take(me uuid, taker uuid, wants jsonb, has_turn boolean, now_ms bigint)',
   'setof json',
   `
@@ -74,12 +74,12 @@ declare
   has_quarantined boolean;
   gap double precision;
   first_start double precision;
-  rows_left integer := ${rowsMax};
-  bytes_left integer := ${bytesMax};
+  rows_left integer := ${maxRows};
+  bytes_left integer := ${maxResultBytes};
 begin
   overdue := array(select late.token from jsonb_to_recordset(wants) as given(service bytea), lateral (
     select token from jobs where service = given.service and state in ('delayed', 'blocked') and due <= now_ms
-    order by due, id limit ${rowsMax} for update skip locked) late limit ${rowsMax});
+    order by due, id limit ${maxRows} for update skip locked) late limit ${maxRows});
   if cardinality(overdue) > 0 then return query select * from promote#(overdue, true, now_ms); end if;
 
   for want in select given.*, quarantined.id is not null as is_quarantining
@@ -95,7 +95,7 @@ begin
     end if;
     select due into next_due from jobs where service = want.service and state in ('delayed', 'blocked')
     order by due, id limit 1;
-    if next_due < now_ms and cardinality(overdue) < ${rowsMax} then
+    if next_due < now_ms and cardinality(overdue) < ${maxRows} then
       -- it is locked, perhaps for long by a user's transaction
       next_due := least(now_ms + (now_ms - next_due) / 4, (select due from jobs
         where service = want.service and state in ('delayed', 'blocked') and due > now_ms order by due, id limit 1));
@@ -113,7 +113,7 @@ begin
     if rule.per_second is not null then
       select * into rule from rules where service = want.service and per_second is not null for update skip locked;
       if not found then
-        return next json_build_array('later', want.at, ${contendedMs});
+        return next json_build_array('later', want.at, ${contentionRetryMs});
         continue;
       end if;
       if rule.last_start > now_ms + 1000 then -- the clock was set back
@@ -121,7 +121,7 @@ begin
       end if;
       gap := 1000 / rule.per_second;
       first_start := rule.last_start + gap;
-      if first_start < now_ms - ${slackMs} then first_start := least(now_ms, now_ms - ${slackMs} + gap); end if;
+      if first_start < now_ms - ${maxCatchUpMs} then first_start := least(now_ms, now_ms - ${maxCatchUpMs} + gap); end if;
       if first_start > now_ms then
         return next json_build_array('later', want.at, ceil(first_start - now_ms));
         continue;
@@ -132,7 +132,7 @@ begin
     places := '{}';
     if has_quarantined then
       select ctid, token, length(bytes) as size into job from jobs
-      where service = want.service and state = 'ready' and rank >= ${quarantineRank} and ${isUnruled}
+      where service = want.service and state = 'ready' and rank >= ${quarantineRank} and ${isAllowedByControls}
       order by rank, id limit 1 for update skip locked;
       has_quarantined := found;
     end if;
@@ -141,10 +141,10 @@ begin
       bytes_left := bytes_left - job.size;
       if has_turn then return next json_build_array('quarantined', job.token); end if;
     end if;
-    last_rank := case when want.floors is null then ${priorityMax} else head.head_rank end;
+    last_rank := case when want.floors is null then ${maxPriority} else head.head_rank end;
     for job in select ctid, length(bytes) as size from jobs
       where service = want.service and state = 'ready' and (rank, id) >= (head.head_rank, head.head_id)
-        and rank <= last_rank and ${isUnruled}
+        and rank <= last_rank and ${isAllowedByControls}
       order by rank, id limit allowed - cardinality(places) for update skip locked
     loop
       places := array_append(places, job.ctid);
@@ -165,7 +165,7 @@ begin
     if gap is not null and taken > 0 then
       update rules set last_start = first_start + (taken - 1) * gap, last_taker = me where service = want.service;
     end if;
-    if taken = allowed or bytes_left <= 0 or has_quarantined or (taken > 0 and last_rank < ${priorityMax}) then
+    if taken = allowed or bytes_left <= 0 or has_quarantined or (taken > 0 and last_rank < ${maxPriority}) then
       return next json_build_array('later', want.at, greatest(ceil(first_start + taken * gap - now_ms), 0));
     end if;
   end loop;
@@ -173,14 +173,14 @@ end`,
 )
 
 /** Frees the successors of cancelled jobs whose handlers have ended. */
-const letGo = helper(
+const releaseSuccessors = defineHelper(
   'let_go(tokens text[])',
   'setof json',
   `
 declare
   ended text[];
 begin
-  with it as (update jobs set expires = null where token = any(tokens) and ${isIn('failed')} and holder is not null
+  with it as (update jobs set expires = null where token = any(tokens) and ${stateIn('failed')} and holder is not null
     returning token) select array_agg(token) into ended from it;
   if ended is not null then return query select * from nudge#(ended); end if;
 end`,
@@ -190,7 +190,7 @@ end`,
  * Applies a list of `Change`, with at most one for each token. A process that was taken for dead may still change a job
  * that no other process has taken since, and may finish any job that has no outcome.
  */
-const change = helper(
+const change = defineHelper(
   'change(me uuid, changes jsonb, keep bigint, now_ms bigint)',
   'setof json',
   `
@@ -208,11 +208,11 @@ begin
     update jobs set state = case when (finishes->token->'is_success')::boolean then 'done' else 'failed' end,
       outcome = (finishes->token->>'outcome')::bytea, bytes = null, holder = null, due = now_ms + keep
     where token = any(finished) and id + 0 = (finishes->token->'id')::bigint
-      and ${isIn('held', 'ready', 'delayed', 'blocked')} returning token)
+      and ${stateIn('held', 'ready', 'delayed', 'blocked')} returning token)
   select coalesce(array_agg(token), '{}') into settled from ended;
   if cardinality(settled) < cardinality(finished) then
     return query select json_build_array('answer', token, 'dead') from jobs
-    where token = any(finished) and id + 0 = (finishes->token->'id')::bigint and ${isIn('dead')};
+    where token = any(finished) and id + 0 = (finishes->token->'id')::bigint and ${stateIn('dead')};
     return query select * from let_go#(finished);
   end if;
 
@@ -222,7 +222,7 @@ begin
     where kind <> 'finish' order by token collate "C"
   loop
     select state, service into job from jobs where token = given.token and id + 0 = given.id and turn = given.turn
-      and holder = coalesce(given.holder, me) and ${isIn('held', 'ready')} for update;
+      and holder = coalesce(given.holder, me) and ${stateIn('held', 'ready')} for update;
     if not found then
       if given.kind in ('bury', 'requeue') then return query select * from let_go#(array[given.token]); end if;
       continue;
@@ -244,7 +244,7 @@ begin
     else
       answer := case when given.kind = 'check' then (examine#(given.token, true)).readiness else '"ready"' end;
       if answer = '"waits"' then
-        update jobs set state = 'blocked', holder = null, due = now_ms + ${recheckMsMin} where token = given.token;
+        update jobs set state = 'blocked', holder = null, due = now_ms + ${minRecheckMs} where token = given.token;
         return next json_build_array('ready', job.service);
       end if;
       return next json_build_array('answer', given.token, answer);
@@ -256,27 +256,27 @@ end`,
 )
 
 /** Compares the jobs that a process knows with those of some holders. They differ after a lost answer to a step. */
-const reconcile = helper(
+const reconcile = defineHelper(
   'reconcile(lowest uuid, highest uuid, known text[])',
   'setof json',
   `
 declare
   strays text[] := array((select token from jobs where holder between lowest and highest and state = 'held'
-    limit cardinality(known) + ${comparedMax}) except select unnest(known));
+    limit cardinality(known) + ${maxScannedRows}) except select unnest(known));
 begin
   return query with freed as (
     update jobs set state = 'ready', holder = null where token = any(array(
-      select token from jobs where token = any(strays) and ${isIn('held')}
+      select token from jobs where token = any(strays) and ${stateIn('held')}
         and holder between lowest and highest for update skip locked))
     returning service)
   select json_build_array('ready', service) from freed group by service;
   return query select json_build_array('cancelled', token, id) from jobs
-  where token = any(known) and ${isIn('failed')} and holder is not null;
+  where token = any(known) and ${stateIn('failed')} and holder is not null;
   if found then
-    update jobs set expires = ${clock} + ${leaseMs} where token = any(array(select token from jobs
-      where token = any(known) and ${isIn('failed')} and expires is not null for update skip locked));
+    update jobs set expires = ${nowMsSql} + ${leaseMs} where token = any(array(select token from jobs
+      where token = any(known) and ${stateIn('failed')} and expires is not null for update skip locked));
   end if;
 end`,
 )
 
-export const holdingFunctions = [findHead, take, letGo, change, reconcile]
+export const claimFunctions = [findHead, take, releaseSuccessors, change, reconcile]

@@ -1,20 +1,20 @@
 /** The leases of processes, and what happens at their end. */
 import { quarantineRank } from '../../quarantine.js'
-import { clock, entry, isHolderOf, isIn, isPaged, leaseMs, nextPage, rowsMax } from './define.js'
+import { nowMsSql, defineEntryPoint, isHeldBy, stateIn, isPaged, leaseMs, nextPage, maxRows } from './define.js'
 
 /** Prolongs or creates a lease, from the JSON `args`. Without `peers` the stored peers stay. */
-export function renewal(args: string): string {
+export function renewLeaseSql(args: string): string {
   return `insert into @.processes as old (id, peers, expires)
-  values ((${args}->>'process')::uuid, array(select jsonb_array_elements_text(${args}->'peers')), ${clock} + ${leaseMs})
+  values ((${args}->>'process')::uuid, array(select jsonb_array_elements_text(${args}->'peers')), ${nowMsSql} + ${leaseMs})
   on conflict (id) do update
   set expires = excluded.expires, peers = case when ${args}->'peers' is null then old.peers else excluded.peers end`
 }
 
-const renew = entry(
+const renew = defineEntryPoint(
   'renew',
   `
 begin
-  ${renewal('args')};
+  ${renewLeaseSql('args')};
   perform restore#();
 end`,
 )
@@ -25,13 +25,13 @@ end`,
  *
  * A job that loses its second worker is quarantined. `take` has noted in `due` which such job began last.
  */
-const evict = entry(
+const evict = defineEntryPoint(
   'evict',
   `
 declare
   gone uuid := args->>'process';
   why text := args->>'why';
-  most integer := case when ${isPaged} then ${rowsMax} end;
+  most integer := case when ${isPaged} then ${maxRows} end;
   held text[];
   tokens text[];
   lost bigint[];
@@ -39,14 +39,14 @@ declare
   requests bigint[];
 begin
   perform from fences where process = gone for update;
-  update processes set peers = '{}' where id = gone and (why <> 'expired' or expires <= ${clock});
+  update processes set peers = '{}' where id = gone and (why <> 'expired' or expires <= ${nowMsSql});
   if not found and exists(select from processes where id = gone) then return; end if;
-  held := array(select token from jobs where ${isHolderOf('gone')} and state = 'held' limit most);
+  held := array(select token from jobs where ${isHeldBy('gone')} and state = 'held' limit most);
   select coalesce(array_agg(token), '{}'), array_agg(id) filter (where is_lost),
     (array_agg(id order by due desc) filter (where is_lost and rank >= ${quarantineRank}))[1]
   into tokens, lost, last_begun from (
     select token, id, due, rank, why <> 'closed' and not is_parked as is_lost from jobs
-    where token = any(held) and ${isIn('held')} order by token for update) locked;
+    where token = any(held) and ${stateIn('held')} order by token for update) locked;
   return query with freed as (
     update jobs set state = 'ready', is_doubtful = is_doubtful or why = 'expired',
       attempt = attempt + (why <> 'closed' and not is_parked)::integer,
@@ -74,12 +74,12 @@ begin
 end`,
 )
 
-const peers = entry(
+const peers = defineEntryPoint(
   'peers',
   `
 begin
-  return query select to_json(peer) from processes, unnest(peers) peer where expires > ${clock} group by peer;
+  return query select to_json(peer) from processes, unnest(peers) peer where expires > ${nowMsSql} group by peer;
 end`,
 )
 
-export const leasingFunctions = [renew, evict, peers]
+export const leaseFunctions = [renew, evict, peers]

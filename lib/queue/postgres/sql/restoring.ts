@@ -1,23 +1,23 @@
 /** Mends what the tools of a database leave behind: tables without rows, and a sequence that is behind its rows. */
-import { formatOf } from '../../../common/disk/stored.js'
-import { clock, helper } from './define.js'
+import { currentFormat } from '../../../common/disk/stored.js'
+import { nowMsSql, defineHelper } from './define.js'
 
-const { format, release } = formatOf('database')
+const { format, release } = currentFormat('database')
 
 /**
  * How far a sequence jumps after a move: more serials than a queue uses between two moves. 8,000 leaps stay below the
  * largest safe integer.
  */
-const leap = 2 ** 40
+const sequenceJump = 2 ** 40
 
 /**
  * The rows of an empty queue. `removed records` begins at the clock, so that readers of records notice a truncation.
  * Existing rows are left out, as a conflict would wait for a transaction that changes them.
  */
-export const firstRows = `
+export const initialRowsSql = `
 insert into @.format select ${format}, '${release}' where not exists(select from @.format) on conflict do nothing;
 insert into @.counters
-select * from (values ('lock token', 0), ('removed records', ${clock}), ('sweep', 0)) it(name, value)
+select * from (values ('lock token', 0), ('removed records', ${nowMsSql}), ('sweep', 0)) it(name, value)
 where name not in (select name from @.counters) on conflict do nothing;
 `
 
@@ -33,11 +33,11 @@ create function @.raise_serials#() returns void language plpgsql security define
 declare
   recent bigint := (select value from counters where name = 'serials');
 begin
-  if nextval('serials') > coalesce(recent, ${leap}) then return; end if;
+  if nextval('serials') > coalesce(recent, ${sequenceJump}) then return; end if;
   begin
     perform pg_advisory_xact_lock('serials'::regclass::oid::bigint);
-    if nextval('serials') <= coalesce(recent, ${leap}) then
-      perform setval('serials', coalesce(recent, 0) + ${leap});
+    if nextval('serials') <= coalesce(recent, ${sequenceJump}) then
+      perform setval('serials', coalesce(recent, 0) + ${sequenceJump});
     end if;
     -- the rollback frees the lock at once, and does not undo setval
     raise 'done';
@@ -47,17 +47,17 @@ end$$;
 `
 
 /** Each function that uses a counter or a serial calls this first, unless it has seen that the sequence is ahead. */
-const restore = helper(
+const restore = defineHelper(
   'restore()',
   'void',
   `
 begin
   perform raise_serials#();
   if exists(select from counters where name = 'serials') and exists(select from format) then return; end if;
-  ${firstRows}
+  ${initialRowsSql}
   insert into counters select 'serials', nextval('serials')
   where not exists(select from counters where name = 'serials') on conflict do nothing;
 end`,
 )
 
-export const restoringFunctions = [raiseSerials, restore]
+export const repairFunctions = [raiseSerials, restore]

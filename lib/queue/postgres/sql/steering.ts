@@ -1,28 +1,28 @@
 /** What users ask and change about jobs, besides enqueuing them. */
 import { quarantineRank } from '../../quarantine.js'
 import {
-  bytesMax,
-  clock,
-  comparedMax,
-  entry,
-  has,
-  helper,
-  isIn,
+  maxResultBytes,
+  nowMsSql,
+  maxScannedRows,
+  defineEntryPoint,
+  hasArg,
+  defineHelper,
+  stateIn,
   isPaged,
   leaseMs,
-  linkBytes,
-  neverMs,
+  linkCostBytes,
+  successorExpiryMs,
   nextPage,
-  rowsMax,
+  maxRows,
 } from './define.js'
 
 /** Most jobs of one state that a statement counts. */
-const countedMax = 20_000
+const maxCountedJobs = 20_000
 /** Most jobs that a statement cancels. */
-const abortedMax = 200
+const maxAbortedJobs = 200
 
 /** Takes a list of tokens. Returns those that the queue knows. */
-const hasJobs = entry(
+const hasJobs = defineEntryPoint(
   'has',
   `
 begin
@@ -32,7 +32,7 @@ end`,
 )
 
 /** Removes the jobs with these tokens from the inbox. Null if there are none. */
-const unstageTokens = helper(
+const unstageTokens = defineHelper(
   'unstage_tokens(tokens text[])',
   '@.inbox[]',
   `
@@ -49,11 +49,11 @@ end`,
  * Cancels a job, or discards a dead letter. The holder stays in the row, so that the holder learns that the job was
  * cancelled.
  */
-const abort = entry(
+const abort = defineEntryPoint(
   'abort',
   `
 declare
-  now_ms bigint := ${clock};
+  now_ms bigint := ${nowMsSql};
   staged @.inbox[];
   job @.jobs;
 begin
@@ -75,7 +75,7 @@ end`,
 )
 
 /** Calls `abort` for the first items of a list. Each gets the event `tried`; none does if `admit` postpones them. */
-const abortSome = entry(
+const abortSome = defineEntryPoint(
   'abort_some',
   `
 declare
@@ -84,22 +84,22 @@ declare
   staged @.inbox[];
 begin
   chosen := array(with sized as materialized (
-    select it, at - 1 as at, coalesce((select length(bytes) + ${linkBytes} * coalesce(cardinality(predecessors), 0)
+    select it, at - 1 as at, coalesce((select length(bytes) + ${linkCostBytes} * coalesce(cardinality(predecessors), 0)
       from inbox where token = it->>'token' limit 1),
       (select length(bytes) from jobs where token = it->>'token'), 0) as size
-    from jsonb_array_elements(args) with ordinality list(it, at) where at <= ${abortedMax})
+    from jsonb_array_elements(args) with ordinality list(it, at) where at <= ${maxAbortedJobs})
     select it || jsonb_build_object('at', at)
     from (select *, sum(size) over (order by at) - size as earlier from sized) summed
-    where earlier < ${bytesMax} order by it->>'token' collate "C", at);
+    where earlier < ${maxResultBytes} order by it->>'token' collate "C", at);
   perform restore#();
   staged := unstage_tokens#(array(select it->>'token' from unnest(chosen) it));
   if staged is not null then
-    return query select * from admit#(staged, '{}', true, ${clock});
+    return query select * from admit#(staged, '{}', true, ${nowMsSql});
     if exists(select from inbox where id = staged[1].id) then return; end if;
   end if;
   foreach given in array chosen loop
     return next json_build_array('tried', given->'at');
-    if exists(select from jobs where token = given->>'token' and ${isIn('ready', 'delayed', 'blocked')}) then
+    if exists(select from jobs where token = given->>'token' and ${stateIn('ready', 'delayed', 'blocked')}) then
       -- a user's transaction may lock a waiting job for long
       perform from jobs where token = given->>'token' for update skip locked;
       if not found then
@@ -113,37 +113,37 @@ end`,
 )
 
 /** Makes a dead letter a job again. It and the untaken jobs after it wait again for their open predecessors. */
-const revive = entry(
+const revive = defineEntryPoint(
   'revive',
   `
 begin
   perform from jobs where token = args->>'token' for update skip locked;
   return query with revived as (
     update jobs set state = 'ready', attempt = 1, outcome = null, rank = mod(rank, ${quarantineRank})
-    where token = args->>'token' and ${isIn('dead')} returning id, service),
+    where token = args->>'token' and ${stateIn('dead')} returning id, service),
   forgotten as (delete from losses where id = (select id from revived))
   select json_build_array('ready', service) from revived;
   if not found then return; end if;
   return query select * from promote#(array(select token from jobs
     where token = any(array_append(array(select waiter::text from links where predecessor = args->>'token'
-        order by waiter limit ${rowsMax}), args->>'token'))
-      and ${isIn('ready')} and since is not null and expires is distinct from ${neverMs}
-    for update skip locked), true, ${clock});
+        order by waiter limit ${maxRows}), args->>'token'))
+      and ${stateIn('ready')} and since is not null and expires is distinct from ${successorExpiryMs}
+    for update skip locked), true, ${nowMsSql});
 end`,
 )
 
-const rules = entry(
+const rules = defineEntryPoint(
   'rules',
   `
 begin
-  return query select case when ${isPaged} and row_number() over (order by service) > ${comparedMax}
+  return query select case when ${isPaged} and row_number() over (order by service) > ${maxScannedRows}
     then ${nextPage("'from', service")} else json_build_array(service, is_paused, per_second) end
   from rules where service >= coalesce((args->>'from')::bytea, '')
-  order by service limit case when ${isPaged} then ${comparedMax + 1} end;
+  order by service limit case when ${isPaged} then ${maxScannedRows + 1} end;
 end`,
 )
 
-const setRule = entry(
+const setRule = defineEntryPoint(
   'set_rule',
   `
 declare
@@ -152,15 +152,15 @@ begin
   insert into rules as old (service, is_paused, per_second)
   values (name, (args->>'is_paused')::boolean is true, (args->>'per_second')::double precision)
   on conflict (service) do update set
-    is_paused = case when ${has('is_paused')} then excluded.is_paused else old.is_paused end,
-    per_second = case when ${has('per_second')} then excluded.per_second else old.per_second end;
+    is_paused = case when ${hasArg('is_paused')} then excluded.is_paused else old.is_paused end,
+    per_second = case when ${hasArg('per_second')} then excluded.per_second else old.per_second end;
   delete from rules where service = name and not is_paused and per_second is null;
   return next json_build_array('ready', name);
 end`,
 )
 
 /** Takes back a start under a rate limit, unless another process has had one since. */
-const refund = entry(
+const refund = defineEntryPoint(
   'refund',
   `
 begin
@@ -170,18 +170,18 @@ end`,
 )
 
 /** Moves committed jobs out of the inbox, so that counts and lists include them. */
-const emptyInbox = entry(
+const emptyInbox = defineEntryPoint(
   'empty_inbox',
   `
 declare
   staged @.inbox[] := (unstage#()).staged;
 begin
-  if cardinality(staged) > 0 then return query select * from admit#(staged, '{}', true, ${clock}); end if;
+  if cardinality(staged) > 0 then return query select * from admit#(staged, '{}', true, ${nowMsSql}); end if;
 end`,
 )
 
 /** Release 1.2.0 does not call `empty_inbox` itself. */
-const emptyInboxOnce = `if not ${isPaged} then perform from empty_inbox#(null, null); end if;`
+const emptyInboxForV1 = `if not ${isPaged} then perform from empty_inbox#(null, null); end if;`
 
 const [noHolder, lastHolder] = ['0', 'f'].map((digit) => `'${digit.repeat(32)}'`)
 
@@ -189,35 +189,35 @@ const [noHolder, lastHolder] = ['0', 'f'].map((digit) => `'${digit.repeat(32)}'`
  * The holder with whose jobs a page of held jobs ends; null if all remaining jobs fit. The jobs per holder are bounded,
  * and so is the page.
  */
-function holderAfter(previous: string): string {
+function pageEndHolderSql(previous: string): string {
   return `(select holder from jobs where state = 'held' and holder > ${previous} and ${isPaged}
-    order by holder offset ${comparedMax - 1} limit 1)`
+    order by holder offset ${maxScannedRows - 1} limit 1)`
 }
 
 /** The next jobs in the index of a state, behind the position `from.<name>`. A missing position ends that part. */
-function counted(name: string, filter: string, columns: string, types: readonly string[]): string {
+function countPageSql(name: string, filter: string, columns: string, types: readonly string[]): string {
   const position = types.map((type, at) => `(from_all->'${name}'->>${at})::${type}`).join(', ')
   return `${name} as materialized (select ${columns} from ${filter} and (${columns}) > (${position})
     order by ${columns} limit most)`
 }
 
 /** Reads only the indexes of the states that it counts. The caller adds up the pages. */
-const depths = entry(
+const depths = defineEntryPoint(
   'depths',
   `
 declare
-  most bigint := case when ${isPaged} then ${countedMax} else 2 ^ 62 end;
+  most bigint := case when ${isPaged} then ${maxCountedJobs} else 2 ^ 62 end;
   from_all jsonb := coalesce(args->'from',
     '{"ready": ["", -1, -1], "later": ["", -1, -1], "dead": ["", -1], "inbox": -1}'::jsonb
       || jsonb_build_object('held', ${noHolder}));
   held_above uuid := from_all->>'held';
-  held_up_to uuid := ${holderAfter('held_above')};
+  held_up_to uuid := ${pageEndHolderSql('held_above')};
 begin
-  ${emptyInboxOnce}
+  ${emptyInboxForV1}
   return query with
-  ${counted('ready', "jobs where state = 'ready'", 'service, rank, id', ['bytea', 'smallint', 'bigint'])},
-  ${counted('later', "jobs where state in ('delayed', 'blocked')", 'service, due, id', ['bytea', 'bigint', 'bigint'])},
-  ${counted('dead', "jobs where state = 'dead'", 'service, id', ['bytea', 'bigint'])},
+  ${countPageSql('ready', "jobs where state = 'ready'", 'service, rank, id', ['bytea', 'smallint', 'bigint'])},
+  ${countPageSql('later', "jobs where state in ('delayed', 'blocked')", 'service, due, id', ['bytea', 'bigint', 'bigint'])},
+  ${countPageSql('dead', "jobs where state = 'dead'", 'service, id', ['bytea', 'bigint'])},
   staged as materialized (select id, service, (due is null and predecessors is null)::integer as is_ready from inbox
     where id > (from_all->>'inbox')::bigint order by id limit most),
   rest as (select jsonb_strip_nulls(jsonb_build_object(
@@ -239,7 +239,7 @@ end`,
 )
 
 /** Returns a `ListedRow` for each job behind the position `from`. */
-const list = entry(
+const list = defineEntryPoint(
   'list',
   `
 declare
@@ -252,9 +252,9 @@ declare
   listed refcursor;
   job record;
   sent integer := 0;
-  bytes_left integer := ${bytesMax};
+  bytes_left integer := ${maxResultBytes};
 begin
-  ${emptyInboxOnce}
+  ${emptyInboxForV1}
   case args->>'state'
   when 'waiting' then
     open listed for select json_build_array(token, bytes, rank || '-' || id, attempt) as it,
@@ -270,7 +270,7 @@ begin
       jsonb_build_array(id) as place from jobs
     where service = name and state = 'dead' and id > from_first order by id limit most;
   else
-    held_up_to := coalesce((args->>'up_to')::uuid, ${holderAfter('held_above')}, ${lastHolder});
+    held_up_to := coalesce((args->>'up_to')::uuid, ${pageEndHolderSql('held_above')}, ${lastHolder});
     args := args || jsonb_build_object('up_to', held_up_to);
     open listed for select json_build_array(token, bytes, id::text) as it, jsonb_build_array(id) as place from (
       select token, bytes, id from jobs where state = 'held' and holder > held_above and holder <= held_up_to
@@ -283,7 +283,7 @@ begin
     return next job.it;
     sent := sent + 1;
     bytes_left := greatest(bytes_left - octet_length(job.it::text) / 2, 0);
-    if ${isPaged} and (sent = ${rowsMax} or bytes_left = 0) then
+    if ${isPaged} and (sent = ${maxRows} or bytes_left = 0) then
       return next ${nextPage("'from', job.place, 'limit', most - sent")};
       close listed;
       return;
@@ -297,7 +297,7 @@ begin
 end`,
 )
 
-export const steeringFunctions = [
+export const adminFunctions = [
   hasJobs,
   unstageTokens,
   abort,

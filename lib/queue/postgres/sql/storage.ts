@@ -1,14 +1,14 @@
 /** Values and records. */
-import { bytesMax, clock, comparedMax, entry, isPaged, nextPage, rowsMax } from './define.js'
+import { maxResultBytes, nowMsSql, maxScannedRows, defineEntryPoint, isPaged, nextPage, maxRows } from './define.js'
 
 /** Takes a list of groups and keys. Returns the revision and bytes of each, until it has returned many bytes. */
-const read = entry(
+const read = defineEntryPoint(
   'read',
   `
 declare
   given record;
   stored record;
-  bytes_left integer := ${bytesMax};
+  bytes_left integer := ${maxResultBytes};
 begin
   for given in select * from jsonb_to_recordset(args) as place(grp bytea, key bytea) loop
     select revision, bytes into stored from entries where grp = given.grp and key = given.key;
@@ -19,18 +19,18 @@ begin
 end`,
 )
 
-const readGroup = entry(
+const readGroup = defineEntryPoint(
   'read_group',
   `
 declare
   stored record;
   sent integer := 0;
-  bytes_left integer := ${bytesMax};
+  bytes_left integer := ${maxResultBytes};
 begin
   for stored in select key, revision, bytes from entries
     where grp = (args->>'grp')::bytea and key >= coalesce((args->>'from')::bytea, '') order by grp, key
   loop
-    if ${isPaged} and (sent = ${rowsMax} or bytes_left = 0) then
+    if ${isPaged} and (sent = ${maxRows} or bytes_left = 0) then
       return next ${nextPage("'from', stored.key")};
       return;
     end if;
@@ -45,7 +45,7 @@ end`,
  * Takes a list of `Replacement`. Returns the position and new revision of each that succeeds. A new row gets its
  * revision once it is inserted: until then, another process may create and remove the same key with a higher revision.
  */
-const replace = entry(
+const replace = defineEntryPoint(
   'replace',
   `
 declare
@@ -72,7 +72,7 @@ begin
       where grp = given.grp and key = given.key and revision = given.revision returning revision into next_revision;
       continue when not found;
     end if;
-    if given.jobs is not null then insert into inbox select * from unnest(parse#(given.jobs, ${clock})); end if;
+    if given.jobs is not null then insert into inbox select * from unnest(parse#(given.jobs, ${nowMsSql})); end if;
     return next json_build_array(given.at, next_revision);
   end loop;
   if removed_records > 0 then
@@ -86,7 +86,7 @@ end`,
  * snapshot and an era. A removed record and a new server both begin another era, in which any record may differ.
  * Further pages compare with the mark of the first page.
  */
-const recordChanges = entry(
+const recordChanges = defineEntryPoint(
   'record_changes',
   `
 declare
@@ -105,7 +105,7 @@ begin
   seen := split_part(args->>'mark', '/', 2);
   if ${isPaged} then
     next_key := (select key from entries where grp = '' and key >= first_key order by grp, key
-      offset ${comparedMax} limit 1);
+      offset ${maxScannedRows} limit 1);
   end if;
   return next json_build_array(mark, array(select key from entries
     where grp = '' and key >= first_key and key < coalesce(next_key, decode('ff', 'hex'))

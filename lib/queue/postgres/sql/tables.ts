@@ -1,8 +1,8 @@
 /** Rows change all the time, so vacuum must not wait until a fifth of a large table is dead. */
-const vacuumed = 'with (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000)'
+const autovacuumOptions = 'with (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000)'
 
 /** Times are unix milliseconds. Names are UTF-8 in `bytea`, as `text` cannot hold NUL. */
-const firstTables = `
+const initialTables = `
 create table @.format (format integer primary key, release text not null);
 create sequence @.serials;
 create table @.counters (name text primary key, value bigint not null);
@@ -34,7 +34,7 @@ create table @.jobs (
   service bytea not null,
   bytes bytea,
   outcome bytea
-) ${vacuumed};
+) ${autovacuumOptions};
 create index jobs_ready on @.jobs (service, rank, id) where state = 'ready';
 create index jobs_later on @.jobs (service, due, id) where state in ('delayed', 'blocked');
 create index jobs_due on @.jobs (due) where state in ('delayed', 'blocked');
@@ -57,7 +57,7 @@ create table @.inbox (
   expires bigint,
   blob text,
   staged_predecessors text[]
-) ${vacuumed};
+) ${autovacuumOptions};
 create index inbox_token on @.inbox (token);
 
 -- is_failed keeps the failure of a predecessor after its outcome has expired.
@@ -66,7 +66,7 @@ create table @.links (
   predecessor text collate "C",
   is_failed boolean not null default false,
   primary key (waiter, predecessor)
-) ${vacuumed};
+) ${autovacuumOptions};
 create index links_predecessor on @.links (predecessor, waiter);
 
 -- Jobs with a new outcome, whose waiters behind last_waiter are not checked yet.
@@ -75,7 +75,7 @@ create table @.nudges (
   token text collate "C" not null,
   made_by bigint not null,
   last_waiter text collate "C" not null default ''
-) ${vacuumed};
+) ${autovacuumOptions};
 
 create table @.rules (
   service bytea primary key,
@@ -93,7 +93,7 @@ create table @.locks (
   turn bigint not null,
   token bigint,
   primary key (process, id)
-) ${vacuumed};
+) ${autovacuumOptions};
 create index locks_line on @.locks (name, turn);
 
 -- Values. Those with an empty group are records, such as schedules.
@@ -104,9 +104,9 @@ create table @.entries (
   made_by bigint not null,
   bytes bytea not null,
   primary key (grp, key)
-) ${vacuumed};
+) ${autovacuumOptions};
 
-create table @.blobs (id text collate "C" primary key, expires bigint, bytes bytea not null) ${vacuumed};
+create table @.blobs (id text collate "C" primary key, expires bigint, bytes bytea not null) ${autovacuumOptions};
 alter table @.blobs alter bytes set storage external;
 create index blobs_expiry on @.blobs (expires) where expires is not null;
 `
@@ -129,7 +129,7 @@ create table @.items (
   claim bigint,
   claim_ends bigint,
   primary key (store, key)
-) ${vacuumed};
+) ${autovacuumOptions};
 create index items_expiry on @.items (expires) where expires is not null;
 `
 
@@ -143,13 +143,13 @@ create table @.dedupes (
   token text collate "C",
   earlier text collate "C",
   blob text
-) ${vacuumed};
+) ${autovacuumOptions};
 create index dedupes_due on @.dedupes (due);
 `
 
 const losses = `
 -- The ids of jobs that have lost a worker. After a second loss, the rank of a job shows that it is quarantined.
-create table @.losses (id bigint primary key) ${vacuumed};
+create table @.losses (id bigint primary key) ${autovacuumOptions};
 `
 
 /** A change of the tables. It is skipped if the table or index in `creates` exists. */
@@ -160,7 +160,7 @@ export interface TableChange {
 
 /** All changes, oldest first. Never edit a released change: existing databases would not run it again. */
 export const tableChanges: readonly TableChange[] = [
-  { creates: 'format', sql: firstTables },
+  { creates: 'format', sql: initialTables },
   { creates: 'fences', sql: fences },
   { creates: 'items', sql: items },
   { creates: 'dedupes', sql: dedupes },

@@ -2,14 +2,14 @@
  * Jobs that wait for a time or for other jobs. A success removes the links to its job, and a failure marks them. So the
  * first remaining link shows that a job still waits. Processes of release 1.2.0 leave links of successes behind.
  */
-import { helper, isIn, leaseMs, linksMax, neverMs, rowsMax } from './define.js'
+import { defineHelper, stateIn, leaseMs, maxLinks, successorExpiryMs, maxRows } from './define.js'
 
 /**
  * A nudge normally ends a wait. Two transactions can miss each other, so waiters are also rechecked at growing
  * intervals.
  */
-export const recheckMsMin = 200
-const recheckMsMax = 3_600_000
+export const minRecheckMs = 200
+const maxRecheckMs = 3_600_000
 
 /**
  * Returns the `Readiness` of a locked job, and the number of links that it has read. Removes the links of successes.
@@ -18,7 +18,7 @@ const recheckMsMax = 3_600_000
  * Without `is_thorough` it stops at the first open predecessor. It begins with the newest predecessor, which usually
  * ends last.
  */
-const examine = helper(
+const examine = defineHelper(
   'examine(job text, is_thorough boolean, out readiness jsonb, out cost integer)',
   'record',
   `
@@ -56,7 +56,7 @@ end`,
  * Makes locked jobs ready, unless they wait for predecessors. `is_due`: the jobs' due time caused the call, and not a
  * nudge. Jobs beyond the limit of links are due for a later step.
  */
-const promote = helper(
+const promote = defineHelper(
   'promote(tokens text[], is_due boolean, now_ms bigint)',
   'setof json',
   `
@@ -66,12 +66,12 @@ declare
   held_until bigint;
   freed text[] := '{}';
   postponed text[] := '{}';
-  room integer := ${linksMax};
+  room integer := ${maxLinks};
 begin
   for job in select token, since, expires from jobs where token = any(tokens) loop
-    if job.expires = ${neverMs} then
+    if job.expires = ${successorExpiryMs} then
       -- a cancellation by release 1.2.0 leaves an expiry that is no lease
-      held_until := (select (select expires from jobs where token = predecessor and ${isIn('failed')}
+      held_until := (select (select expires from jobs where token = predecessor and ${stateIn('failed')}
         and expires - now_ms between 1 and ${2 * leaseMs}) from links where waiter = job.token);
       if held_until is not null then
         update jobs set state = 'blocked', due = held_until where token = job.token;
@@ -88,7 +88,7 @@ begin
       if examined.readiness = '"waits"' then
         if is_due then
           update jobs set state = 'blocked',
-            due = least(expires, now_ms + least(greatest(4 * (now_ms - since), ${recheckMsMin}), ${recheckMsMax}))
+            due = least(expires, now_ms + least(greatest(4 * (now_ms - since), ${minRecheckMs}), ${maxRecheckMs}))
           where token = job.token;
         end if;
         continue;
@@ -106,7 +106,7 @@ end`,
 )
 
 /** Notes that a job has a new outcome, if others wait for it. */
-const nudge = helper(
+const nudge = defineHelper(
   'nudge(tokens text[])',
   'setof json',
   `
@@ -120,7 +120,7 @@ end`,
 /**
  * Ends the waits of locked jobs: `doomed` have a failed predecessor, and `relieved` may have no open predecessor left.
  */
-const release = helper(
+const release = defineHelper(
   'release(doomed text[], relieved text[], now_ms bigint)',
   'setof json',
   `
@@ -128,15 +128,15 @@ begin
   if cardinality(doomed) > 0 then
     -- the worker that takes such a job makes it a dead letter
     return query with promoted as (
-      update jobs set state = 'ready' where token = any(doomed) and ${isIn('blocked')}
-        and expires is distinct from ${neverMs} returning service)
+      update jobs set state = 'ready' where token = any(doomed) and ${stateIn('blocked')}
+        and expires is distinct from ${successorExpiryMs} returning service)
     select json_build_array('ready', service) from promoted group by service;
     -- successors are left, which may have to wait for a cancelled handler
     relieved := relieved || doomed;
   end if;
   if cardinality(relieved) > 0 then
     return query select * from promote#(
-      array(select token from jobs where token = any(relieved) and ${isIn('blocked')}), false, now_ms);
+      array(select token from jobs where token = any(relieved) and ${stateIn('blocked')}), false, now_ms);
   end if;
 end`,
 )
@@ -145,7 +145,7 @@ end`,
  * Passes committed outcomes on to their waiters. Predecessors that finish together cannot see each other's outcomes
  * before they commit.
  */
-const followNudges = helper(
+const followNudges = defineHelper(
   'follow_nudges(now_ms bigint)',
   'setof json',
   `
@@ -157,7 +157,7 @@ declare
   busy text[];
   relieved text[] := '{}';
   doomed text[] := '{}';
-  room integer := ${rowsMax};
+  room integer := ${maxRows};
   has_moved boolean := false;
 begin
   for nudge in select * from nudges where made_by <> txid_current() order by id for update skip locked loop
@@ -189,7 +189,7 @@ begin
       else
         delete from nudges where id = nudge.id;
       end if;
-    elsif exists(select from jobs where token = any(busy) and expires is distinct from ${neverMs}) then
+    elsif exists(select from jobs where token = any(busy) and expires is distinct from ${successorExpiryMs}) then
       return next '["again"]';
     else
       -- a user's transaction may lock a successor for long, so its nudge goes last and asks for no step
@@ -207,7 +207,7 @@ begin
 end`,
 )
 
-const isUntold = `predecessor = job.token
+const isPendingLink = `predecessor = job.token
           and waiter between waiters[1] and waiters[cardinality(waiters)] and not is_failed`
 
 /**
@@ -216,7 +216,7 @@ const isUntold = `predecessor = job.token
  *
  * The caller MUST have locked the counter `sweep`, as two callers could otherwise wait for each other's links.
  */
-const forget = helper(
+const forget = defineHelper(
   'forget(tokens text[], room integer, now_ms bigint)',
   'setof json',
   `
@@ -244,10 +244,10 @@ begin
       continue when cardinality(waiters) = 0;
       room := room - cardinality(waiters);
       if job.state = 'done' then
-        with it as (delete from links where ${isUntold} returning waiter) select array_agg(waiter) into told from it;
+        with it as (delete from links where ${isPendingLink} returning waiter) select array_agg(waiter) into told from it;
         relieved := relieved || told;
       else
-        with it as (update links set is_failed = true where ${isUntold} returning waiter)
+        with it as (update links set is_failed = true where ${isPendingLink} returning waiter)
         select array_agg(waiter) into told from it;
         doomed := doomed || told;
       end if;

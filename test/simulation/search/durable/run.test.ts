@@ -1,9 +1,9 @@
 import t from 'tap'
-import type { History, Work } from '../../../../simulation/search/durable/history.js'
-import { operate } from '../../../../simulation/search/durable/operator.js'
+import type { DurableHistory, Execution } from '../../../../simulation/search/durable/history.js'
+import { executePlan } from '../../../../simulation/search/durable/operator.js'
 import type { JobStep, Plan } from '../../../../simulation/search/durable/plan.js'
 import type { Rule } from '../../../../simulation/search/durable/rules.js'
-import { judge } from '../../../../simulation/search/durable/run.js'
+import { checkHistory } from '../../../../simulation/search/durable/run.js'
 
 const usual = { delay: 0, attempts: 2, priority: 0, isKeyed: false, after: [], takesMs: 100, throws: 0, heeds: true }
 const job = (n: number, more: Partial<JobStep> = {}) =>
@@ -51,25 +51,26 @@ const killing: Plan = {
   steps: [job(0, { attempts: 5 }), job(1, { attempts: 5 }), job(2, { attempts: 5, killsInMs: 50 })],
 }
 
-const runOf = (history: History, n: number) => history.handlers.find(({ subject }) => subject === n)!
-const runsOf = (history: History, id: string) => history.handlers.filter(({ subject }) => `${subject}`.includes(id))
-const moved = (work: Work, by: number) => Object.assign(work, { from: work.from + by, to: work.to + by })
+const runOf = (history: DurableHistory, n: number) => history.handlers.find(({ subject }) => subject === n)!
+const runsOf = (history: DurableHistory, id: string) =>
+  history.handlers.filter(({ subject }) => `${subject}`.includes(id))
+const moved = (work: Execution, by: number) => Object.assign(work, { from: work.from + by, to: work.to + by })
 
 /** Each changes a right history as a faulty library would. */
-const planted: Record<Exclude<Rule, 'quarantine' | 'bystander'>, (history: History) => unknown> = {
+const planted: Record<Exclude<Rule, 'quarantine' | 'bystander'>, (history: DurableHistory) => unknown> = {
   errors: (history) => history.errors.push({ at: 0, message: 'TypeError' }),
   stored: (history) =>
-    history.sightings.splice(
-      history.sightings.findIndex((each) => each.job === 6),
+    history.outcomes.splice(
+      history.outcomes.findIndex((each) => each.job === 6),
       1,
     ),
-  outcome: (history) => history.sightings.push({ at: history.endedAt, job: 2, code: 'ERR_ABORTED', value: undefined }),
+  outcome: (history) => history.outcomes.push({ at: history.endedAt, job: 2, code: 'ERR_ABORTED', value: undefined }),
   cancel: (history) => history.handlers.push(moved({ ...runOf(history, 0), subject: 1 }, 6_000)),
   repeat: (history) => history.handlers.push(moved({ ...runOf(history, 2) }, 200)),
   attempts: (history) => Object.assign(runOf(history, 2), { count: 2 }),
   early: (history) => moved(runOf(history, 2), -100),
   after: (history) => moved(runOf(history, 3), -50),
-  dedupe: (history) => Object.assign(history.callsOf('enqueue')[8]!.answer!, { value: 'a further token' }),
+  dedupe: (history) => Object.assign(history.callsOf('enqueue')[8]!.response!, { value: 'a further token' }),
   replace: (history) => Object.assign(history.callsOf('enqueue')[9]!.command.dedupe!, { replace: false }),
   successor: (history) => moved(runOf(history, 9), -50),
   pause: (history) => moved(runOf(history, 4), -500),
@@ -82,23 +83,23 @@ const planted: Record<Exclude<Rule, 'quarantine' | 'bystander'>, (history: Histo
 }
 
 t.test('quarantined jobs that overlap, and a healthy job that dies with its neighbour, are findings', async (t) => {
-  const history = await operate(killing)
-  const broken = (): Rule[] => judge(plan.world, history).findings.map(({ rule }) => rule)
+  const history = await executePlan(killing)
+  const broken = (): Rule[] => checkHistory(plan.world, history).findings.map(({ rule }) => rule)
   t.strictSame(broken(), [])
-  t.equal(history.lives.filter(({ killer }) => killer === 2).length, 5)
+  t.equal(history.processes.filter(({ killedByJob }) => killedByJob === 2).length, 5)
   const healthy = history.handlers.findLast(({ subject }) => subject === 1)!
   moved(healthy, -50)
   t.strictSame(broken(), ['quarantine'])
   moved(healthy, 50)
   Object.assign(
-    history.sightings.find((each) => each.job === 0)!,
+    history.outcomes.find((each) => each.job === 0)!,
     { code: 'ERR_PEER_LOST' },
   )
   t.strictSame(broken(), ['bystander'])
 })
 
 t.test('a job for a missed time is a finding, unless the option allows it', async (t) => {
-  const history = await operate({
+  const history = await executePlan({
     world: plan.world,
     steps: [
       { ...schedule, id: 'tick', overlap: 'allow' },
@@ -115,7 +116,7 @@ t.test('a job for a missed time is a finding, unless the option allows it', asyn
   ] as const) {
     Object.assign(history.callsOf('schedule')[0]!.command, { missed })
     t.strictSame(
-      judge(plan.world, history).findings.map(({ rule }) => rule),
+      checkHistory(plan.world, history).findings.map(({ rule }) => rule),
       rules,
       missed,
     )
@@ -123,13 +124,13 @@ t.test('a job for a missed time is a finding, unless the option allows it', asyn
 })
 
 t.test('a right history has no finding, and each planted fault breaks its rule', async (t) => {
-  const right = await operate(plan)
-  t.strictSame(judge(plan.world, right).findings, [])
+  const right = await executePlan(plan)
+  t.strictSame(checkHistory(plan.world, right).findings, [])
   for (const [rule, plant] of Object.entries(planted)) {
-    const history = Object.setPrototypeOf(structuredClone(right), Object.getPrototypeOf(right)) as History
+    const history = Object.setPrototypeOf(structuredClone(right), Object.getPrototypeOf(right)) as DurableHistory
     plant(history)
     t.strictSame(
-      judge(plan.world, history).findings.map((finding) => finding.rule),
+      checkHistory(plan.world, history).findings.map((finding) => finding.rule),
       [rule],
     )
   }

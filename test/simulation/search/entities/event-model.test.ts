@@ -1,7 +1,7 @@
 import t from 'tap'
 import { Allowances } from '../../../../simulation/search/entities/allowances.js'
 import { checkEvents } from '../../../../simulation/search/entities/event-model.js'
-import { EntityHistory, type Heard, type Instance } from '../../../../simulation/search/entities/history.js'
+import { EntityHistory, type ReceivedEvent, type Instance } from '../../../../simulation/search/entities/history.js'
 import type { Method, World } from '../../../../simulation/search/entities/plan.js'
 
 const known = {
@@ -10,7 +10,7 @@ const known = {
   replacedAt: 200,
   lateMethod: 'delete' as Method,
   /** The listener hears these after the first event, from 410 ms on. */
-  later: [3, 'missed'] as Heard['id'][],
+  later: [3, 'missed'] as ReceivedEvent['id'][],
 }
 
 /**
@@ -25,12 +25,12 @@ function judge(changes: Partial<typeof known>) {
     return { key: 0, by, token: machine, from, to: Infinity }
   })
   history.instances.push(owner, successor)
-  history.troubles.push({ op: 'refuse', machine: refusingMachine, from: 150, to: 1_000 })
+  history.faults.push({ op: 'refuse', machine: refusingMachine, from: 150, to: 1_000 })
   const call = (instance: Instance, method: Method, saw: number, from: number): void => {
     const [id, to] = [history.calls.length + 1, from + 5]
     const step = { op: 'call', key: 0, method, takesMs: 0, heeds: false, timeout: 1_000 } as const
     const runs = [{ instance, what: id, saw, from, to, abortedAt: Infinity }]
-    history.calls.push({ id, step, by: instance.by, runs, from, to, answer: { last: saw, isKept: false } })
+    history.calls.push({ id, step, by: instance.by, runs, from, to, response: { last: saw, isKept: false } })
   }
   call(owner, 'write', 0, 100)
   call(successor, 'delete', 1, 300)

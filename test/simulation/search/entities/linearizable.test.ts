@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import t from 'tap'
-import { deadEndOf, type Operation } from '../../../../simulation/search/entities/linearizable.js'
+import { findDeadEnd, type Operation } from '../../../../simulation/search/entities/linearizable.js'
 import { holds } from '../../../fixtures/holds.js'
 
 /** Tries every order, and gives each operation the earliest moment that it can have. */
@@ -29,7 +29,7 @@ t.test('the checker agrees with a search of all orders', async (t) => {
       })
       const isLinearizable = hasOrder(operations)
       if (operations.length > 3) verdicts[`${isLinearizable}`]++
-      return isLinearizable === (deadEndOf(operations) === undefined)
+      return isLinearizable === (findDeadEnd(operations) === undefined)
     }),
     5_000,
   )
@@ -39,6 +39,6 @@ t.test('the checker agrees with a search of all orders', async (t) => {
 t.test('a stale read is named with the value that it missed', async (t) => {
   const write = { id: 1, from: 0, to: 10, found: 0, left: 1 }
   const read = { id: 2, from: 11, to: 12, found: 0, left: 0 }
-  t.strictSame(deadEndOf([write, read]), { value: 1, operation: read })
-  t.equal(deadEndOf([write, { ...read, from: 9 }]), undefined)
+  t.strictSame(findDeadEnd([write, read]), { value: 1, operation: read })
+  t.equal(findDeadEnd([write, { ...read, from: 9 }]), undefined)
 })

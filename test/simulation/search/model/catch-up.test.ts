@@ -1,6 +1,6 @@
 import t from 'tap'
 import type { Fact } from '../../../../simulation/search/facts.js'
-import { Model } from '../../../../simulation/search/model/model.js'
+import { SearchModel } from '../../../../simulation/search/model/model.js'
 import type { Command, Step } from '../../../../simulation/search/plan.js'
 import { run } from '../../../../simulation/search/run.js'
 import { plainWorld } from '../fixtures/world.js'
@@ -32,11 +32,11 @@ async function factsOf(command: Command, way: 'send' | 'receive' = 'receive', ..
 }
 
 /** Judges a run up to its first poll, and then the same views again after `ms`. */
-function stuckFor(ms: number, facts: readonly Fact[], isExact = true): Model {
+function stuckFor(ms: number, facts: readonly Fact[], isExact = true): SearchModel {
   const start = facts.slice(0, facts.findIndex(({ is }) => is === 'compared') + 1)
   const poll = start.filter(({ is }) => is === 'polled' || is === 'compared')
-  const model = new Model(world, isExact)
-  for (const fact of [...start, ...poll.map((each) => ({ ...each, at: each.at + ms }))]) model.take(fact)
+  const model = new SearchModel(world, isExact)
+  for (const fact of [...start, ...poll.map((each) => ({ ...each, at: each.at + ms }))]) model.onFact(fact)
   return model
 }
 

@@ -1,6 +1,6 @@
 import t from 'tap'
 import type { Fact } from '../../../../simulation/search/facts.js'
-import { Model } from '../../../../simulation/search/model/model.js'
+import { SearchModel } from '../../../../simulation/search/model/model.js'
 import type { Step, World } from '../../../../simulation/search/plan.js'
 import { run } from '../../../../simulation/search/run.js'
 import { plainWorld } from '../fixtures/world.js'
@@ -13,9 +13,9 @@ const wait = (ms: number): Step => ({ op: 'wait', ms })
 
 /** The findings if the run had ended with a different result of one `joined()`. */
 function findingsIf(changes: object, joined: Fact | undefined, facts: readonly Fact[], ofWorld = world) {
-  const model = new Model(ofWorld, true)
-  for (const fact of facts.slice(0, facts.indexOf(joined!))) model.take(fact)
-  model.take({ ...joined, ...changes } as Fact)
+  const model = new SearchModel(ofWorld, true)
+  for (const fact of facts.slice(0, facts.indexOf(joined!))) model.onFact(fact)
+  model.onFact({ ...joined, ...changes } as Fact)
   return model.findings
 }
 
@@ -76,7 +76,7 @@ t.test('a peer must not give up because of a rejected peer that its seeds do not
 })
 
 t.test('small link buffers extend the time for a join only by the data that it must copy', async (t) => {
-  const narrow: World = { ...plainWorld(['keys']), latencyMs: [20, 60], thresholds: { queuedBytesHigh: 2_048 } }
+  const narrow: World = { ...plainWorld(['keys']), latencyMs: [20, 60], thresholds: { highWaterMarkBytes: 2_048 } }
   const set = (size: number): Step => ({
     op: 'run',
     machine: 0,

@@ -1,6 +1,6 @@
 import t from 'tap'
-import type { Fact, FactOf, View } from '../../../../simulation/search/facts.js'
-import { Model } from '../../../../simulation/search/model/model.js'
+import type { Fact, FactOf, PeerSnapshot } from '../../../../simulation/search/facts.js'
+import { SearchModel } from '../../../../simulation/search/model/model.js'
 import { rules, type Rule } from '../../../../simulation/search/model/rules.js'
 import { features, type Command, type Step } from '../../../../simulation/search/plan.js'
 import { run } from '../../../../simulation/search/run.js'
@@ -82,7 +82,12 @@ function edit<Kind extends Fact['is']>(
 }
 
 /** Changes the views of a kind from the `round`th settled state on; of one process, or of all. */
-function views(is: Fact['is'], by: number | undefined, change: (view: View) => Partial<View>, round = 0): Plant {
+function views(
+  is: Fact['is'],
+  by: number | undefined,
+  change: (view: PeerSnapshot) => Partial<PeerSnapshot>,
+  round = 0,
+): Plant {
   const from = right.filter((fact) => fact.is === 'settled')[round - 1]?.at ?? 0
   const fits = (fact: Fact) => fact.is === is && (by ?? fact.by) === fact.by && fact.at >= from
   return (facts) =>
@@ -93,12 +98,12 @@ function views(is: Fact['is'], by: number | undefined, change: (view: View) => P
 
 const noKeysOf =
   (machine: number) =>
-  ({ keys }: View) => ({ keys: new Map(keys).set(`10.0.0.${machine}:9000`, new Map()) })
+  ({ keys }: PeerSnapshot) => ({ keys: new Map(keys).set(`10.0.0.${machine}:9000`, new Map()) })
 const written = (space: string, key: string) =>
   first(right, 'set', (fact) => fact.space === space && fact.key === key).id
 const entry =
   (key: string, id: number) =>
-  ({ maps }: View) => ({ maps: new Map(maps).set(key, id) })
+  ({ maps }: PeerSnapshot) => ({ maps: new Map(maps).set(key, id) })
 const later = (ms: number) => (fact: Fact) => [{ ...fact, at: fact.at + ms }]
 const twice = (fact: Fact) => [fact, fact]
 const beside = (other: object) => (fact: Fact) => [fact, { at: fact.at, by: fact.by, ...other }]
@@ -261,8 +266,8 @@ const planted: Record<Rule, Plant[]> = {
 }
 
 function broken(facts: readonly Fact[]): Rule[] {
-  const model = new Model(world, true)
-  for (const fact of facts) model.take(fact)
+  const model = new SearchModel(world, true)
+  for (const fact of facts) model.onFact(fact)
   return model.findings.map(({ rule }) => rule)
 }
 
@@ -290,9 +295,9 @@ t.test('a writer ID may move once its holder has given it up, but not because th
 
 t.test('a rule that is excused in releases still applies to the other peers', async (t) => {
   const isBlamed = (released: number): boolean => {
-    const model = new Model({ ...world, excusedInReleases: ['joinedHotKeys'] }, true)
+    const model = new SearchModel({ ...world, excusedInReleases: ['joinedHotKeys'] }, true)
     for (const fact of views('joined', 5, noKeysOf(0))(right)) {
-      model.take(fact.is === 'launched' ? { ...fact, isReleased: fact.by === released } : fact)
+      model.onFact(fact.is === 'launched' ? { ...fact, isReleased: fact.by === released } : fact)
     }
     return model.findings.some(({ rule }) => rule === 'joinedHotKeys')
   }

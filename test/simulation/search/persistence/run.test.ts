@@ -1,22 +1,22 @@
 import t from 'tap'
 import { thresholds } from '../../../../lib/common/pure/thresholds.js'
-import { draw } from '../../../../simulation/search/persistence/draw.js'
+import { generatePlan } from '../../../../simulation/search/persistence/draw.js'
 import type { Plan } from '../../../../simulation/search/persistence/plan.js'
 import { rules } from '../../../../simulation/search/persistence/rules.js'
 import { run } from '../../../../simulation/search/persistence/run.js'
 import { readPlan } from '../../../../simulation/search/plan-file.js'
 import { Tally } from '../../../../simulation/search/tally.js'
-import { smallPersistenceValues } from '../../../../simulation/search/thresholds.js'
+import { loweredPersistenceThresholds } from '../../../../simulation/search/thresholds.js'
 
 t.test('fixed seeds check every rule, cross every threshold, and find nothing', async (t) => {
   const total = new Tally()
   for (const seed of [2, 4, 10, 27, 38, 45, 49, 58]) {
-    const { findings, tally } = await run(draw(seed))
+    const { findings, tally } = await run(generatePlan(seed))
     t.strictSame(findings, [], `seed ${seed}`)
     total.merge(tally)
   }
   for (const rule of Object.keys(rules)) t.ok(total.count('checks', rule) > 0, rule)
-  for (const name of Object.keys(smallPersistenceValues)) t.ok(total.count('thresholds', name) > 0, name)
+  for (const name of Object.keys(loweredPersistenceThresholds)) t.ok(total.count('thresholds', name) > 0, name)
   t.ok(total.count('writerIds', 'continued') > 0, 'a process adds under an inherited writer ID')
   for (const fault of ['ENOSPC', 'killed in ready()', 'killed in flushShared()', 'killed in stop()']) {
     t.ok(total.count('faults', fault) > 0, fault)
@@ -25,8 +25,8 @@ t.test('fixed seeds check every rule, cross every threshold, and find nothing', 
 
 t.test('a plan replays identically from JSON, and restores the thresholds', async (t) => {
   const before = { ...thresholds }
-  const first = await run(draw(38))
-  const second = await run(JSON.parse(JSON.stringify(draw(38))) as Plan)
+  const first = await run(generatePlan(38))
+  const second = await run(JSON.parse(JSON.stringify(generatePlan(38))) as Plan)
   t.equal(second.history.lines().join('\n'), first.history.lines().join('\n'))
   t.strictSame(thresholds, before)
 })
