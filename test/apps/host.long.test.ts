@@ -101,7 +101,7 @@ t.test('refuses and reports unsigned, changed and old code', async (t) => {
       signed,
       other((bytes) => bytes.subarray(1)),
     ),
-    { code: 'ERR_DENIED', message: /cut off/ },
+    { code: 'ERR_DENIED', message: /truncated/ },
   )
   const longer = other((bytes) => Buffer.concat([bytes, bytes]))
   await t.rejects(a.host.deploy(signed, longer), { code: 'ERR_DENIED', message: /larger than its manifest says/ })

@@ -111,7 +111,7 @@ export class LiveView {
 
   #handleDisconnect(error: Error): void {
     if (this.#mirror.self === undefined) return this.#end(error)
-    this.#note = { text: `connection lost: ${error.message}; retrying`, look: 'bad' }
+    this.#note = { text: `lost: ${error.message}; retrying`, look: 'bad' }
     this.#draw()
     this.#reconnectTimer = setTimeout(() => this.#connect(), reconnectDelayMs)
   }

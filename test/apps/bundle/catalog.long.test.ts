@@ -243,7 +243,7 @@ for (const [name, folder] of Object.entries({ dist: 'dist', src: 'dist/src' })) 
     const stderr = await new Promise((done) =>
       execFile(process.execPath, args, { cwd, env: childEnv() }, (_, __, err) => done(err)),
     )
-    t.match(stderr, new RegExp(`name ${name}/index comes from the build folder.*${folder}/<name>/index[.]js`))
+    t.match(stderr, new RegExp(`name ${name}/index comes from the build directory.*${folder}/<name>/index[.]js`))
     t.match(stderr, /no region.*without the environment.*--no-trial/)
   })
 }

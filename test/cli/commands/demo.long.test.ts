@@ -24,7 +24,7 @@ t.test('the demo shows every step and leaves no process behind', async (t) => {
   )
   t.match(script.stdout, 'the primes below 1,000,000: 78,498\n')
   t.match(script.stdout, /, [1-9]\d* retried on another peer; again 78,498 primes\n/)
-  const answers = [...script.stdout.matchAll(/peer \d ■* (\d+) answered/g)].map(([, calls]) => Number(calls))
+  const answers = [...script.stdout.matchAll(/peer \d ■* (\d+) completed/g)].map(([, calls]) => Number(calls))
   t.ok(
     answers.slice(0, 4).every((calls) => calls > 0),
     'each worker answers calls',
@@ -34,7 +34,7 @@ t.test('the demo shows every step and leaves no process behind', async (t) => {
     200,
     'each call of both counts has one answer',
   )
-  t.match(script.stdout, /peer 5 ■* \d+ answered, then killed\n/)
+  t.match(script.stdout, /peer 5 ■* \d+ completed, then killed\n/)
   t.ok((steps.get('expire')?.[0] ?? 0) >= 700, 'a key lives as long as it was given')
   const pids = pidsOf(script.stdout)
   t.equal(pids.length, 6, 'five, and one that came back')

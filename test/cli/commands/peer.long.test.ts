@@ -116,7 +116,7 @@ t.test('SIGTERM lets tasks finish that run here or were given through the peer',
   t.ok(await script.prints((lines) => lines.includes('[zoo/slow] begins one')), script.stderr)
   await until(() => release !== undefined)
   script.child.kill('SIGTERM')
-  t.ok(await script.prints((lines) => lines.some((line) => /^2 running.* 25 s/.test(line))), script.stderr)
+  t.ok(await script.prints((lines) => lines.some((line) => /^2 still running.* 25 s/.test(line))), script.stderr)
   await writeFiles(data, { 'apps/zoo/one': '' })
   t.match(await near, { status: 200, json: 'one' })
   t.equal(script.child.exitCode, null)

@@ -262,7 +262,7 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
       const inMemory = await dispatcherOf(t, await openQueue('memory:'))
       await t.rejects(inMemory.enqueue('note', '', { client }), {
         code: 'ERR_OPTION',
-        message: /^client needs .*Postg/,
+        message: /^client requires .*Postg/,
       })
     })
   })
