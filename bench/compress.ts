@@ -16,7 +16,7 @@ import { compareOption } from './lib/compare-option.js'
 import { installedManifests, randomEntries, repeatToSize } from './lib/data-sets.js'
 import { saveEntries } from './lib/entries.js'
 import { overLink } from './lib/linked-pair.js'
-import { hosts, startNetwork, type ThrottledLink } from './lib/narrow-link.js'
+import { hosts, startNetwork, type ThrottledLink } from './lib/throttled-link.js'
 import { readArguments, report, type Figure } from './lib/report.js'
 import { sleep } from './lib/time.js'
 

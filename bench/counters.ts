@@ -6,7 +6,7 @@
  */
 import type { CountersCommands } from './children/counters.js'
 import { endAll, spawnChild } from './lib/child.js'
-import { freshEachRound, runInterleaved, type RoundResults } from './lib/in-turns.js'
+import { freshEachRound, runInterleaved, type RoundResults } from './lib/interleave.js'
 import { readArguments, report } from './lib/report.js'
 import { startRedis } from './lib/servers.js'
 import { sleep } from './lib/time.js'

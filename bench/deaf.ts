@@ -6,7 +6,7 @@
  */
 import { measureOneFailure } from './lib/failure-clusters.js'
 import { startFirewall } from './lib/firewall.js'
-import { freshEachRound, runInterleaved } from './lib/in-turns.js'
+import { freshEachRound, runInterleaved } from './lib/interleave.js'
 import { readArguments, report } from './lib/report.js'
 
 const args = readArguments(['deaf-8'])

@@ -7,7 +7,7 @@
  */
 import { ProcessCluster, type Member } from './lib/cluster.js'
 import { measureOneFailure, settleMs } from './lib/failure-clusters.js'
-import { freshEachRound, runInterleaved } from './lib/in-turns.js'
+import { freshEachRound, runInterleaved } from './lib/interleave.js'
 import { readArguments, report, log, type Figure } from './lib/report.js'
 import { summarize } from './lib/sample.js'
 import { now, sleep, until } from './lib/time.js'

@@ -9,7 +9,7 @@
  */
 import { ProcessCluster } from './lib/cluster.js'
 import { toFailureCluster, failureClusters } from './lib/failure-clusters.js'
-import { freshEachRound, runInterleaved, type Contender, type RoundResults } from './lib/in-turns.js'
+import { freshEachRound, runInterleaved, type Contender, type RoundResults } from './lib/interleave.js'
 import { interfaceBytes } from './lib/interface-bytes.js'
 import { enterNetworkNamespace } from './lib/network.js'
 import { readArguments, report, type Figure } from './lib/report.js'

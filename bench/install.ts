@@ -7,7 +7,7 @@ import { execFileSync } from 'node:child_process'
 import { lstatSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { benchDir } from './lib/folders.js'
+import { benchDir } from './lib/directories.js'
 import { readArguments, report } from './lib/report.js'
 import { summarize } from './lib/sample.js'
 

@@ -6,7 +6,7 @@
  */
 import type { KeysCommands } from './children/keys.js'
 import { endAll, spawnChildren, type Child } from './lib/child.js'
-import { freshEachRound, runInterleaved } from './lib/in-turns.js'
+import { freshEachRound, runInterleaved } from './lib/interleave.js'
 import { freePorts } from './lib/peers.js'
 import { readArguments, report, type Figure } from './lib/report.js'
 import { startRedis } from './lib/servers.js'

@@ -7,7 +7,7 @@
 import type { KeysCommands } from './children/keys.js'
 import type { PeerMemoryCommands } from './children/peer-memory.js'
 import { spawnChild } from './lib/child.js'
-import { freshEachRound, runInterleaved, type RoundResults } from './lib/in-turns.js'
+import { freshEachRound, runInterleaved, type RoundResults } from './lib/interleave.js'
 import { freePorts } from './lib/peers.js'
 import { readArguments, report, type Figure } from './lib/report.js'
 import { startRedis } from './lib/servers.js'

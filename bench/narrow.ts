@@ -6,9 +6,9 @@
  */
 import type { NarrowCommands } from './children/narrow.js'
 import type { Child } from './lib/child.js'
-import { freshEachRound, runInterleaved, type RoundResults } from './lib/in-turns.js'
+import { freshEachRound, runInterleaved, type RoundResults } from './lib/interleave.js'
 import { overLink } from './lib/linked-pair.js'
-import { hosts, startNetwork, type ThrottledLink } from './lib/narrow-link.js'
+import { hosts, startNetwork, type ThrottledLink } from './lib/throttled-link.js'
 import { readArguments, report } from './lib/report.js'
 import { now } from './lib/time.js'
 

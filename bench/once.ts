@@ -7,8 +7,8 @@
  */
 import type { OnceCommands, Tick } from './children/once.js'
 import { endAll, spawnChild, type Child } from './lib/child.js'
-import { createTempDir } from './lib/folders.js'
-import { runInterleaved, type Contender, type RoundResults } from './lib/in-turns.js'
+import { createTempDir } from './lib/directories.js'
+import { runInterleaved, type Contender, type RoundResults } from './lib/interleave.js'
 import { readArguments, report, type Figure } from './lib/report.js'
 import { startRedis, type Fsync, type Server } from './lib/servers.js'
 import { now, sleep } from './lib/time.js'

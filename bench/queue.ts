@@ -7,8 +7,8 @@
  */
 import type { QueueCommands } from './children/queue.js'
 import { spawnChildren, type Child } from './lib/child.js'
-import { createTempDir } from './lib/folders.js'
-import { runInterleaved, type Contender, type RoundResults } from './lib/in-turns.js'
+import { createTempDir } from './lib/directories.js'
+import { runInterleaved, type Contender, type RoundResults } from './lib/interleave.js'
 import { freePorts } from './lib/peers.js'
 import { readArguments, report, type Figure } from './lib/report.js'
 import { startServer, startRedis, type Server } from './lib/servers.js'

@@ -7,9 +7,9 @@
 import { Agent, get, type IncomingMessage } from 'node:http'
 import { text } from 'node:stream/consumers'
 import type { SessionsCommands } from './children/sessions.js'
-import { flood } from './lib/calling.js'
+import { flood } from './lib/load-generator.js'
 import { spawnChild } from './lib/child.js'
-import { runInterleaved, type Contender } from './lib/in-turns.js'
+import { runInterleaved, type Contender } from './lib/interleave.js'
 import { startPostgres } from './lib/postgres-server.js'
 import { readArguments, report, type Figure } from './lib/report.js'
 

@@ -7,7 +7,7 @@
  */
 import type { SharedCommands, SharingMethod } from './children/shared.js'
 import { endAll, spawnChild, spawnChildren, type Child } from './lib/child.js'
-import { runInterleaved, type Contender } from './lib/in-turns.js'
+import { runInterleaved, type Contender } from './lib/interleave.js'
 import { freePorts } from './lib/peers.js'
 import { readArguments, report, type Figure } from './lib/report.js'
 import { summarize } from './lib/sample.js'

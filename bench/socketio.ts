@@ -6,7 +6,7 @@
  */
 import type { SocketIOCommands } from './children/socketio.js'
 import { endAll, spawnChild, type Child } from './lib/child.js'
-import { runInterleaved, type Columns, type Contender, type RoundResults } from './lib/in-turns.js'
+import { runInterleaved, type Columns, type Contender, type RoundResults } from './lib/interleave.js'
 import { readArguments, report, type Figure } from './lib/report.js'
 import { summarize } from './lib/sample.js'
 import { startRedis, type Server } from './lib/servers.js'

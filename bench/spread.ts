@@ -5,7 +5,7 @@
  *
  *     node --import tsx bench/spread.ts [--rivals] [new-8 new-32 new-60 warm-8 warm-32 apart-8]
  */
-import { freshEachRound, runInterleaved, type Contender, type RoundResults } from './lib/in-turns.js'
+import { freshEachRound, runInterleaved, type Contender, type RoundResults } from './lib/interleave.js'
 import { readArguments, report, type Figure } from './lib/report.js'
 import { summarize } from './lib/sample.js'
 import { moleculerCluster, peerCluster, serfCluster, type SpreadCluster } from './lib/spread-clusters.js'

@@ -1,5 +1,5 @@
 /**
- * Measures the longest turn of the event loop while peers hold, receive and drop much state; see `lib/turns.ts`. Each
+ * Measures the longest turn of the event loop while peers hold, receive and drop much state; see `lib/stall-monitor.ts`. Each
  * case has a writer and two readers, one of them with listeners. Its figure is the longest turn of the three. All peers
  * keep a snapshot. Each repetition has new processes. `STALLS=map:500000` selects one kind and size.
  *

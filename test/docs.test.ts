@@ -25,7 +25,7 @@ const others = [
   'bench/RESULTS.md',
   'bench/PROFILES.md',
   'simulation/README.md',
-  'simulation/search/README.md',
+  'test/search/README.md',
 ]
 
 t.test('all links of the pages lead somewhere', async (t) => {

@@ -7,7 +7,7 @@ import { promisify } from 'node:util'
 import t from 'tap'
 import { fileMs } from './fixtures/limits.js'
 import { readPage } from './fixtures/markdown.js'
-import { GuideRunner } from './fixtures/newcomer.js'
+import { GuideRunner } from './fixtures/guide-runner.js'
 import { top } from './fixtures/script.js'
 
 const run = promisify(execFile)

@@ -1,8 +1,8 @@
 /** Calls through a server: a NATS request, or a BullMQ job whose result the caller waits for. */
-import { flood, type MakeCall, type LoadResult } from '../lib/calling.js'
+import { flood, type MakeCall, type LoadResult } from '../lib/load-generator.js'
 import { connectNats } from '../lib/nats.js'
 import { payload } from '../lib/payload.js'
-import { requireAlternative } from '../lib/rivals.js'
+import { requireAlternative } from '../lib/alternatives.js'
 import { serve } from '../lib/serve.js'
 
 /** The part of BullMQ that this benchmark uses. */

@@ -1,7 +1,7 @@
 /** Several moleculer nodes in one process, for calls, events, joining and failure detection. */
-import { flood, type LoadResult } from '../lib/calling.js'
+import { flood, type LoadResult } from '../lib/load-generator.js'
 import { payloadNumber, payload } from '../lib/payload.js'
-import { requireAlternative } from '../lib/rivals.js'
+import { requireAlternative } from '../lib/alternatives.js'
 import { serve } from '../lib/serve.js'
 import { cpuMs, now, sendAndStayQuiet } from '../lib/time.js'
 import type { MembershipChange } from './peers.js'

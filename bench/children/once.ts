@@ -3,7 +3,7 @@ import { randomUUID } from 'node:crypto'
 import { Telepathine } from '../../lib/index.js'
 import { Dispatcher, openQueue } from '../../lib/work/index.js'
 import { connectRedis } from '../lib/redis.js'
-import { requireAlternative } from '../lib/rivals.js'
+import { requireAlternative } from '../lib/alternatives.js'
 import { serve } from '../lib/serve.js'
 import { sleep } from '../lib/time.js'
 

@@ -1,6 +1,6 @@
 /** Many peers in one process, to measure the memory of each. */
 import { loadPeer, type BenchPeer } from '../lib/peers.js'
-import { requireAlternative } from '../lib/rivals.js'
+import { requireAlternative } from '../lib/alternatives.js'
 import { serve } from '../lib/serve.js'
 import { sleep, until } from '../lib/time.js'
 import { usedBytes } from '../lib/usage.js'

@@ -5,7 +5,7 @@ import { keyName, payload } from '../lib/payload.js'
 import { connectRedis } from '../lib/redis.js'
 import { serve } from '../lib/serve.js'
 import { sleep, stopwatch, until, type Elapsed } from '../lib/time.js'
-import { StallMonitor } from '../lib/turns.js'
+import { StallMonitor } from '../lib/stall-monitor.js'
 import { peakBytes, usedBytes } from '../lib/usage.js'
 import { verify, type Writes } from '../lib/writes.js'
 

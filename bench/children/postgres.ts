@@ -2,7 +2,7 @@
 import { Telepathine } from '../../lib/index.js'
 import { Dispatcher, openQueue, type Queue } from '../../lib/work/index.js'
 import { payload } from '../lib/payload.js'
-import { type JobData, type Producer, postgresAlternatives, type Setup } from '../lib/postgres-rivals.js'
+import { type JobData, type Producer, postgresAlternatives, type Setup } from '../lib/postgres-alternatives.js'
 import { serve } from '../lib/serve.js'
 import { now } from '../lib/time.js'
 

@@ -1,9 +1,9 @@
 /** Client or worker of durable jobs, with a queue of this library or with BullMQ. */
 import { Telepathine } from '../../lib/index.js'
 import { Dispatcher, openQueue } from '../../lib/work/index.js'
-import { flood, type LoadResult } from '../lib/calling.js'
+import { flood, type LoadResult } from '../lib/load-generator.js'
 import { payload } from '../lib/payload.js'
-import { requireAlternative } from '../lib/rivals.js'
+import { requireAlternative } from '../lib/alternatives.js'
 import { serve } from '../lib/serve.js'
 import { now } from '../lib/time.js'
 

@@ -4,10 +4,10 @@ import { createRequire } from 'node:module'
 import type { AddressInfo } from 'node:net'
 import type Express from 'express'
 import type Session from 'express-session'
-import { sessionStore } from '../../lib/stores/index.js'
+import { sessionStore } from '../../lib/store-adapters/index.js'
 import { openQueue } from '../../lib/work/index.js'
 import { payload } from '../lib/payload.js'
-import { requireAlternative } from '../lib/rivals.js'
+import { requireAlternative } from '../lib/alternatives.js'
 import { serve } from '../lib/serve.js'
 
 type ConnectPg = (base: typeof Session) => new (options: object) => Session.Store

@@ -4,7 +4,7 @@ import { systemClock, type Clock } from '../../lib/common/time/clock.js'
 import { Telepathine } from '../../lib/index.js'
 import { keyName, payload } from '../lib/payload.js'
 import { serve } from '../lib/serve.js'
-import { StallMonitor } from '../lib/turns.js'
+import { StallMonitor } from '../lib/stall-monitor.js'
 
 /** What a peer holds. Rooms are maps and presence lists in turns, with one entry each. */
 export type StateKind = 'keys' | 'map' | 'presence' | 'counters' | 'rooms'

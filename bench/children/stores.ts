@@ -1,9 +1,9 @@
 /** Reads and writes values of 100 bytes, with a store of this library or with a rival. */
-import { keyvStore } from '../../lib/stores/index.js'
+import { keyvStore } from '../../lib/store-adapters/index.js'
 import { openQueue } from '../../lib/work/index.js'
 import { payload } from '../lib/payload.js'
 import { connectRedis } from '../lib/redis.js'
-import { requireAlternative } from '../lib/rivals.js'
+import { requireAlternative } from '../lib/alternatives.js'
 import { serve } from '../lib/serve.js'
 import { now } from '../lib/time.js'
 

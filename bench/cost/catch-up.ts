@@ -3,7 +3,7 @@ import { subscribe } from 'node:diagnostics_channel'
 import type { GossipMessage } from '../../lib/diagnostics.js'
 import type { Telepathine } from '../../lib/index.js'
 import type { Simulation } from '../../simulation/index.js'
-import type { WorkloadCluster } from './probe/stage.js'
+import type { WorkloadCluster } from './probe/workload-cluster.js'
 import { checkConsistent, checkMembers, createSimulation } from './simulated.js'
 import type { Counts } from './workload.js'
 

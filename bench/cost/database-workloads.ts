@@ -7,7 +7,7 @@ import express from 'express'
 import expressSession from 'express-session'
 import type { Dispatcher } from '../../lib/work/index.js'
 import { CountedDatabase } from './probe/counted-database.js'
-import type { WorkloadCluster } from './probe/stage.js'
+import type { WorkloadCluster } from './probe/workload-cluster.js'
 import type { Counts } from './workload.js'
 
 const runs = 15

@@ -1,7 +1,7 @@
 /** A partition and its healing. Loopback cannot be split, so each package runs them in its own simulator. */
 import { subscribe } from 'node:diagnostics_channel'
 import type { LinkDownMessage } from '../../lib/diagnostics.js'
-import type { WorkloadCluster } from './probe/stage.js'
+import type { WorkloadCluster } from './probe/workload-cluster.js'
 import { checkConsistent, checkMembers, createSimulation } from './simulated.js'
 import type { Counts } from './workload.js'
 

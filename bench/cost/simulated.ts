@@ -1,6 +1,6 @@
 /** A cluster in the simulator of the measured package, for networks that loopback cannot imitate. */
 import type { Simulation, SimulationOptions } from '../../simulation/index.js'
-import type { WorkloadCluster } from './probe/stage.js'
+import type { WorkloadCluster } from './probe/workload-cluster.js'
 
 export async function createSimulation(cluster: WorkloadCluster, options: SimulationOptions): Promise<Simulation> {
   const { Simulation } = await cluster.loadSimulation()

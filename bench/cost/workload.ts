@@ -1,4 +1,4 @@
-import type { WorkloadCluster } from './probe/stage.js'
+import type { WorkloadCluster } from './probe/workload-cluster.js'
 
 /** The cost of one operation by quantity, such as `{ connections: 8, bytes: 9_000 }`. */
 export type Counts = Readonly<Record<string, number>>

@@ -5,7 +5,7 @@ import type { Telepathine } from '../../lib/index.js'
 import { catchUp } from './catch-up.js'
 import type * as DatabaseWorkloads from './database-workloads.js'
 import { partition } from './partition.js'
-import type { WorkloadCluster } from './probe/stage.js'
+import type { WorkloadCluster } from './probe/workload-cluster.js'
 import type { Counts, Round, Workload } from './workload.js'
 
 const burstSize = 500

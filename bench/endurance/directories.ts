@@ -1,7 +1,7 @@
 /** The `persistShared` directories of the soak test, and the limit on their size. */
 import { join } from 'node:path'
 import { thresholds } from '../../lib/common/pure/thresholds.js'
-import { directoryBytes } from '../lib/folders.js'
+import { directoryBytes } from '../lib/directories.js'
 
 /** Each process's directory, which its replacement inherits. Two processes share one, and the last has none. */
 export const processDirectories = ['long-lived', 'reused', 'shared', 'shared', undefined] as const

@@ -1,5 +1,5 @@
 import { parseArgs } from 'node:util'
-import { installAlternatives, getAvailability, alternativeNames, type AlternativeName } from './rivals.js'
+import { installAlternatives, getAvailability, alternativeNames, type AlternativeName } from './alternatives.js'
 
 /** A measured system: this library or a rival. */
 export type SystemName = 'ours' | AlternativeName

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { rolldown } from 'rolldown'
 import { programs } from '../../build/contents.js'
 import { dependenciesPlugin, writePackages } from '../../build/plugins.js'
-import { benchDir } from './folders.js'
+import { benchDir } from './directories.js'
 
 let building: Promise<void> | undefined
 

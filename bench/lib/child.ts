@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { childFlags } from './arguments.js'
 import { build } from './build.js'
 import { assignGroupId } from './firewall.js'
-import { childrenDir } from './folders.js'
+import { childrenDir } from './directories.js'
 import type { CommandResponse, Commands, CommandRequest } from './serve.js'
 
 /** A child process with typed commands. `serve.ts` is its counterpart. */

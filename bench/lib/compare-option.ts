@@ -1,7 +1,7 @@
 import type { Arguments } from './arguments.js'
 import type { Figure } from './figure.js'
-import { freshEachRound, runInterleaved, type RoundResults } from './in-turns.js'
-import type { AlternativeName } from './rivals.js'
+import { freshEachRound, runInterleaved, type RoundResults } from './interleave.js'
+import type { AlternativeName } from './alternatives.js'
 
 export interface OptionComparison<Metric extends string> {
   part: string

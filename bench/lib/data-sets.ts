@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { seededRandom, shuffle } from '../../lib/common/pure/random.js'
 import { maxChunkBytes } from '../../lib/net/tcp/frame.js'
 import { toJsonLine, type Entry } from './entries.js'
-import { benchDir } from './folders.js'
+import { benchDir } from './directories.js'
 import { keyName } from './payload.js'
 
 /** If a manifest appeared twice in one chunk, it would compress unrealistically well. */

@@ -2,7 +2,7 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { deserialize, serialize } from 'node:v8'
-import { createTempDir } from './folders.js'
+import { createTempDir } from './directories.js'
 
 export type Entry = readonly [key: string, value: unknown]
 

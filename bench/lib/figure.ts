@@ -1,4 +1,4 @@
-import { alternatives, alternativeNames, type AlternativeName } from './rivals.js'
+import { alternatives, alternativeNames, type AlternativeName } from './alternatives.js'
 import type { SampleStats } from './sample.js'
 
 /** One measured quantity, for this library (`ours`) and the rivals. */

@@ -1,5 +1,5 @@
 import { endAll, spawnChildren, type Child } from './child.js'
-import { connect, type ThrottledLink } from './narrow-link.js'
+import { connect, type ThrottledLink } from './throttled-link.js'
 import type { Commands } from './serve.js'
 
 const bitsPerSecond = 10_000_000

@@ -1,4 +1,4 @@
-import { requireAlternative } from './rivals.js'
+import { requireAlternative } from './alternatives.js'
 
 /** The part of a NATS connection that the benchmarks use. */
 export interface NatsConnection {

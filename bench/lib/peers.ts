@@ -1,7 +1,7 @@
 import { createSocket } from 'node:dgram'
 import { createServer } from 'node:net'
 import type { Telepathine } from '../../lib/index.js'
-import { requireAlternative } from './rivals.js'
+import { requireAlternative } from './alternatives.js'
 
 /** Kind of peer: this library's, the same with a network key, or the original telepathine 0.3.3. */
 export type PeerKind = 'ours' | 'sealed' | 'original'

@@ -1,6 +1,6 @@
 import { once } from 'node:events'
 import { connect } from 'node:net'
-import { requireAlternative } from './rivals.js'
+import { requireAlternative } from './alternatives.js'
 import { until } from './time.js'
 
 /** The part of an ioredis connection that the benchmarks use. */

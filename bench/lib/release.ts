@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
-import { benchDir } from './folders.js'
+import { benchDir } from './directories.js'
 
 const repoRoot = join(benchDir, '..')
 

@@ -6,7 +6,7 @@ import type { StateKind, StallsCommands } from '../children/stalls.js'
 import { endAll, spawnChild, type Child } from './child.js'
 import { freePorts } from './peers.js'
 import { sleep, until } from './time.js'
-import { stallV8Flags } from './turns.js'
+import { stallV8Flags } from './stall-monitor.js'
 
 type Peer = Child<StallsCommands>
 

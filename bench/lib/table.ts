@@ -1,5 +1,5 @@
 import { meetsTarget, compareWithAlternatives, type Figure } from './figure.js'
-import { alternativeNames, alternatives } from './rivals.js'
+import { alternativeNames, alternatives } from './alternatives.js'
 import type { SampleStats } from './sample.js'
 
 /** Formats figures as a table, without empty columns. */

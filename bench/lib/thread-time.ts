@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import { openSync, readSync } from 'node:fs'
 import { join } from 'node:path'
 import { Worker } from 'node:worker_threads'
-import { childrenDir } from './folders.js'
+import { childrenDir } from './directories.js'
 import { cpuMs } from './time.js'
 
 /** The CPU time of the main thread at a time on the clock of `performance`, both in ms. */

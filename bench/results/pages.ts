@@ -1,6 +1,6 @@
 /** Writes bench/RESULTS.md and the figures of README.md, both from the same results. */
 import { compareWithAlternatives, maxTieRatio } from '../lib/figure.js'
-import { alternatives, type Alternative } from '../lib/rivals.js'
+import { alternatives, type Alternative } from '../lib/alternatives.js'
 import type { SampleStats } from '../lib/sample.js'
 import { formatComparison } from '../lib/table.js'
 import { topics } from './notes.js'

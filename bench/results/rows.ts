@@ -1,6 +1,6 @@
 import { firewallUnavailableReason } from '../lib/firewall.js'
-import { linkUnavailableReason } from '../lib/narrow-link.js'
-import type { AlternativeName } from '../lib/rivals.js'
+import { linkUnavailableReason } from '../lib/throttled-link.js'
+import type { AlternativeName } from '../lib/alternatives.js'
 import * as notes from './notes.js'
 
 /** One row of bench/RESULTS.md: a benchmark script's figure, compared with one alternative. */

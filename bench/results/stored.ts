@@ -1,7 +1,7 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Figure } from '../lib/figure.js'
-import { benchDir } from '../lib/folders.js'
+import { benchDir } from '../lib/directories.js'
 import type { BackgroundLoad } from './machine.js'
 
 /** The last measurement of a row. It has a figure or a failure. */

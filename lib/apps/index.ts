@@ -9,4 +9,4 @@ export type { AppHostEvents, AppHostOptions, AppInfo, CodeRefusal, StartOptions 
 export type { Manifest, SignedManifest } from './bundle/manifest.js'
 export { packApp, type PackedApp } from './bundle/pack.js'
 export { type AppConfig, type AppSpec, findApp } from './bundle/spec.js'
-export type { Standing, Want } from './rollout/wants.js'
+export type { Standing, Want } from './rollout/app-state.js'

@@ -1,6 +1,6 @@
 import { counter, byLabel, type Family, gauge } from '../metrics/families.js'
 import { namesWithoutCounts } from '../metrics/zeros.js'
-import { appStates, type Standing } from './rollout/wants.js'
+import { appStates, type Standing } from './rollout/app-state.js'
 
 /** Apps that are shown apart at the most. */
 const maxAppLabels = 64

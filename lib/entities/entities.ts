@@ -1,7 +1,7 @@
 import { TelepathineError } from '../common/errors.js'
 import { awaited } from '../common/time/clock.js'
 import type { PeerPort } from '../peer/port.js'
-import { LayerShutdown } from '../peer/own-stop.js'
+import { LayerShutdown } from '../peer/shutdown/layer-shutdown.js'
 import type { Schema } from '../peer/schema.js'
 import { requireCapability } from '../queue/capabilities.js'
 import { Caller } from '../work/client/caller.js'

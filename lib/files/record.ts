@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import { sharedMode, defaultFileMode, type FileOnDisk } from './folder.js'
+import { sharedMode, defaultFileMode, type FileOnDisk } from './shared-directory.js'
 
 /**
  * The value stored under a shared file's key. If two peers publish the same filename, the record with the later `time`

@@ -2,7 +2,7 @@ import { type FSWatcher, unlinkSync, watch, writeFileSync } from 'node:fs'
 import { basename } from 'node:path'
 import { deferred, raceTimeout } from '../common/async/wait.js'
 import { systemClock } from '../common/time/clock.js'
-import { tempPathIn } from './partial.js'
+import { tempPathIn } from './temp-files.js'
 
 /** How long to wait for the event about a probe file. */
 const probeTimeoutMs = 1_000

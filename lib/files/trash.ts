@@ -7,11 +7,11 @@ import { createDurableFile } from '../common/disk/durable-file.js'
 import { errorCodeOf } from '../common/thrown.js'
 import { systemClock } from '../common/time/clock.js'
 import type { Reporter } from '../common/warnings.js'
-import { ignoreMissing, type BackupStore, openFile, readStableFile, removeIfEmpty } from './folder.js'
+import { ignoreMissing, type BackupStore, openFile, readStableFile, removeIfEmpty } from './shared-directory.js'
 import { shortHash } from './listing.js'
 import { journalPrefix } from './name.js'
 import { blockBytes, type TrashLimits } from './options.js'
-import { tempPathIn, tempFilePattern, removeTempFile } from './partial.js'
+import { tempPathIn, tempFilePattern, removeTempFile } from './temp-files.js'
 
 /** Longest time between two readings of the trash, which find expired copies and the changes of its owner. */
 const maxSweepIntervalMs = 3_600_000

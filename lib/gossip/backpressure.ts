@@ -10,7 +10,7 @@ type Sender = Pick<Components, 'broadcast' | 'flow'>
 
 /**
  * Limits the own updates that wait to be sent: it first asks the writer to pause, and then refuses writes. The limits
- * on sizes are in `state/own-limits.ts`.
+ * on sizes are in `state/local-limits.ts`.
  */
 export class Backpressure {
   /** How often a writer was asked to pause, and how often a write was refused. */

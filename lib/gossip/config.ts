@@ -37,7 +37,7 @@ export interface GossipConfig {
   readonly tombstoneGraceMs: number
   /** Number of arcs that a broadcast is split into at each hop. */
   readonly arcs: number
-  /** Bound on a received datagram. Own ones are smaller; see `spread/outbox.ts`. */
+  /** Bound on a received datagram. Own ones are smaller; see `replication/outbox.ts`. */
   readonly maxDatagramBytes: number
   /** Bound on a message over a connection. */
   readonly maxFrameBytes: number

@@ -4,7 +4,7 @@ import type { GossipConfig } from './config.js'
 import type { TrafficCounter, TrafficClass } from './effect-queue.js'
 import type { MemberState } from './membership/member-state/liveness-state.js'
 import type { Member } from './membership/member.js'
-import type { KeyLog } from './state/keyspace.js'
+import type { KeyLog } from './state/key-log.js'
 import { startTimeKey } from './state/start-key.js'
 
 /** Counters and gauges of one peer. */

@@ -8,7 +8,7 @@ import { type Address, ipFamily, isLoopback, isUnspecified, parseHost } from '..
 import { type LocalAddresses, localAddresses } from '../net/address/local-addresses.js'
 import type { Transport } from '../net/transport.js'
 import type { SeedAddresses } from './seed-addresses.js'
-import { seedFunctionError } from './seed-calls.js'
+import { seedFunctionError } from './seed-function-poller.js'
 import { seedPollIntervalMs } from './seed-lookups.js'
 
 /** A hostname may not resolve to its first peer until some time after that peer starts. */

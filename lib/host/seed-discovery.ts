@@ -5,7 +5,7 @@ import { seedFunctionName } from '../gossip/joining/seeds.js'
 import type { Transport } from '../net/transport.js'
 import { findOwnAddress } from './auto-address.js'
 import { SeedAddresses, type SeedFunction } from './seed-addresses.js'
-import { SeedFunctionPoller } from './seed-calls.js'
+import { SeedFunctionPoller } from './seed-function-poller.js'
 import { SeedLookups } from './seed-lookups.js'
 
 /** Dependencies of a {@link SeedDiscovery}. */

@@ -3,7 +3,7 @@ import { setImmediate as turn } from 'node:timers/promises'
 import { checkBody, readChunks, readJSON } from './body.js'
 import { HTTPError } from './errors.js'
 import { toJSON } from './json.js'
-import type { JSONChunks } from './json-pieces.js'
+import type { JSONChunks } from './json-chunks.js'
 
 /** Bounds on what a large answer writes in one turn of the event loop. */
 const maxPiecesPerWrite = 2_048

@@ -4,7 +4,7 @@ import type { Report, Reporter } from '../common/warnings.js'
 import { entryOverheadBytes } from '../gossip/config.js'
 import type { Gossip } from '../gossip/gossip.js'
 import type { Table } from '../gossip/tables/table.js'
-import { maxShares } from './share-sums.js'
+import { maxShares } from './counter-totals.js'
 
 /** About what a share counts toward `maxSharedBytes`. */
 const estimatedShareBytes = entryOverheadBytes + 24

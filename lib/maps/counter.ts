@@ -5,7 +5,7 @@ import type { Table } from '../gossip/tables/table.js'
 import { encodeValue } from '../common/codec/values.js'
 import { afterListenerChange, type Handle, type HandleCache } from './handles.js'
 import { defineInspect } from './printing.js'
-import { shareAt, maxShareBytes, maxShares } from './share-sums.js'
+import { shareAt, maxShareBytes, maxShares } from './counter-totals.js'
 import type { SharedTables } from './shared-tables.js'
 
 /** The events emitted by a {@link Counter}. */

@@ -8,7 +8,7 @@ export { Agent } from './agent/agent.js'
 export type { BroadcastOptions, FileDelivery, FileReader } from './files.js'
 export type { ActorCallback, Callback, IntermediateHandler, Job, MissingAgent } from './mapper/job.js'
 export { keyed, type Keyed } from './keyed.js'
-export { LostPushError } from './losses.js'
+export { LostPushError } from './errors.js'
 export { Mapper, type MapperCallbacks, type MapperOptions } from './mapper/mapper.js'
 export type {
   AgentOptions,

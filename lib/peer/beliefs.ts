@@ -6,7 +6,7 @@ import type { Clock } from '../common/time/clock.js'
 import type { Reporter } from '../common/warnings.js'
 import { storedKey, userKey } from './names.js'
 import { readTimestamp } from '../gossip/tables/record.js'
-import { isLater, isSameValue, stampBytes } from './stamps.js'
+import { isLater, isSameValue, stampBytes } from './hybrid-logical-clock.js'
 import { compilePattern, Topics, type Subscription } from './events/topics.js'
 
 /** How long the deletion of a believed key holds. */

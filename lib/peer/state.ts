@@ -3,8 +3,8 @@ import type { BorrowedBytes } from '../common/pure/borrowed.js'
 import type { GossipView, MembershipMessage, PeerView } from '../gossip/views.js'
 import type { Clock } from '../common/time/clock.js'
 import { storedKey, userKey } from './names.js'
-import type { SeedRejections } from './health/seed-refusals.js'
-import { stampBytes } from './stamps.js'
+import type { SeedRejections } from './health/seed-rejections.js'
+import { stampBytes } from './hybrid-logical-clock.js'
 import { decodeValue } from '../common/codec/values.js'
 
 /** A key's value, decoded. */

@@ -1,4 +1,4 @@
-import { StallDetector } from '../common/time/stall-watch.js'
+import { StallDetector } from '../common/time/stall-detector.js'
 import type { Notice } from '../gossip/effects.js'
 import type { PeerPort } from '../peer/port.js'
 

@@ -6,7 +6,7 @@ import { Topics } from '../peer/events/topics.js'
 import { type PeerPort, getPeerPort } from '../peer/port.js'
 import type { Telepathine } from '../telepathine.js'
 import { watchGaps } from './gaps.js'
-import { PublishTracker } from './send-waits.js'
+import { PublishTracker } from './publish-tracker.js'
 
 /** Cluster-wide publish/subscribe. Each channel corresponds to the peer event with the same name. */
 export interface PubSub {

@@ -1,6 +1,6 @@
 import type { Clock } from '../common/time/clock.js'
 import { SendBuffer } from '../common/send-buffer.js'
-import type { StallDetector } from '../common/time/stall-watch.js'
+import type { StallDetector } from '../common/time/stall-detector.js'
 import { TelepathineError } from '../common/errors.js'
 
 /** Maximum queue size in bytes, including the batch in transit. */

@@ -18,7 +18,7 @@ import type { SocketsChange } from './recovery/recorder.js'
 import { type ClosedSession, eventPacketType, SessionRecovery, type RecoveryOptions } from './recovery/recovery.js'
 import { failedResponseType, RequestTracker, type AdapterResponse, defaultResponseTimeoutMs } from './requests.js'
 import { toSendable, type SocketDetails } from './socket-details.js'
-import { type StoppableServer, createShutdownHooks } from './stop-steps.js'
+import { type StoppableServer, createShutdownHooks } from './shutdown-hooks.js'
 
 interface Packet {
   readonly type: number

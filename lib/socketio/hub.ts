@@ -7,7 +7,7 @@ import { ServerDiscovery, type SearchListener } from './discovery.js'
 import { frameMagic, partHeaderBytes, readHeader, splitIntoParts, version } from './frame.js'
 import { decodeMessage, encodeMessage, HubMessageKind } from './message.js'
 import { type MessageImportance, RemotePeer } from './remote-peer.js'
-import type { ShutdownRegistry } from '../peer/stop-registry.js'
+import type { ShutdownRegistry } from '../peer/shutdown/hooks.js'
 
 /** Name of the advert of a peer with Socket.IO servers. Its value is the version of their frames. */
 const advertName = 'io'

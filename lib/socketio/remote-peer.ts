@@ -9,7 +9,7 @@ import {
   splitIntoParts,
   writeHeader,
 } from './frame.js'
-import { MessageAssembler } from './inbox.js'
+import { MessageAssembler } from './message-assembler.js'
 import { maxMessageBytes } from './message.js'
 
 /** Unacknowledged bytes of a peer. Beyond this, all are dropped. Peers share the memory of equal messages. */

@@ -9,7 +9,7 @@ import {
 } from '../diagnostics.js'
 import { TelepathineError } from '../common/errors.js'
 import { isSystemName } from '../peer/names.js'
-import { isTraced, startCallSpan, startHandlerSpan, type CallSpan } from '../peer/health/opentelemetry.js'
+import { isTraced, startCallSpan, startHandlerSpan, type CallSpan } from '../opentelemetry.js'
 import { CallFlag, maxTraceBytes } from './wire/call-message.js'
 import { RejectionReason } from './wire/frame.js'
 

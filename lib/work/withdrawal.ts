@@ -1,6 +1,6 @@
 import { TimeLimit } from '../common/async/time-limit.js'
 import { awaited, hasFakeTimers } from '../common/time/clock.js'
-import type { PendingShutdown } from '../peer/stop-registry.js'
+import type { PendingShutdown } from '../peer/shutdown/hooks.js'
 import type { LocalService } from './server/incoming.js'
 import type { MessageRouter } from './wire/message-router.js'
 

@@ -3,7 +3,7 @@ import type { BarePeer } from '../peers/bare-peer.js'
 import { DetectionCheck } from '../checks/detection.js'
 import { MemoryLeakCheck } from '../checks/memory.js'
 import { Cluster, membershipChartTitle } from './cluster.js'
-import { rounded } from './figures.js'
+import { rounded } from './statistics.js'
 import { choices } from './choices.js'
 import type { Scenario } from './scenario.js'
 

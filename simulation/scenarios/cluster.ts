@@ -12,7 +12,7 @@ import { encodeBootstrapMessage } from '../peers/bootstrap.js'
 import { createTrafficCounters, trafficSince, totalTraffic, type Count, type TrafficClass } from '../world/traffic.js'
 import { World, type SimulatedPeer } from '../world/world.js'
 import type { Action, CueListener } from './cues.js'
-import { rounded } from './figures.js'
+import { rounded } from './statistics.js'
 import type { Outcome, ProgressLogger } from './scenario.js'
 
 /** Number of seeds: all other peers join through them. */

@@ -1,6 +1,6 @@
 import type { BarePeer } from '../peers/bare-peer.js'
 import { Cluster } from './cluster.js'
-import { cumulativeCurve, quantile, rounded } from './figures.js'
+import { cumulativeCurve, quantile, rounded } from './statistics.js'
 import { choices } from './choices.js'
 import type { Scenario } from './scenario.js'
 import { totalTraffic } from '../world/traffic.js'

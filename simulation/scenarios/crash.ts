@@ -2,7 +2,7 @@ import type { BarePeer } from '../peers/bare-peer.js'
 import { DetectionCheck } from '../checks/detection.js'
 import type { ObservedPeer } from '../checks/checker.js'
 import { Cluster } from './cluster.js'
-import { cumulativeCurve, quantile, rounded } from './figures.js'
+import { cumulativeCurve, quantile, rounded } from './statistics.js'
 import { choices } from './choices.js'
 import type { Scenario } from './scenario.js'
 

@@ -6,7 +6,7 @@ import type { Conditions } from '../world/conditions.js'
 import type { Violation } from '../checks/checker.js'
 import { mixedReleases, present, loadRelease, type Release } from '../release.js'
 import { Simulation } from '../simulation.js'
-import { cumulativeCurve, quantile, rounded } from './figures.js'
+import { cumulativeCurve, quantile, rounded } from './statistics.js'
 import { choices } from './choices.js'
 import type { Outcome, Scenario, Settings } from './scenario.js'
 

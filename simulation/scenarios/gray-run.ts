@@ -3,8 +3,8 @@ import { Dispatcher, type CallOptions } from '../../lib/work/index.js'
 import type { CallCounts, FaultResults } from '../report/fault-table.js'
 import { Simulation, type SimulationOptions } from '../simulation.js'
 import type { ConditionChanges } from '../world/conditions.js'
-import { DeathCounter } from './drops.js'
-import { rounded } from './figures.js'
+import { DeathCounter } from './death-counter.js'
+import { rounded } from './statistics.js'
 import type { ProgressLogger } from './scenario.js'
 
 /** A fault of the links between the sick peer and the healthy ones. */

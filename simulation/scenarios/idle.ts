@@ -1,6 +1,6 @@
 import { TrafficLimitsCheck } from '../checks/limits.js'
 import { Cluster, membershipChartTitle } from './cluster.js'
-import { rounded } from './figures.js'
+import { rounded } from './statistics.js'
 import { choices } from './choices.js'
 import type { Scenario } from './scenario.js'
 import { totalTraffic } from '../world/traffic.js'

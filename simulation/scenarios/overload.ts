@@ -1,5 +1,5 @@
 import { Cluster } from './cluster.js'
-import { cumulativeCurve, quantile, rounded } from './figures.js'
+import { cumulativeCurve, quantile, rounded } from './statistics.js'
 import { Flood, type FloodWriter } from './flood.js'
 import { choices } from './choices.js'
 import type { Scenario } from './scenario.js'

@@ -1,6 +1,6 @@
 import type { BarePeer } from '../peers/bare-peer.js'
 import { Cluster, membershipChartTitle } from './cluster.js'
-import { rounded } from './figures.js'
+import { rounded } from './statistics.js'
 import { choices } from './choices.js'
 import type { Scenario } from './scenario.js'
 

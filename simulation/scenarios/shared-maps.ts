@@ -1,4 +1,4 @@
-import { HybridLogicalClock } from '../../lib/peer/stamps.js'
+import { HybridLogicalClock } from '../../lib/peer/hybrid-logical-clock.js'
 import { Gossip } from '../../lib/gossip/gossip.js'
 import type { Random } from '../../lib/common/pure/random.js'
 import { type Presence, type PresenceEntry, PresenceTracker } from '../../lib/maps/presence.js'

@@ -5,7 +5,7 @@ import { readEntries } from '../../lib/gossip/wire/digest.js'
 import { clusterTag, readHeader } from '../../lib/gossip/wire/message.js'
 import type { Cue } from '../scenarios/cues.js'
 import { formatCount, type CellState, type Episode } from './film.js'
-import { EpisodeBuilder, type Recorder } from './take.js'
+import { EpisodeBuilder, type Recorder } from './episode-builder.js'
 import { Wiretap, type TappedMessage } from './wiretap.js'
 
 const states = {

@@ -3,7 +3,7 @@ import type { Notice } from '../../lib/gossip/effects.js'
 import type { BarePeer } from '../peers/bare-peer.js'
 import type { Cue } from '../scenarios/cues.js'
 import { formatCount, formatTime, type CellState, type Episode } from './film.js'
-import { messageLabel, EpisodeBuilder, type Recorder } from './take.js'
+import { messageLabel, EpisodeBuilder, type Recorder } from './episode-builder.js'
 import { Wiretap, type TappedMessage } from './wiretap.js'
 
 const states = {

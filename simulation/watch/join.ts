@@ -1,6 +1,6 @@
 import type { Cue } from '../scenarios/cues.js'
 import { formatCount, type CellState, type Episode } from './film.js'
-import { messageLabel, EpisodeBuilder, type Recorder } from './take.js'
+import { messageLabel, EpisodeBuilder, type Recorder } from './episode-builder.js'
 import { Wiretap, type TappedMessage } from './wiretap.js'
 
 const states = {

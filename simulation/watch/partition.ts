@@ -1,7 +1,7 @@
 import type { Notice } from '../../lib/gossip/effects.js'
 import type { Cue } from '../scenarios/cues.js'
 import { formatCount, type CellState, type Episode } from './film.js'
-import { messageLabel, EpisodeBuilder, type Recorder } from './take.js'
+import { messageLabel, EpisodeBuilder, type Recorder } from './episode-builder.js'
 import { Wiretap, type TappedMessage } from './wiretap.js'
 
 /** What a peer thinks of the other side. */

@@ -1,7 +1,7 @@
 /** Draws a film as an SVG image. Its elements are the last frame; CSS animations alone make them move. */
 import { escapeXML } from '../report/chart.js'
 import { formatReading, formatTime, valueAt, type Arrow, type CellState, type Film, type Tone } from './film.js'
-import { PlaybackTiming, playbackMs } from './pace.js'
+import { PlaybackTiming, playbackMs } from './playback-timing.js'
 import { Timeline } from './timeline.js'
 
 const [width, height] = [960, 500]

@@ -6,7 +6,7 @@ import { CrashRecorder } from './crash.js'
 import type { Film } from './film.js'
 import { JoinRecorder } from './join.js'
 import { PartitionRecorder } from './partition.js'
-import type { Recorder } from './take.js'
+import type { Recorder } from './episode-builder.js'
 
 const recorders: Readonly<Record<string, new () => Recorder>> = {
   converge: ConvergeRecorder,

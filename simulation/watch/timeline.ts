@@ -1,4 +1,4 @@
-import { playbackMs } from './pace.js'
+import { playbackMs } from './playback-timing.js'
 
 /** The last frame stays for this long before the loop begins again. */
 const holdMs = 5_000

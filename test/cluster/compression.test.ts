@@ -1,6 +1,6 @@
 import { spy, stub } from 'sinon'
 import t, { type Test } from 'tap'
-import { StallDetector } from '../../lib/common/time/stall-watch.js'
+import { StallDetector } from '../../lib/common/time/stall-detector.js'
 import { kindName } from '../../lib/gossip/wire/message.js'
 import { Telepathine, type TelepathineOptions } from '../../lib/index.js'
 import { SocketTransport } from '../../lib/net/sockets.js'

@@ -7,7 +7,7 @@ import t from 'tap'
 import { Telepathine } from '../../lib/index.js'
 import { fileMs } from '../fixtures/limits.js'
 import { readPage } from '../fixtures/markdown.js'
-import { GuideRunner } from '../fixtures/newcomer.js'
+import { GuideRunner } from '../fixtures/guide-runner.js'
 import { childEnv, freePorts } from '../fixtures/script.js'
 
 t.jobs = 2

@@ -4,7 +4,7 @@ import { Capabilities, encodeCapabilities, localCapabilities, versions } from '.
 import { defaultConfig } from '../../lib/gossip/config.js'
 import { Kind, reservedKey } from '../../lib/gossip/state/entry.js'
 import { Expiry } from '../../lib/gossip/state/expiry.js'
-import { LocalKeyLog } from '../../lib/gossip/state/own-keyspace.js'
+import { LocalKeyLog } from '../../lib/gossip/state/local-key-log.js'
 import { clusterTag, writeHeader } from '../../lib/gossip/wire/message.js'
 import { skipRecords } from '../../lib/gossip/wire/records.js'
 import { systemKey } from '../../lib/peer/names.js'

@@ -13,7 +13,7 @@ function viewOf(seeds: readonly string[]) {
   const port = {
     name: '127.0.0.1:1',
     clock: { wall: () => clock.now },
-    owned: () => undefined,
+    getInstance: () => undefined,
     state: {
       metadata: { me: true },
       view: {

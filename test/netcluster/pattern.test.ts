@@ -1,7 +1,7 @@
 import t from 'tap'
 import { partialMatcher, fullMatcher } from '../../lib/netcluster/pattern.js'
 
-t.test('wholeName matches the whole name', async (t) => {
+t.test('fullMatcher matches the whole name', async (t) => {
   for (const [pattern, name, matches] of [
     ['log', 'log', true],
     ['lo', 'log', false],
@@ -24,7 +24,7 @@ t.test('wholeName matches the whole name', async (t) => {
     t.equal(fullMatcher(pattern)(name), matches, `${pattern} and ${name}`)
 })
 
-t.test('partOfName matches any part of the name', async (t) => {
+t.test('partialMatcher matches any part of the name', async (t) => {
   t.ok(partialMatcher('B')('ABC'))
   t.notOk(partialMatcher('^B')('ABC'))
   t.notOk(partialMatcher('^B$')('BB'))

@@ -4,9 +4,9 @@ import { Telepathine } from '../../lib/telepathine.js'
 
 t.test('a peer of another copy of the package is refused with the remedy', async (t) => {
   const copy = '../../lib/peer/port.js?copy'
-  const other = (await import(copy)) as { portOf: typeof getPeerPort }
+  const other = (await import(copy)) as { getPeerPort: typeof getPeerPort }
   const peer = new Telepathine(0)
   t.ok(getPeerPort(peer))
-  t.throws(() => other.portOf(peer), { code: 'ERR_OPTION', message: /another copy.*serverExternalPackages/ })
+  t.throws(() => other.getPeerPort(peer), { code: 'ERR_OPTION', message: /another copy.*serverExternalPackages/ })
   t.throws(() => getPeerPort({}), { code: 'ERR_OPTION', message: /^peer must be a Telepathine, got / })
 })

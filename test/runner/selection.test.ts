@@ -52,7 +52,7 @@ t.test('a source file selects its own test and the tests that import it', async 
 })
 
 t.test('a source file without a test of its own selects the tests of its directory', async (t) => {
-  const files = selectTests('lib/net/tcp/tcp.ts')!.shared
+  const files = selectTests('lib/net/tcp/connection-pool.ts')!.shared
   t.strictSame(
     quickTestsIn('test/net/tcp').filter((file) => !files.includes(file)),
     [],

@@ -21,11 +21,11 @@ export const gateFiles: readonly string[] = [
   'cluster/signed',
   'socketio/index',
   'fuzz/fuzz',
-  'simulation/search/switches',
+  'search/switches',
   'runner/parts',
   'cluster/hostile',
-  'peer/stop-registry',
-  'peer/departure',
+  'peer/shutdown/hooks',
+  'peer/shutdown/peer-shutdown',
   'cluster/sealed',
   'queue/authorities',
   'peer/serving/server-clients',
@@ -49,7 +49,7 @@ export const deepSuites: Readonly<Record<string, readonly string[]>> = {
     'test/simulation/scenarios/chaos.deep.',
     'test/gossip/joining/joining.deep.',
   ],
-  'simulation-seeds': ['test/simulation/search/', 'test/simulation/'],
+  'simulation-seeds': ['test/search/', 'test/simulation/'],
   network: ['test/cluster/namespaces.', 'test/cluster/proxies.', 'test/socketio/recovery/recovery.deep.'],
   kubernetes: ['test/kubernetes/'],
   browser: ['test/build/site/', 'test/dashboard/', 'test/cluster/chat.'],
@@ -80,15 +80,15 @@ export const crowds: readonly string[] = [
 ]
 
 /** The quick tests of these folders depend on how each version of Node.js implements HTTP. */
-export const webFolders: readonly string[] = ['stores']
+export const webFolders: readonly string[] = ['store-adapters']
 
 /**
  * The folders whose quick tests share a process; all other folders share one more. Each process loads and optimises
  * the library anew, which takes seconds. Slow groups come first, so that no core is idle at the end.
  */
 const groups: Readonly<Record<string, readonly string[]>> = {
-  calls: ['work', 'entities', 'stores', 'servent', 'nanite', 'pubsub', 'queue'],
-  protocol: ['maps', 'host', 'gossip', 'simulation', 'fuzz', 'peer', 'cluster'],
+  calls: ['work', 'entities', 'store-adapters', 'servent', 'nanite', 'pubsub', 'queue'],
+  protocol: ['maps', 'host', 'gossip', 'simulation', 'search', 'fuzz', 'peer', 'cluster'],
   sockets: ['socketio', 'net', 'http', 'netcluster'],
 }
 
@@ -136,7 +136,7 @@ export function folderOf(file: string): string {
 /** The part that repeats a file beside all releases, if the file runs beside the latest. */
 export function releaseSuiteOf(file: string): string | undefined {
   if (!/^import \{[^}]*\bbesideReleases\b/m.test(readFileSync(join(top, file), 'utf8'))) return undefined
-  return ['gossip', 'simulation'].includes(folderOf(file)) ? 'releases-simulated' : 'releases-real'
+  return ['gossip', 'simulation', 'search'].includes(folderOf(file)) ? 'releases-simulated' : 'releases-real'
 }
 
 /**

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { systemClock } from '../../lib/common/time/clock.js'
-import { TimerCoalescer } from '../../lib/common/time/pulse.js'
-import { StallDetector } from '../../lib/common/time/stall-watch.js'
+import { TimerCoalescer } from '../../lib/common/time/timer-coalescer.js'
+import { StallDetector } from '../../lib/common/time/stall-detector.js'
 import { EventQueue } from '../../lib/servent/event-queue.js'
 
 /** A queue whose batches the test confirms one by one. */

@@ -11,8 +11,8 @@ import { takeReading } from '../cachegrind.js'
 import type { Counts, Round, Workload } from '../workload.js'
 import { workloads } from '../workloads.js'
 import { ActivityCounter } from './activity.js'
-import { type Library, WorkloadCluster } from './stage.js'
-import { LoopClock } from './turn-time.js'
+import { type Library, WorkloadCluster } from './workload-cluster.js'
+import { LoopClock } from './loop-clock.js'
 
 const warmUpRounds = 3
 const countedRounds = 3

@@ -6,11 +6,11 @@ import type { Telepathine } from '../../telepathine.js'
 import type { AppDistributor } from './distribution.js'
 import { fingerprint } from './fingerprint.js'
 import { deniedError, type Manifest, type SignedManifest } from './manifest.js'
-import type { CommandStore } from '../rollout/orders.js'
-import type { PublishedKeys } from '../rollout/own-keys.js'
+import type { CommandStore } from '../rollout/command-store.js'
+import type { PublishedKeys } from '../rollout/published-keys.js'
 import { type AppSpec, findApp, appDirName } from './spec.js'
-import type { VersionStore, StoredVersion } from './store.js'
-import { parseStatus, parseVersions, statusKeyPrefix, type VersionRef, type Want } from '../rollout/wants.js'
+import type { VersionStore, StoredVersion } from './version-store.js'
+import { parseStatus, parseVersions, statusKeyPrefix, type VersionRef, type Want } from '../rollout/app-state.js'
 
 const log = createDebug('telepathine:apps')
 

@@ -7,7 +7,7 @@ import { TelepathineError } from '../../common/errors.js'
 import { systemRandom } from '../../host/entropy.js'
 import type { Dispatcher, Withdraw } from '../../work/index.js'
 import { type Manifest, manifestHash, type SignedManifest } from './manifest.js'
-import type { StoredVersion, ArchiveReceiver, VersionStore } from './store.js'
+import type { StoredVersion, ArchiveReceiver, VersionStore } from './version-store.js'
 
 const log = createDebug('telepathine:apps')
 

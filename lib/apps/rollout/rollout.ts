@@ -1,4 +1,4 @@
-import type { Standing } from './wants.js'
+import type { Standing } from './app-state.js'
 
 /** Time that a new version has to take tasks, before it replaces one that does. It may not be meant to take any. */
 export const handoffTimeoutMs = 60_000

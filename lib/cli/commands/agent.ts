@@ -40,7 +40,7 @@ async function run(dir: string, options: Options): Promise<void> {
   const { requested, forced } = listenForSignals()
   const [{ Agent }, { loadActors }] = await Promise.all([
     import('../../nanite/index.js'),
-    import('../nanite/folder.js'),
+    import('../nanite/load-actors.js'),
   ])
   const started = deferred()
   const peer = await joinCluster(options, requested, started.promise)

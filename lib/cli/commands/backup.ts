@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import type { Command } from 'commander'
-import { examples } from '../common/ask.js'
+import { examples } from '../common/peer-command.js'
 
 /** Adds the command `backup`: copies a queue on this machine, even while it is in use. */
 export function backup(program: Command): void {

@@ -1,5 +1,5 @@
 import { type Command, Argument } from 'commander'
-import { examples } from '../common/ask.js'
+import { examples } from '../common/peer-command.js'
 import { print } from '../common/output.js'
 
 /** Adds the command `completion`: prints a script for shell completion. */

@@ -1,7 +1,7 @@
 import { type Command, Option } from 'commander'
 import type { EntityKeys, StoredEntity } from '../../entities/index.js'
 import { integerInRange, type PeerAddress } from '../common/arguments.js'
-import { type PeerCommandOptions, createClient, examples, peerCommand } from '../common/ask.js'
+import { type PeerCommandOptions, createClient, examples, peerCommand } from '../common/peer-command.js'
 import { sanitize, print, printJSON, printValue, warn } from '../common/output.js'
 
 interface EntitiesOptions extends PeerCommandOptions {

@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander'
 import type { PeerAddress } from '../common/arguments.js'
-import { type PeerCommandOptions, peerCommand, createClient, examples, statePath } from '../common/ask.js'
+import { type PeerCommandOptions, peerCommand, createClient, examples, statePath } from '../common/peer-command.js'
 import { printJSON, printValue } from '../common/output.js'
 
 /** Adds the command `get`: prints the value of a key. */

@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander'
 import type { PeerAddress } from '../common/arguments.js'
-import { type PeerCommandOptions, peerCommand, createClient, examples, statePath } from '../common/ask.js'
+import { type PeerCommandOptions, peerCommand, createClient, examples, statePath } from '../common/peer-command.js'
 import { sanitize, print, printJSON } from '../common/output.js'
 
 /** Adds the command `keys`: lists the keys of a peer. */

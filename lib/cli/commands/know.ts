@@ -1,5 +1,5 @@
 import type { Command } from 'commander'
-import { examples } from '../common/ask.js'
+import { examples } from '../common/peer-command.js'
 import { addStreamCommand } from '../common/follow.js'
 import { sanitize } from '../common/output.js'
 

@@ -1,6 +1,6 @@
 import type { Command } from 'commander'
 import type { PeerAddress } from '../common/arguments.js'
-import { type PeerCommandOptions, peerCommand, createClient, examples } from '../common/ask.js'
+import { type PeerCommandOptions, peerCommand, createClient, examples } from '../common/peer-command.js'
 import { sanitize, print, printJSON, printTable, shortAge } from '../common/output.js'
 
 interface Member {

@@ -1,6 +1,6 @@
 import type { Command } from 'commander'
 import { integerInRange, jsonOrText, type PeerAddress } from '../common/arguments.js'
-import { type PeerCommandOptions, peerCommand, createClient, examples } from '../common/ask.js'
+import { type PeerCommandOptions, peerCommand, createClient, examples } from '../common/peer-command.js'
 
 /** Adds the command `say`: sends an event to all peers. */
 export function say(program: Command): void {

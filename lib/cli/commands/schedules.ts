@@ -1,7 +1,7 @@
 import type { Command } from 'commander'
 import type { ScheduleRow } from '../../http/live/protocol.js'
 import type { PeerAddress } from '../common/arguments.js'
-import { type PeerCommandOptions, createClient, examples, peerCommand } from '../common/ask.js'
+import { type PeerCommandOptions, createClient, examples, peerCommand } from '../common/peer-command.js'
 import { print, printJSON, printTable } from '../common/output.js'
 
 interface ScheduleOptions extends PeerCommandOptions {

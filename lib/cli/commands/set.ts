@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander'
 import { jsonOrText, type PeerAddress, integerInRange } from '../common/arguments.js'
-import { type PeerCommandOptions, peerCommand, createClient, examples, statePath } from '../common/ask.js'
+import { type PeerCommandOptions, peerCommand, createClient, examples, statePath } from '../common/peer-command.js'
 
 /** Adds the command `set`: sets or deletes a key of a peer. */
 export function set(program: Command): void {

@@ -1,5 +1,5 @@
 import type { Command } from 'commander'
-import { examples } from '../common/ask.js'
+import { examples } from '../common/peer-command.js'
 import { print } from '../common/output.js'
 
 /** Adds the command `sql`: prints what creates or upgrades a queue on PostgreSQL. It connects to nothing. */

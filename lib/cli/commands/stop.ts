@@ -1,6 +1,6 @@
 import type { Command } from 'commander'
 import { parseAppName, type PeerAddress, integerInRange } from '../common/arguments.js'
-import { type PeerCommandOptions, peerCommand, examples } from '../common/ask.js'
+import { type PeerCommandOptions, peerCommand, examples } from '../common/peer-command.js'
 import { printJSON, Progress, warn } from '../common/output.js'
 import { waitForRollout, createRolloutClient, printRolloutSummary } from '../common/rollout.js'
 import { createInterruptSignal } from '../common/shutdown.js'

@@ -1,6 +1,6 @@
 import type { Command } from 'commander'
 import type { PeerAddress } from '../common/arguments.js'
-import { type PeerCommandOptions, peerCommand, examples } from '../common/ask.js'
+import { type PeerCommandOptions, peerCommand, examples } from '../common/peer-command.js'
 import { createInterruptSignal } from '../common/shutdown.js'
 
 interface TopOptions extends PeerCommandOptions {

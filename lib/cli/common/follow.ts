@@ -1,6 +1,6 @@
 import type { Command } from 'commander'
 import { type PeerAddress, integerInRange } from './arguments.js'
-import { type PeerCommandOptions, peerCommand, createClient } from './ask.js'
+import { type PeerCommandOptions, peerCommand, createClient } from './peer-command.js'
 import type { StreamMessage } from './client.js'
 import { print, printJSON, warn } from './output.js'
 import { createInterruptSignal } from './shutdown.js'

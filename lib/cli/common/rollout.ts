@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'
 import type { AppInfo } from '../../apps/index.js'
 import type { PeerAddress } from './arguments.js'
-import type { PeerCommandOptions } from './ask.js'
+import type { PeerCommandOptions } from './peer-command.js'
 import { PeerClient } from './client.js'
 import { sanitize, print, type Progress } from './output.js'
 

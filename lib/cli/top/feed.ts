@@ -1,7 +1,7 @@
 import { WebSocket } from 'ws'
 import { LiveClose, liveProtocol, liveVersion, type LiveMessage } from '../../http/live/protocol.js'
 import type { PeerAddress } from '../common/arguments.js'
-import type { PeerCommandOptions } from '../common/ask.js'
+import type { PeerCommandOptions } from '../common/peer-command.js'
 
 /** Largest accepted message. A snapshot of some thousand peers has a few MiB. */
 const maxMessageBytes = 256 << 20

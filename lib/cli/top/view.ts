@@ -1,7 +1,7 @@
 import { Mirror } from '../../http/live/mirror.js'
 import type { ActivityEntry, LiveMessage } from '../../http/live/protocol.js'
 import type { PeerAddress } from '../common/arguments.js'
-import type { PeerCommandOptions } from '../common/ask.js'
+import type { PeerCommandOptions } from '../common/peer-command.js'
 import { print, printJSON } from '../common/output.js'
 import { FeedConnection } from './feed.js'
 import { renderScreen } from './screen.js'

@@ -1,5 +1,5 @@
 import type { Film } from '../../../simulation/watch/film.js'
-import { PlaybackTiming, playbackMs } from '../../../simulation/watch/pace.js'
+import { PlaybackTiming, playbackMs } from '../../../simulation/watch/playback-timing.js'
 import { renderLine, type Line } from '../top/style.js'
 import { Terminal } from '../top/terminal.js'
 import { renderFrame, renderHeading } from './screen.js'

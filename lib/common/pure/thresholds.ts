@@ -1,6 +1,6 @@
 /**
  * Inner thresholds that short runs never cross. The random search lowers them, as FoundationDB's simulation does with
- * its knobs; see `simulation/search/thresholds.ts`. They apply to all peers of the process, so change them only while
+ * its knobs; see `test/search/thresholds.ts`. They apply to all peers of the process, so change them only while
  * no peer exists. None is part of the wire format, and no receiver checks one.
  */
 export const thresholds = {
@@ -81,7 +81,7 @@ export const thresholds = {
 
   // ---- shared tables
 
-  /** Most keys of a table in its small form; see `few-keys.ts`. */
+  /** Most keys of a table in its small form; see `small-table-keys.ts`. */
   maxSmallTableKeys: 32,
   /** Fewer abandoned rows of small tables are not worth a new pool. */
   minAbandonedRows: 1_024,

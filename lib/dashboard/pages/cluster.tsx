@@ -1,13 +1,13 @@
 import { type PeerRow, type QueueRow, sampleFields } from '../../http/live/protocol.js'
-import { Lag, Traffic } from '../parts/charts.js'
+import { Lag, Traffic } from '../components/charts.js'
 import { diagnoseMirror } from '../data/diagnosis.js'
 import { Disputes } from './disputes.js'
 import { formatBytes, formatCount, formatLag, plural, formatRate, formatAge, escapeInvisible } from '../data/format.js'
 import { useFeed, useNow } from '../data/hooks.js'
 import { queuesLink, formatTotal, findUnhealthyQueues } from '../data/queue-health.js'
 import { Peers } from './peers.js'
-import { Ring } from '../parts/ring.js'
-import { Panel } from '../parts/text.js'
+import { Ring } from '../components/ring.js'
+import { Panel } from '../components/text.js'
 
 /** The view `cluster`. */
 export function ClusterView() {

@@ -2,10 +2,10 @@ import { useEffect, useState } from 'preact/hooks'
 import type { JobRow, QueueRow } from '../../http/live/protocol.js'
 import { formatCount, formatDateTime, plural } from '../data/format.js'
 import { useShared } from '../data/hooks.js'
-import { readFormFields } from '../parts/form.js'
-import { JobList, maxPreviewLength } from '../parts/job-item.js'
+import { readFormFields } from '../components/form.js'
+import { JobList, maxPreviewLength } from '../components/job-item.js'
 import { buildPath, request } from '../data/request.js'
-import { Text } from '../parts/text.js'
+import { Text } from '../components/text.js'
 
 /** The peer ends a list without pages after so many. */
 const maxDeadLetters = 100

@@ -1,7 +1,7 @@
 import { formatDateTime, formatBytes, formatCount, formatAge } from '../data/format.js'
 import { useFeed, useNow, useShared } from '../data/hooks.js'
 import { Phi } from './peers.js'
-import { PeerStateBadge, Text } from '../parts/text.js'
+import { PeerStateBadge, Text } from '../components/text.js'
 
 /** Only such names become links: they come from other peers and may contain anything. */
 const addressPattern = /^(\[[0-9a-f:.]+\]|[a-z0-9][a-z0-9.-]*):\d{1,5}$/i

@@ -1,7 +1,7 @@
 import type { PeerRow, MembershipUpdateRow } from '../../http/live/protocol.js'
 import { plural, formatList, formatAge, escapeInvisible } from '../data/format.js'
 import { useFeed, useNow, useShared } from '../data/hooks.js'
-import { Panel, PeerStateBadge, Text } from '../parts/text.js'
+import { Panel, PeerStateBadge, Text } from '../components/text.js'
 
 /** A peer that was suspected, declared dead or refuted a suspicion in the last minute. */
 interface Dispute {

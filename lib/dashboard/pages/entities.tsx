@@ -1,8 +1,8 @@
 import { useState } from 'preact/hooks'
 import type { EntityRow } from '../../http/live/protocol.js'
 import { compareNames, formatCount, plural } from '../data/format.js'
-import { List, type Column } from '../parts/list.js'
-import { ExpandButton, Panel, Text } from '../parts/text.js'
+import { List, type Column } from '../components/list.js'
+import { ExpandButton, Panel, Text } from '../components/text.js'
 
 /** A row of the table: a type with all its hosts, or one of these hosts. */
 interface EntityTableRow {

@@ -1,11 +1,11 @@
 import { useEffect, useRef, useState } from 'preact/hooks'
 import { activityKinds, type ActivityEntry, type ActivityKind } from '../../http/live/protocol.js'
-import { Field, ActionForm } from '../parts/form.js'
+import { Field, ActionForm } from '../components/form.js'
 import { formatCount, formatPreciseTime } from '../data/format.js'
 import { useFeed, useShared } from '../data/hooks.js'
-import { List, type Column } from '../parts/list.js'
+import { List, type Column } from '../components/list.js'
 import { buildPath, request, parseInput } from '../data/request.js'
-import { Panel, Text } from '../parts/text.js'
+import { Panel, Text } from '../components/text.js'
 
 /** The filter of the events view. The page keeps it while another view is open. */
 export interface EventsQuery {

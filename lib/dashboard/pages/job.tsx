@@ -2,9 +2,9 @@ import type { JobStatusRow } from '../../http/live/protocol.js'
 import { usePolling } from '../data/hooks.js'
 import { queuesLink } from '../data/queue-health.js'
 import { buildPath } from '../data/request.js'
-import { readFormFields, useWriteAccess } from '../parts/form.js'
-import { JobItem } from '../parts/job-item.js'
-import { Text } from '../parts/text.js'
+import { readFormFields, useWriteAccess } from '../components/form.js'
+import { JobItem } from '../components/job-item.js'
+import { Text } from '../components/text.js'
 
 /** Longest input or result of a single job, in characters. */
 const maxValueLength = 20_000

@@ -1,14 +1,14 @@
 import { useState } from 'preact/hooks'
 import type { FinishedRows, JobPage, QueueRow } from '../../http/live/protocol.js'
-import { Throughput } from '../parts/charts.js'
+import { Throughput } from '../components/charts.js'
 import { DiscardAll, NewestDeadLetters } from './dead-letters.js'
-import { ActionForm, useActions, useWriteAccess } from '../parts/form.js'
+import { ActionForm, useActions, useWriteAccess } from '../components/form.js'
 import { formatCount, plural } from '../data/format.js'
 import { usePolling } from '../data/hooks.js'
-import { JobList, jobStates, maxPreviewLength, type JobState } from '../parts/job-item.js'
+import { JobList, jobStates, maxPreviewLength, type JobState } from '../components/job-item.js'
 import { countedStates, queuesLink, formatTotal } from '../data/queue-health.js'
 import { buildPath } from '../data/request.js'
-import { Text } from '../parts/text.js'
+import { Text } from '../components/text.js'
 
 /** Jobs on a page. */
 const pageSize = 20

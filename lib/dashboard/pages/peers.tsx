@@ -2,8 +2,8 @@ import { useMemo, useState } from 'preact/hooks'
 import type { PeerRow } from '../../http/live/protocol.js'
 import { formatBytes, formatCount, naturalSortKey, formatAge } from '../data/format.js'
 import { useFeed, useNow, useShared } from '../data/hooks.js'
-import { List, sortRows, type Column, type Sorting } from '../parts/list.js'
-import { PeerStateBadge, Text } from '../parts/text.js'
+import { List, sortRows, type Column, type Sorting } from '../components/list.js'
+import { PeerStateBadge, Text } from '../components/text.js'
 
 /** The order of states in the list: problems first. */
 const severity = { suspect: 0, dead: 1, alive: 2, left: 3 } as const

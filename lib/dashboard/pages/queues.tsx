@@ -6,9 +6,9 @@ import { useFeed, useNow } from '../data/hooks.js'
 import { JobSearch, JobDetails } from './job.js'
 import { queuesLink, formatTotal } from '../data/queue-health.js'
 import { defaultJobState, Jobs } from './jobs.js'
-import { List, sortRows, type Column, type Sorting } from '../parts/list.js'
+import { List, sortRows, type Column, type Sorting } from '../components/list.js'
 import { Schedules } from './schedules.js'
-import { Panel, Text } from '../parts/text.js'
+import { Panel, Text } from '../components/text.js'
 
 /** Size of the small chart of waiting jobs. */
 const [width, height] = [120, 18]

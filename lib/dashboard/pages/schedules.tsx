@@ -1,9 +1,9 @@
 import type { ScheduleRow } from '../../http/live/protocol.js'
-import { ActionForm, useActions } from '../parts/form.js'
+import { ActionForm, useActions } from '../components/form.js'
 import { formatDateTime, formatAge } from '../data/format.js'
 import { useNow, usePolling } from '../data/hooks.js'
 import { buildPath } from '../data/request.js'
-import { Text } from '../parts/text.js'
+import { Text } from '../components/text.js'
 
 /** The schedules in the queue of this peer. Absent without schedules. */
 export function Schedules() {

@@ -1,7 +1,7 @@
 import { useEffect, useMemo, useState } from 'preact/hooks'
 import type { KeyRow } from '../../http/live/protocol.js'
 import { keyId } from '../data/feed.js'
-import { Field, ActionForm, useWriteAccess } from '../parts/form.js'
+import { Field, ActionForm, useWriteAccess } from '../components/form.js'
 import {
   compareNames,
   formatBytes,
@@ -12,9 +12,9 @@ import {
   escapeInvisibleLines,
 } from '../data/format.js'
 import { useFeed, useNow, useShared } from '../data/hooks.js'
-import { List, sortRows, type Column, type Sorting } from '../parts/list.js'
+import { List, sortRows, type Column, type Sorting } from '../components/list.js'
 import { buildPath, request, parseInput } from '../data/request.js'
-import { Panel, Text } from '../parts/text.js'
+import { Panel, Text } from '../components/text.js'
 
 /** The search of the state view. The page keeps it while another view is open. */
 export interface StateQuery {

@@ -1,11 +1,11 @@
 import { useState } from 'preact/hooks'
 import type { AppRow, WorkerRow } from '../../http/live/protocol.js'
-import { Field, ActionForm, useWriteAccess } from '../parts/form.js'
+import { Field, ActionForm, useWriteAccess } from '../components/form.js'
 import { compareNames, formatCount, plural, formatRate, formatList, formatDuration } from '../data/format.js'
 import { useFeed, useShared } from '../data/hooks.js'
-import { List, type Column } from '../parts/list.js'
+import { List, type Column } from '../components/list.js'
 import { buildPath, request, parseInput } from '../data/request.js'
-import { ExpandButton, Panel, Text } from '../parts/text.js'
+import { ExpandButton, Panel, Text } from '../components/text.js'
 import { EntityPanel } from './entities.js'
 
 /** Prefix of the services of worker apps. */

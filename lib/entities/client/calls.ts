@@ -9,8 +9,8 @@ import { maxFragmentBytes } from '../../work/wire/frame.js'
 import { EncodedValue } from '../../work/wire/payload.js'
 import { KeyLimit } from '../key-limit.js'
 import type { CallLimits } from '../options.js'
-import { getRetryDelayMs } from '../pause.js'
-import { Invocation } from '../turn.js'
+import { getRetryDelayMs } from '../retry-delay.js'
+import { Invocation } from '../invocation.js'
 import {
   ReplyKind,
   RequestKind,

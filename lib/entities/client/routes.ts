@@ -5,7 +5,7 @@ import type { PeerPort } from '../../peer/port.js'
 import type { Caller } from '../../work/client/caller.js'
 import { CallError } from '../../work/errors.js'
 import { type HandlerContext, outsideHandler } from '../../work/server/handler.js'
-import { getRetryDelayMs } from '../pause.js'
+import { getRetryDelayMs } from '../retry-delay.js'
 import { type Placement, shardCount, shardOf } from '../placement.js'
 import { RequestKind, type EntityRequest, getServiceNames } from '../wire.js'
 

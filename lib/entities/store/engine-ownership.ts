@@ -1,7 +1,7 @@
 import { sleep } from '../../common/async/wait.js'
 import type { Clock } from '../../common/time/clock.js'
 import type { EngineValues } from '../../queue/engine.js'
-import { getRetryDelayMs } from '../pause.js'
+import { getRetryDelayMs } from '../retry-delay.js'
 import { decodeState, encodeOwner, encodeState, encodeString, type getGroupNames } from './formats.js'
 import type { HostLease } from './lease.js'
 import type { LoadedState, Ownership, StoredState, StoreEvents } from './store.js'

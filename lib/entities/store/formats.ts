@@ -29,9 +29,9 @@ export interface LeaseValue {
   readonly host: string
   readonly leaseMs: number
   readonly waitsForLease: boolean
-  /** Differs between copies of a queue's folder; see `lib/queue/place.ts`. */
+  /** Differs between copies of a queue's folder; see `lib/queue/identity.ts`. */
   readonly place: string
-  /** Where the holder listens; see `lib/peer/site.ts`. Empty in release 1.2.0. */
+  /** Where the holder listens; see `lib/work/listener-id.ts`. Empty in release 1.2.0. */
   readonly site: string
   /** The incarnation of the holder's peer. */
   readonly incarnation: number

@@ -1,4 +1,4 @@
-import { mayDialWrongSocket, networkNamespaceId } from '../../peer/site.js'
+import { mayDialWrongSocket, networkNamespaceId } from '../../work/listener-id.js'
 import type { EngineValue, EngineValues } from '../../queue/engine.js'
 import type { MessageRouter } from '../../work/wire/message-router.js'
 import { decodeLease, type LeaseValue } from './formats.js'

@@ -1,6 +1,6 @@
 import { supportsPulls, type Member } from '../membership/member.js'
 import type { MemberList } from '../membership/member-list.js'
-import type { MissingRange } from './needs.js'
+import type { MissingRange } from './missing-range.js'
 
 /**
  * Compatibility with releases up to 1.6.0, which push every large repair. Their pushes would starve pulls on the same

@@ -3,7 +3,7 @@ import type { Member } from '../membership/member.js'
 import { Message } from '../wire/message.js'
 import { writePartHead, type PullHead } from '../wire/pull.js'
 import { Batches, sendOffer, type BulkDeps, type Range, type Recipient } from './batches.js'
-import type { MissingRange } from './needs.js'
+import type { MissingRange } from './missing-range.js'
 import { maxWindowBytes } from './window.js'
 
 /** Another batch isn't worth starting if less than this remains of the window. */

@@ -3,7 +3,7 @@ import { supportsPulls, type Member } from '../membership/member.js'
 import { Message } from '../wire/message.js'
 import { writeEventCounts } from '../wire/pull.js'
 import { Batches, startDelta, findMember, sendDelta, sendOffer, type BulkDeps, type Recipient } from './batches.js'
-import type { MissingRange } from './needs.js'
+import type { MissingRange } from './missing-range.js'
 import { sendLogStarts } from './offers.js'
 import { shouldSwitchToOffer, type PushExtent } from './repair-mode.js'
 

@@ -2,7 +2,7 @@ import type { Random } from '../../common/pure/random.js'
 import type { GossipConfig } from '../config.js'
 import type { EffectQueue } from '../effect-queue.js'
 import type { MemberList } from '../membership/member-list.js'
-import type { ExchangeRequests } from '../spread/requests.js'
+import type { ExchangeRequests } from '../replication/exchange-requests.js'
 import type { TableReplication } from '../tables/replication.js'
 
 /** The components of a running peer that joining and leaving depend on. */

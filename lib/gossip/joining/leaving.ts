@@ -1,6 +1,6 @@
 import type { Member } from '../membership/member.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
-import type { Exchanges } from '../spread/exchanges.js'
+import type { Exchanges } from '../replication/exchanges.js'
 import type { FormerMembers } from './former-members.js'
 import type { Joining } from './joining.js'
 import type { Seeds } from './seeds.js'

@@ -6,7 +6,7 @@ import { Column, offsetInPage } from './columns.js'
 import { maxWireKeyBytes } from '../config.js'
 import type { Entry } from './entry.js'
 import { KeyBytes } from './key-bytes.js'
-import { RowRemap, iterateRows, type NumberedRows, type RowMapping } from './numbering.js'
+import { RowRemap, iterateRows, type NumberedRows, type RowMapping } from './row-remap.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
 const minSlots = 16

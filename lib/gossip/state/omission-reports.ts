@@ -6,7 +6,7 @@ import type { Member } from '../membership/member.js'
 import type { MemberList } from '../membership/member-list.js'
 import { Message } from '../wire/message.js'
 import { omissionCauses, type Omission, type OmissionCause } from './omissions.js'
-import type { Outbox } from '../spread/outbox.js'
+import type { Outbox } from '../replication/outbox.js'
 
 /** The minimum interval between reports for the same log and cause. */
 const reportEveryMs = 10_000

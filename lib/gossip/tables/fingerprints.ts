@@ -1,7 +1,7 @@
 import { Column } from '../state/columns.js'
 import { Malformed, type Reader } from '../wire/bytes.js'
 import type { Steps } from '../../common/pure/slices.js'
-import { mixSigned } from './sums.js'
+import { mixSigned } from './checksums.js'
 
 /** Size of a pair: the hash of a key, and the fingerprint of its entry. */
 const pairBytes = 8

@@ -1,12 +1,12 @@
 import type { Random } from '../../common/pure/random.js'
 import type { Member } from '../membership/member.js'
 import type { MemberList } from '../membership/member-list.js'
-import type { Outbox } from '../spread/outbox.js'
+import type { Outbox } from '../replication/outbox.js'
 import { viewValue } from '../state/value-heap.js'
 import type { Reader } from '../wire/bytes.js'
-import type { TableRepairReceiver } from './fetching.js'
+import type { TableRepairReceiver } from './repair-receiver.js'
 import { startStep, Step } from './steps.js'
-import type { Checksums } from './sums.js'
+import type { Checksums } from './checksums.js'
 import { readIds, writeIds, type IdRequest, type WriterIds } from './writer-ids.js'
 
 /** The key that a peer has in its log while it holds spare IDs. Its value is their number, in two bytes. */

@@ -1,6 +1,6 @@
 import { noBytes, textLength } from '../wire/bytes.js'
 import type { Entry } from '../state/entry.js'
-import type { KeyLog } from '../state/keyspace.js'
+import type { KeyLog } from '../state/key-log.js'
 import { credentialLength, encodeCredential, encodeProof, type LogSignature } from '../signing/log-signature.js'
 import { valueLength } from '../state/value-heap.js'
 import { Author } from './authors.js'

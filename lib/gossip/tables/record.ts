@@ -1,7 +1,7 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { Malformed, Reader, Writer } from '../wire/bytes.js'
 import { maxNameBytes } from '../identity.js'
-import { mixSigned } from './sums.js'
+import { mixSigned } from './checksums.js'
 
 const timestampBytes = 7
 

@@ -1,6 +1,6 @@
 import { Malformed, Reader, Writer } from '../wire/bytes.js'
 import { Message } from '../wire/message.js'
-import type { Outbox } from '../spread/outbox.js'
+import type { Outbox } from '../replication/outbox.js'
 
 /**
  * The steps of a table repair, as numbered on the wire. The receiver initiates, and each step has the repair's number.

@@ -8,13 +8,13 @@ import { hash32, updateChecksum } from '../../common/pure/hash.js'
 import { chargeSteps, endsStep, type Steps } from '../../common/pure/slices.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 import { KeyIndex } from '../state/key-index.js'
-import { iterateRows } from '../state/numbering.js'
+import { iterateRows } from '../state/row-remap.js'
 import { trailerLengthBytes, valueLength, viewValue } from '../state/value-heap.js'
 import type { Author, Authors } from './authors.js'
-import { SmallTableKeys, type RowPool } from './few-keys.js'
+import { SmallTableKeys, type RowPool } from './small-table-keys.js'
 import { createExpiryDeletion, RecordFlag, readFlags, hashTimestamp, readTimestamp } from './record.js'
 import { cell, RowColumns } from './row-columns.js'
-import { mixSigned, type Checksums } from './sums.js'
+import { mixSigned, type Checksums } from './checksums.js'
 import { compareWrites, type ComparableWrite, type RecordRange } from './winner.js'
 
 /** How long deletions are kept by default. */
@@ -70,7 +70,7 @@ export interface TableDeps {
  * One shared table: a map or a counter. It keeps the winning write (`winner.ts`) for each key, even if the writer is
  * gone. Local writes, log records and repaired entries are all merged the same way, and their order doesn't matter.
  *
- * A small table stores its rows in a pool (`few-keys.ts`), while a large one has its own columns. Any row can be
+ * A small table stores its rows in a pool (`small-table-keys.ts`), while a large one has its own columns. Any row can be
  * renumbered when a key is added or removed, or when a slice runs. Iterators from `rows` stay valid when that happens.
  */
 export class Table implements TimerOwner {

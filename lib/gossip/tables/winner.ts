@@ -1,7 +1,7 @@
 /**
  * Decides which of two writes to one key of a map wins. The first difference in this list counts:
  *
- *     1. The higher stamp wins. Stamps come from the writer's clock; see `lib/peer/stamps.ts`.
+ *     1. The higher stamp wins. Stamps come from the writer's clock; see `lib/peer/hybrid-logical-clock.ts`.
  *     2. A deletion wins over a value.
  *     3. The longer value wins, then the one with the higher bytes.
  *     4. The author with the lower name wins.

@@ -2,7 +2,7 @@ import type { Notice } from '../../gossip/effects.js'
 import type { TrafficClass } from '../../gossip/effect-queue.js'
 import { userKey } from '../../peer/names.js'
 import type { PeerPort } from '../../peer/port.js'
-import { writeTimeMs } from '../../peer/stamps.js'
+import { writeTimeMs } from '../../peer/hybrid-logical-clock.js'
 import { maxSamples, type Sample } from './protocol.js'
 
 /** Most delays kept between two samples. Further delays overwrite earlier ones. */

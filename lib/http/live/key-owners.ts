@@ -1,7 +1,7 @@
 import type { DecodedEntry } from '../../peer/state.js'
 import type { PeerPort } from '../../peer/port.js'
 import { SharedRegistry, type CollectionSize } from '../../maps/shared.js'
-import { TopN } from './first.js'
+import { TopN } from './top-n.js'
 import type { SharedRow } from './protocol.js'
 
 /** Owner of the keys that are the names of counters. */

@@ -1,7 +1,7 @@
 import type { Steps } from '../../common/pure/slices.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { DecodedEntry } from '../../peer/state.js'
-import { TopN } from './first.js'
+import { TopN } from './top-n.js'
 import { compareOwners, scanCost, KeyOwners } from './key-owners.js'
 import { preview } from './preview.js'
 import { maxSearchRows, type KeyRow, type KeysPatch, type KeyQuery } from './protocol.js'

@@ -1,7 +1,7 @@
 import { setTimeout as later } from 'node:timers/promises'
 import type * as Exposition from '../../metrics/exposition.js'
 import type { Families } from '../../metrics/families.js'
-import { loadApi } from '../../peer/health/opentelemetry.js'
+import { loadApi } from '../../opentelemetry.js'
 import type { Route } from '../routes.js'
 
 let exposition: typeof Exposition | undefined

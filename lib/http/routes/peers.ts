@@ -1,7 +1,7 @@
 import type { IncomingMessage } from 'node:http'
 import type { MemberView } from '../member-view.js'
 import { HTTPError } from '../errors.js'
-import { arrayChunks } from '../json-pieces.js'
+import { arrayChunks } from '../json-chunks.js'
 import type { Route } from '../routes.js'
 
 /** What {@link peerRoutes} needs. */

@@ -3,7 +3,7 @@ import { jobControlSettings } from '../../work/options.js'
 import { toNonRetryableError, toHTTPError, HTTPError } from '../errors.js'
 import { parseInteger, type Exchange } from '../exchange.js'
 import { preview } from '../live/preview.js'
-import { arrayChunks } from '../json-pieces.js'
+import { arrayChunks } from '../json-chunks.js'
 import type { Route } from '../routes.js'
 import { serializeJobError } from './job-error.js'
 

@@ -3,7 +3,7 @@ import { TelepathineError } from '../../common/errors.js'
 import type { Dispatcher, ScheduleInfo } from '../../work/index.js'
 import { toHTTPError, HTTPError } from '../errors.js'
 import type { Exchange } from '../exchange.js'
-import { arrayChunks } from '../json-pieces.js'
+import { arrayChunks } from '../json-chunks.js'
 import type { Route } from '../routes.js'
 import { serializeJobError } from './job-error.js'
 

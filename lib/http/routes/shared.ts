@@ -3,7 +3,7 @@ import type { SharedMap } from '../../maps/map.js'
 import { SharedRegistry } from '../../maps/shared.js'
 import { HTTPError } from '../errors.js'
 import type { Exchange } from '../exchange.js'
-import { arrayChunks, arrayRecordChunks, objectChunks } from '../json-pieces.js'
+import { arrayChunks, arrayRecordChunks, objectChunks } from '../json-chunks.js'
 import type { Route } from '../routes.js'
 import { parseExpiresAt } from './state.js'
 

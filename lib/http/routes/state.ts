@@ -1,7 +1,7 @@
 import { checkConditions } from '../conditions.js'
 import { HTTPError } from '../errors.js'
 import type { Exchange } from '../exchange.js'
-import { arrayChunks, objectChunks } from '../json-pieces.js'
+import { arrayChunks, objectChunks } from '../json-chunks.js'
 import type { Route } from '../routes.js'
 import type { PeerPort } from '../../peer/port.js'
 

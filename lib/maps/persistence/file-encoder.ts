@@ -1,5 +1,5 @@
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
-import { iterateRows } from '../../gossip/state/numbering.js'
+import { iterateRows } from '../../gossip/state/row-remap.js'
 import { isMapOrCounter, type TableStore } from '../../gossip/tables/store.js'
 import { EntryEncoder } from '../../gossip/tables/stream.js'
 import { Writer } from '../../gossip/wire/bytes.js'

@@ -9,7 +9,7 @@ import type { Call, Dispatcher, Withdraw } from '../../work/index.js'
 import { EncodedValue } from '../../work/wire/payload.js'
 import type { LocalService } from '../../work/server/incoming.js'
 import { MessageRouter } from '../../work/wire/message-router.js'
-import { LostPushError, type PeerErrorReporter } from '../losses.js'
+import { LostPushError, type PeerErrorReporter } from '../errors.js'
 import type { Deliverable } from '../types.js'
 import {
   decodeRequest,

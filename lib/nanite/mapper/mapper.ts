@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto'
 import { awaited } from '../../common/time/clock.js'
-import { StallDetector } from '../../common/time/stall-watch.js'
+import { StallDetector } from '../../common/time/stall-detector.js'
 import { type PeerPort, getPeerPort } from '../../peer/port.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { Random } from '../../common/pure/random.js'
@@ -9,9 +9,9 @@ import { outsideRequest } from '../../common/async/context.js'
 import { Dispatcher, type Queue } from '../../work/index.js'
 import { EncodedValue } from '../../work/wire/payload.js'
 import { AgentRegistry, type KnownAgent } from './agent-registry.js'
-import { DirectSender, unreachableFailure } from './courier.js'
+import { DirectSender, unreachableFailure } from './direct-sender.js'
 import { Job, type Callback } from './job.js'
-import { PeerErrorReporter } from '../losses.js'
+import { PeerErrorReporter } from '../errors.js'
 import { checkRoute } from '../names.js'
 import { OfflineQueue } from './offline.js'
 import {
@@ -23,15 +23,15 @@ import {
   type MapperSettings,
   type RequestSettings,
 } from '../options.js'
-import { toLostPushError, type DeliveryFailure, type OutgoingRequest } from './order.js'
+import { toLostPushError, type DeliveryFailure, type OutgoingRequest } from './outgoing-request.js'
 import { PendingRequests, type DrainGoal } from './pending.js'
-import { QueueSender } from './queued.js'
+import { QueueSender } from './queue-sender.js'
 import { AgentSelector } from './selectors.js'
 import type { Candidate, How, PushOptions, RequestOptions, StopOptions } from '../types.js'
 import { encodeRequest } from '../wire.js'
-import { LayerShutdown, graceOfRepeatedStop } from '../../peer/own-stop.js'
+import { LayerShutdown, graceOfRepeatedStop } from '../../peer/shutdown/layer-shutdown.js'
 import { getDispatcherInternals } from '../../work/dispatcher.js'
-import { reportAborted } from '../../peer/health/aborted.js'
+import { reportAborted } from '../../peer/shutdown/aborted.js'
 
 /** Callbacks that a {@link Mapper} invokes as agents come and go. */
 export interface MapperCallbacks {

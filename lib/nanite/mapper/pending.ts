@@ -2,7 +2,7 @@ import { deferred, raceTimeout } from '../../common/async/wait.js'
 import { type Clock } from '../../common/time/clock.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { Job } from './job.js'
-import type { OutgoingRequest } from './order.js'
+import type { OutgoingRequest } from './outgoing-request.js'
 
 /** Number and size of the pending orders at which a mapper refuses those that may have to wait. */
 const maxPendingRequests = 100_000

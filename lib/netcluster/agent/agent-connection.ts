@@ -12,7 +12,7 @@ import {
   frameKinds,
   parseMessageOffsets,
 } from '../packet.js'
-import { MessageCountFile } from '../server/tally.js'
+import { MessageCountFile } from '../server/message-count-file.js'
 
 const log = createDebug('telepathine:netcluster')
 

@@ -5,10 +5,10 @@ import { SendBuffer } from '../../common/send-buffer.js'
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { TelepathineError } from '../../common/errors.js'
 import { reportToAll } from '../../common/warnings.js'
-import { SocketDirectory } from '../folder.js'
+import { SocketDirectory } from '../socket-directory.js'
 import { socketPath } from '../names.js'
 import { ServerConnection } from '../server/server-connection.js'
-import { MessageCountFile } from '../server/tally.js'
+import { MessageCountFile } from '../server/message-count-file.js'
 
 const log = createDebug('telepathine:netcluster')
 

@@ -1,7 +1,7 @@
 import { createServer, type Server } from 'node:net'
 import { createDebug } from '../../common/debug.js'
 import { AgentConnection, type AgentConnectionHandlers } from '../agent/agent-connection.js'
-import { listenOnSocket } from '../folder.js'
+import { listenOnSocket } from '../socket-directory.js'
 import type { MessageBatch } from './message-batch.js'
 import { socketPath } from '../names.js'
 import { reportLostMessages } from './losses.js'

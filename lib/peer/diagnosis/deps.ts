@@ -4,7 +4,7 @@ import type { Reporter } from '../../common/warnings.js'
 import type { GossipView } from '../../gossip/views.js'
 import type { Transport } from '../../net/transport.js'
 import type { Problems } from '../health/problems.js'
-import type { SeedRejections } from '../health/seed-refusals.js'
+import type { SeedRejections } from '../health/seed-rejections.js'
 
 /** What the checks use of their peer. */
 export interface CheckDeps {

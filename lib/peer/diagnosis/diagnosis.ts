@@ -1,5 +1,5 @@
 import type { RejectionCause } from '../../common/pure/rejection-cause.js'
-import type { TimerCoalescer } from '../../common/time/pulse.js'
+import type { TimerCoalescer } from '../../common/time/timer-coalescer.js'
 import { printWarning } from '../../common/warnings.js'
 import type { Notice } from '../../gossip/effects.js'
 import type { LinkDown } from '../../net/transport.js'
@@ -10,10 +10,10 @@ import { LimitCheck } from './limits.js'
 import { MissedEventCheck } from './missed-events.js'
 import type { CheckDeps } from './deps.js'
 import { PathCheck } from './paths.js'
-import { RejectionCheck } from './refusals.js'
+import { RejectionCheck } from './rejections.js'
 import { advertKey, advertName, decodeProblems, encodeProblems } from './reports.js'
 import { SeedCheck } from './seeds.js'
-import { StalledReplicationCheck } from './standstill.js'
+import { StalledReplicationCheck } from './stalled-replication.js'
 
 /** What a {@link Diagnosis} uses of its peer. */
 export interface DiagnosisDeps extends CheckDeps {

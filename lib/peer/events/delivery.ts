@@ -11,7 +11,7 @@ import type { Announcer } from './emitter.js'
 import type { PeerLifecycle } from '../lifecycle.js'
 import { userKey } from '../names.js'
 import { type ClusterState, undecodable } from '../state.js'
-import { stampBytes, type HybridLogicalClock } from '../stamps.js'
+import { stampBytes, type HybridLogicalClock } from '../hybrid-logical-clock.js'
 import { Topics, type Subscription } from './topics.js'
 
 /** A handler of the user; its arguments depend on the method that added it. */

@@ -6,7 +6,7 @@ import type { Clock } from '../../common/time/clock.js'
 import { userKey } from '../names.js'
 import type { Traffic, Transport } from '../../net/transport.js'
 import type { Rejections } from './rejections.js'
-import { writeTimeMs } from '../stamps.js'
+import { writeTimeMs } from '../hybrid-logical-clock.js'
 
 /** What counters are read from. */
 export interface CountersDeps {

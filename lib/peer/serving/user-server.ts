@@ -9,11 +9,11 @@ import { FastifyApp } from './fastify.js'
 import type { HTTPService } from './http.js'
 import { Mount } from './mount.js'
 import { isPortTakenInWorker } from './cluster-workers.js'
-import { PortCloser } from './port-closer.js'
+import { PortCloser } from '../shutdown/port-closer.js'
 import { ServerClients } from './server-clients.js'
 import { ServerRequests } from './server-requests.js'
 import type { PeerPort } from '../port.js'
-import type { ShutdownHooks } from '../stop-registry.js'
+import type { ShutdownHooks } from '../shutdown/hooks.js'
 
 /** A server that can share a peer's port. See `TelepathineOptions.server`. */
 export type SharedServer = HTTPServer | HTTPSServer | Http2SecureServer

@@ -5,7 +5,7 @@ import { errorMessage } from '../../common/thrown.js'
 import { type BrokerConnection, publishOnChannel } from './connection.js'
 import { randomId, getRequeueCount } from './header.js'
 import { markerPrefix } from './outcomes.js'
-import { isNotFoundError } from './refusal.js'
+import { isNotFoundError } from './channel-error.js'
 
 const log = createDebug('telepathine:queue')
 

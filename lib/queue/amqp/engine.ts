@@ -23,7 +23,7 @@
 import type { ConsumeMessage } from 'amqplib'
 import { TelepathineError } from '../../common/errors.js'
 import { decodeDeadLetter, encodeDeadLetter } from '../dead-letter.js'
-import { isSuccess } from '../predecessors.js'
+import { isSuccess } from '../dependencies.js'
 import { describeConnectionError } from '../unreachable.js'
 import { browse, type BrowseOptions } from './browse.js'
 import { BrokerClient, type Connect, transferTimeoutFactor } from './broker.js'

@@ -4,7 +4,7 @@ import { createDebug } from '../../common/debug.js'
 import type { BrokerClient } from './broker.js'
 import type { BrokerConnection } from './connection.js'
 import { randomId } from './header.js'
-import { parseArgumentMismatch } from './refusal.js'
+import { parseArgumentMismatch } from './channel-error.js'
 
 const log = createDebug('telepathine:queue')
 

@@ -1,7 +1,7 @@
 import type { Channel, Options } from 'amqplib'
 import { refSystemTimers } from '../../common/async/timers.js'
 import { sleep } from '../../common/async/wait.js'
-import { parseArgumentMismatch, isNotFoundError, isChannelError, type ChannelError } from './refusal.js'
+import { parseArgumentMismatch, isNotFoundError, isChannelError, type ChannelError } from './channel-error.js'
 
 /** Pause after new quorum queues were created, during which no others are; see {@link QueueDeclarations}. */
 const persistDelayMs = 1_500

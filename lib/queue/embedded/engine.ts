@@ -5,7 +5,7 @@
  *
  * - `table.ts` lists the entries; `writer.ts` groups changes into transactions, whose `notices.ts` reach the others
  * - `job-store.ts` stores jobs and outcomes, with the tables for counts, held jobs, expiries, waits and ids of `dedupe`
- * - `local-consumers.ts` takes jobs for this process, by the pauses and limits in `lib/queue/rules.ts`
+ * - `local-consumers.ts` takes jobs for this process, by the pauses and limits in `lib/queue/job-controls.ts`
  * - `lock-table.ts` has the locks, and `local-locks.ts` the requests of this process for them
  * - `record-table.ts` has the schedules, and `value-table.ts` the values
  * - `item-table.ts` has the items of stores, and `local-stores.ts` the access of this process to them
@@ -47,9 +47,9 @@ import { LocalLocks } from './local-locks.js'
 import { LocalStores } from './local-stores.js'
 import { LockTable } from './lock-table.js'
 import { recheckNotice, type SiblingListener } from './notices.js'
-import { recheckDelayMs } from '../predecessors.js'
+import { recheckDelayMs } from '../dependencies.js'
 import { RecordTable } from './record-table.js'
-import { limitsRecordName, pausesRecordName, storeJobControl } from '../rules.js'
+import { limitsRecordName, pausesRecordName, storeJobControl } from '../job-controls.js'
 import type { Table } from './table.js'
 import { ValueTable } from './value-table.js'
 import { Writer } from './writer.js'

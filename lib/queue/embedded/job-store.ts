@@ -23,7 +23,7 @@ import type {
   JobDependencies,
   Readiness,
 } from '../engine.js'
-import { type DependencyStatus, isSuccess, recheckDelayMs } from '../predecessors.js'
+import { type DependencyStatus, isSuccess, recheckDelayMs } from '../dependencies.js'
 import { quarantineThreshold, quarantineRank } from '../quarantine.js'
 import { CountTable, JobState } from './count-table.js'
 import { DedupeTable } from './dedupe-table.js'

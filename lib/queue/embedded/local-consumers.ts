@@ -5,7 +5,7 @@ import type { CancelListener, Counting, Delivery, EngineConsumer, JobControls } 
 import type { HeldJob } from './held-table.js'
 import type { EmbeddedJobStore } from './job-store.js'
 import { toNoticeName } from './notices.js'
-import { RateLimiter } from '../pace.js'
+import { RateLimiter } from '../rate-limiter.js'
 import { quarantineThreshold, quarantineRank, QuarantineSlot } from '../quarantine.js'
 import type { RecordTable } from './record-table.js'
 import {
@@ -16,7 +16,7 @@ import {
   createRateRecord,
   JobControlReader,
   controlsPollMs,
-} from '../rules.js'
+} from '../job-controls.js'
 import type { WriteOperation, Writer } from './writer.js'
 
 const log = createDebug('telepathine:queue')

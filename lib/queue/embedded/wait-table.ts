@@ -9,7 +9,7 @@
  * whenever its delay ends.
  */
 import type { JobDependencies, Readiness } from '../engine.js'
-import type { DependencyStatus } from '../predecessors.js'
+import type { DependencyStatus } from '../dependencies.js'
 import type { TypedTable } from './table.js'
 
 const version = 1

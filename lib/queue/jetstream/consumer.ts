@@ -2,11 +2,11 @@ import { refSystemTimers } from '../../common/async/timers.js'
 import { deferred, raceTimeout } from '../../common/async/wait.js'
 import { createDebug } from '../../common/debug.js'
 import type { EngineRecords, JobControls } from '../engine.js'
-import { maxReserveAheadMs, RateLimiter, maxCatchUpMs } from '../pace.js'
-import { getLastStart, rateRecordName, createRateRecord } from '../rules.js'
+import { maxReserveAheadMs, RateLimiter, maxCatchUpMs } from '../rate-limiter.js'
+import { getLastStart, rateRecordName, createRateRecord } from '../job-controls.js'
 import { Puller, type PullerDeps } from './puller.js'
-import { RecheckThrottle } from './rechecks.js'
-import type { StreamJobControls } from './rules.js'
+import { RecheckThrottle } from './recheck-throttle.js'
+import type { StreamJobControls } from './job-controls.js'
 
 const log = createDebug('telepathine:queue')
 

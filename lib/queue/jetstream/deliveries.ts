@@ -15,13 +15,13 @@ import type {
   JobDependencies,
   Readiness,
 } from '../engine.js'
-import { isSuccess, recheckDelayMs } from '../predecessors.js'
+import { isSuccess, recheckDelayMs } from '../dependencies.js'
 import { StreamConsumer } from './consumer.js'
-import { PossibleRedeliveries } from './doubtful-jobs.js'
+import { PossibleRedeliveries } from './possible-redeliveries.js'
 import type { Leases } from './leases.js'
 import { type StreamClient, onlyIfFirst, requestTimeoutMs } from './messages.js'
 import { msToNanos } from './puller.js'
-import type { StreamJobControls } from './rules.js'
+import type { StreamJobControls } from './job-controls.js'
 import { ackWaitMs, encodeName, type Streams } from './streams.js'
 import type { StreamWaits } from './waits.js'
 

@@ -23,7 +23,7 @@
  * <name>.schedule.<name>           a schedule; see `records.ts`
  * <name>.value.<group>.<key>       a value; see `values.ts`
  * <name>.after.…                   jobs that wait for others; see `waits.ts`
- * <name>.rules                     a pause or a limit has changed; not stored; see `rules.ts`
+ * <name>.rules                     a pause or a limit has changed; not stored; see `job-controls.ts`
  * <name>.cancelled                 a job was cancelled; not stored
  * ```
  *
@@ -34,7 +34,7 @@
  * **Doubtful deliveries.** The server cannot tell a lost process from a lost connection, so every repeated delivery is
  * doubtful. A killed server forgets the deliveries and acknowledgements of its last moments, and delivers those jobs as
  * if for the first time. So all jobs that existed when the server started are doubtful as well. It can also bring back
- * finished jobs that it never delivers; see `leftovers.ts`.
+ * finished jobs that it never delivers; see `stale-jobs.ts`.
  *
  * **One outcome.** The server stores an outcome only if the token has none. Of a cancellation and a result, the first
  * one counts.
@@ -73,7 +73,7 @@ import { startWatch } from '../watch.js'
 import { readDeadLetters } from './dead-letters.js'
 import { StreamDeliveries } from './deliveries.js'
 import { Leases } from './leases.js'
-import { StaleJobCleaner } from './leftovers.js'
+import { StaleJobCleaner } from './stale-jobs.js'
 import { StreamLocks } from './locks.js'
 import { StreamRecords } from './records.js'
 import {
@@ -84,7 +84,7 @@ import {
   type StoredMessage,
   requestTimeoutMs,
 } from './messages.js'
-import { StreamJobControls } from './rules.js'
+import { StreamJobControls } from './job-controls.js'
 import { decodeName, encodeName, Streams } from './streams.js'
 import { parseUrl, withoutCredentials } from './url.js'
 import { StreamValues } from './values.js'

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import type { Readiness } from '../engine.js'
-import { type DependencyStatus, isSuccess } from '../predecessors.js'
+import { type DependencyStatus, isSuccess } from '../dependencies.js'
 import { type StreamClient, emptyBytes } from './messages.js'
 import { forEachInBatches, maxConcurrentRequests } from './requests.js'
 import type { Streams } from './streams.js'

@@ -2,8 +2,8 @@
  * A queue in a folder on this machine, stored by LMDB; `lib/queue/embedded/engine.ts` is its engine. Every process that
  * uses the queue opens the folder itself. LMDB's writers take turns by a lock that survives their death.
  *
- * - `environment.ts` is the LMDB folder that this process has open; `opening.ts` prevents commits while one opens it
- * - `neighbours.ts` connects the processes with each other, by the sockets in `socket-folder.ts`
+ * - `environment.ts` is the LMDB folder that this process has open; `open-coordinator.ts` prevents commits while one opens it
+ * - `sibling-processes.ts` connects the processes with each other, by the sockets in `socket-directory.ts`
  * - `transaction.ts` writes without making other processes wait for this one's event loop
  */
 import { unlink } from 'node:fs/promises'
@@ -15,8 +15,8 @@ import { TelepathineError } from '../../common/errors.js'
 import { EmbeddedEngine, type EmbeddedHost } from '../embedded/engine.js'
 import type { Engine, EngineBackup, EngineSettings } from '../engine.js'
 import { type Environment, type EnvironmentHandle, ensureDirectory, openEnvironment } from './environment.js'
-import { SiblingProcesses } from './neighbours.js'
-import { TransactionGate } from './opening.js'
+import { SiblingProcesses } from './sibling-processes.js'
+import { TransactionGate } from './open-coordinator.js'
 import { batchOptions, type Database } from './transaction.js'
 
 const log = createDebug('telepathine:queue')

@@ -11,7 +11,7 @@ const log = createDebug('telepathine:queue')
 /** Numbers the temporary folders of backups, of which several may have the same target. */
 let backupCount = 0
 
-/** Runs a function while no other process opens the folder or commits; see `opening.ts`. */
+/** Runs a function while no other process opens the folder or commits; see `open-coordinator.ts`. */
 type RunExclusive = <T>(act: () => T) => Promise<T>
 
 /**

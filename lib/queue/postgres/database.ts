@@ -2,7 +2,7 @@ import { createDebug } from '../../common/debug.js'
 import { errorCodeOf } from '../../common/thrown.js'
 import { runReadOnly } from '../failures.js'
 import { isReadOnlyError, type Query, statementTimeoutMs } from './connection.js'
-import type { StatementScheduler } from './lane.js'
+import type { StatementScheduler } from './statement-scheduler.js'
 import { renewLeaseSql } from './sql/leasing.js'
 import type { SchemaInfo } from './wire.js'
 

@@ -4,7 +4,7 @@ import type { DedupedJob } from '../engine.js'
 import { getFailureInfo, markUnsent } from '../failures.js'
 import type { PendingCall } from './calls.js'
 import { maxArgumentBytes } from './sql/define.js'
-import type { BatchParticipant, BatchRunner } from './steps.js'
+import type { BatchParticipant, BatchRunner } from './batch-runner.js'
 import { toDedupedArgument, type SchemaInfo, type BatchArguments, type BatchEvents } from './wire.js'
 
 /** Most ids in a step. */

@@ -4,7 +4,7 @@ import type { EngineLock, LockRequest } from '../engine.js'
 import { getFailureInfo, markUnsent } from '../failures.js'
 import { takeFirst } from './calls.js'
 import type { ProcessLease } from './lease.js'
-import { reconcileIntervalMs, type BatchParticipant, type BatchRunner } from './steps.js'
+import { reconcileIntervalMs, type BatchParticipant, type BatchRunner } from './batch-runner.js'
 import { type Hex, type BatchArguments, type BatchEvents, toHex } from './wire.js'
 
 /** The shortest pause between the tries of a waiter. */

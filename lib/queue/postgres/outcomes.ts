@@ -3,7 +3,7 @@ import { markUnsent } from '../failures.js'
 import { batched, type PendingCall, CallQueue } from './calls.js'
 import { isReadOnlyError, withReadOnlyFallback } from './connection.js'
 import type { JobLookups } from './lookups.js'
-import type { BatchParticipant, BatchRunner } from './steps.js'
+import type { BatchParticipant, BatchRunner } from './batch-runner.js'
 import { hexToBytes, type Hex, type BatchArguments, type BatchEvents } from './wire.js'
 
 /** Most watched jobs that one step reads. */

@@ -6,7 +6,7 @@ import { checkTimestamp } from '../../common/time/times.js'
 import { requireCapability } from '../capabilities.js'
 import type { EngineStores, Item, ItemValue } from '../engine.js'
 import { failAfterWrite } from '../failures.js'
-import type { KeyQueues } from './key-lines.js'
+import type { KeyQueues } from './key-queues.js'
 import { checkString, maxKeyBytes, maxNameBytes, maxValueBytes } from './limits.js'
 
 /**

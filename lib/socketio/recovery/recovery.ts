@@ -6,7 +6,7 @@ import type { SequenceTracker } from './positions.js'
 import { isOffset, SessionRecorder, toReplayArguments } from './recorder.js'
 import { ClientSession } from './session.js'
 import { SessionTable } from './sessions.js'
-import { SessionLookup } from './surveyor.js'
+import { SessionLookup } from './session-lookup.js'
 import { SessionTransfers } from './transfers.js'
 
 /** What Socket.IO stores of a client that lost its connection. */

@@ -1,10 +1,10 @@
 import type { Clock } from '../../common/time/clock.js'
 import { recoveryTimeoutMs, type RecoveryChannel } from './channel.js'
-import { SessionPacker, type SessionBatch, unpackSessions } from './parcel.js'
+import { SessionPacker, type SessionBatch, unpackSessions } from './session-batch.js'
 import type { Position, SequenceTracker } from './positions.js'
 import type { ClientSession } from './session.js'
 import type { SessionTable } from './sessions.js'
-import type { LookupResult } from './surveyor.js'
+import type { LookupResult } from './session-lookup.js'
 
 /** A session that a server wants, with the offset of its client if that has returned. */
 export type SessionClaim = readonly [pid: string, offset: string]

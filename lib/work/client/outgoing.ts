@@ -3,7 +3,7 @@ import type { RoutedCall, Routing } from '../routing/chooser.js'
 import type { Timed } from '../../common/time/deadlines.js'
 import { MessageKind } from '../wire/frame.js'
 import type { HandlerContext } from '../server/handler.js'
-import type { FragmentReceiver } from '../wire/pieces.js'
+import type { FragmentReceiver } from '../wire/fragments.js'
 import type { AttemptFailure, AttemptHistory } from './retry.js'
 import type { Endpoint } from '../routing/service-registry.js'
 import type { PeerSession } from '../wire/session.js'
@@ -31,7 +31,7 @@ export interface CallOwner {
 /** A session as the caller sees it. */
 export type WorkerSession = PeerSession<OutgoingCall>
 
-/** Keeps the calls of one key in order; see `key-lanes.ts`. */
+/** Keeps the calls of one key in order; see `sticky-queues.ts`. */
 export interface OrderedCallQueue {
   /** An attempt has failed. Holds the call, and all later ones, until the next round. */
   requeue(call: OutgoingCall, failure: AttemptFailure): void

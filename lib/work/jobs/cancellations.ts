@@ -1,12 +1,12 @@
 import type { PeerPort } from '../../peer/port.js'
-import { isSuccess } from '../../queue/predecessors.js'
+import { isSuccess } from '../../queue/dependencies.js'
 import type { JobClaims } from './claims.js'
 import type { JobConsumers } from './consumers.js'
 import { decodeJob, decodeOutcome, encodeOutcome } from './job.js'
 import { cancelledMessage } from './job-call.js'
-import type { JobStorage } from './job-store.js'
+import type { JobStorage } from './job-storage.js'
 import type { JobSettlement } from './settlement.js'
-import type { RunningJobLookup } from './holders.js'
+import type { RunningJobLookup } from './running-job-lookup.js'
 
 /** Initial and maximum backoff for polling the peers about whether a cancelled job's handler is still running. */
 const initialPollMs = 10

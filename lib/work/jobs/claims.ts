@@ -1,7 +1,7 @@
 import type { PeerPort } from '../../peer/port.js'
 import type { Delivery } from '../../queue/engine.js'
-import type { JobStorage } from './job-store.js'
-import type { RunningJobLookup } from './holders.js'
+import type { JobStorage } from './job-storage.js'
+import type { RunningJobLookup } from './running-job-lookup.js'
 
 /** Time that peers have to answer, and longest pause before they are asked again. */
 const queryTimeoutMs = 2_000

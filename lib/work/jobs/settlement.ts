@@ -15,7 +15,7 @@ import {
   type StoredValue,
 } from './job.js'
 import { cancelledMessage, type JobCall } from './job-call.js'
-import type { JobStorage } from './job-store.js'
+import type { JobStorage } from './job-storage.js'
 import { toErrorRecord } from '../wire/error-record.js'
 import { isInvalidInput } from '../server/validation.js'
 import { outsideRequest } from '../../common/async/context.js'

@@ -11,7 +11,7 @@ import type { Notice } from '../../gossip/effects.js'
 import type { LinkDown } from '../../net/transport.js'
 import { systemKey } from '../../peer/names.js'
 import { highWaterBytes, type PeerObserver, type PeerPort } from '../../peer/port.js'
-import { mayDialWrongSocket, listenerId } from '../../peer/site.js'
+import { mayDialWrongSocket, listenerId } from '../listener-id.js'
 import type { EngineNotices, QueueNotice } from '../../queue/engine.js'
 import { readAdvert } from '../routing/adverts.js'
 

@@ -15,7 +15,7 @@ export interface LoadUpdate {
   readonly previousInflight: number
   /** Time since the worker's last advert. */
   readonly ageMs: number
-  /** The largest change of the worker's status since its last advert; see `server/surprise.ts`. */
+  /** The largest change of the worker's status since its last advert; see `server/status-change-detector.ts`. */
   readonly statusChange: number
 }
 

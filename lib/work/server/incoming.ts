@@ -4,7 +4,7 @@ import { CallFlag, type CallHead, defaultTimeoutMarker } from '../wire/call-mess
 import type { Timed } from '../../common/time/deadlines.js'
 import type { HandlerContext } from './handler.js'
 import { type PayloadForm, getPayloadForm } from '../wire/payload.js'
-import { FragmentReceiver } from '../wire/pieces.js'
+import { FragmentReceiver } from '../wire/fragments.js'
 import type { Indexed } from './unordered-list.js'
 import type { Gate } from './start-queue.js'
 import type { Service } from './service.js'

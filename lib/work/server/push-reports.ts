@@ -3,7 +3,7 @@ import { shortErrorMessage } from '../../peer/health/problems.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { IncomingCall } from './incoming.js'
 import { isInvalidInput } from './validation.js'
-import { shutdownRemedy } from '../../peer/health/aborted.js'
+import { shutdownRemedy } from '../../peer/shutdown/aborted.js'
 
 /** Reports accepted pushes that did not succeed. Their callers cannot learn of the failure. */
 export class PushFailureReporter {

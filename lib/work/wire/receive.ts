@@ -4,7 +4,7 @@ import { isFromWorker, type Message, MessageKind, readMessages, readSerials, rea
 import { readAdvert } from '../routing/adverts.js'
 import type { ServiceRegistry } from '../routing/service-registry.js'
 import type { RPCServer } from '../server/server.js'
-import type { Session } from './losses.js'
+import type { Session } from './connection-loss-handler.js'
 
 /** The parts of a peer that take messages. */
 export interface MessageReceivers {

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { getRolloutStep } from '../../../lib/apps/rollout/rollout.js'
-import type { Standing } from '../../../lib/apps/rollout/wants.js'
+import type { Standing } from '../../../lib/apps/rollout/app-state.js'
 
 const order = '0'.repeat(16)
 const at = (state: Standing['state'], more: Partial<Standing> = {}): Standing => {

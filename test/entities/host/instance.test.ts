@@ -1,6 +1,6 @@
 import t from 'tap'
 import { defineEntity } from '../../../lib/entities/index.js'
-import type { Invocation } from '../../../lib/entities/turn.js'
+import type { Invocation } from '../../../lib/entities/invocation.js'
 import { TelepathineError } from '../../../lib/index.js'
 import { currentHandler } from '../../../lib/work/server/handler.js'
 import type { CallError } from '../../../lib/work/index.js'

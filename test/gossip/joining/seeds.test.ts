@@ -4,7 +4,7 @@ import { defaultConfig } from '../../../lib/gossip/config.js'
 import { EffectQueue } from '../../../lib/gossip/effect-queue.js'
 import { seedFunctionName, Seeds } from '../../../lib/gossip/joining/seeds.js'
 import type { Member } from '../../../lib/gossip/membership/member.js'
-import type { ExchangeRequests } from '../../../lib/gossip/spread/requests.js'
+import type { ExchangeRequests } from '../../../lib/gossip/replication/exchange-requests.js'
 import { Cluster, type Peer } from '../fixtures/cluster.js'
 import { bytesOf, Home, nameOf } from '../fixtures/members.js'
 

@@ -18,7 +18,7 @@ function phiBySumming(z: number): number {
   return (z * z) / 2 / Math.LN10 - Math.log10(tail)
 }
 
-t.test('phiOfNormal matches the normal distribution to six digits, for large deviations too', async (t) => {
+t.test('zScoreToPhi matches the normal distribution to six digits, for large deviations too', async (t) => {
   for (const z of [-6, -3, -1, -0.1, 0, 0.1, 0.5, 1, 2, 3, 5, 8, 12, 20, 30]) {
     const [phi, reference] = [zScoreToPhi(z), phiBySumming(z)]
     t.ok(Math.abs(phi - reference) <= 1e-6 * Math.max(1, reference), `${z}: ${phi} and ${reference}`)

@@ -104,7 +104,7 @@ t.test('a second release has no effect', async (t) => {
   t.equal(kept.chunk?.live, valueHeaderBytes + 40)
 })
 
-t.test('copyOfValue returns an independent copy', async (t) => {
+t.test('copyValue returns an independent copy', async (t) => {
   const model = new Model()
   const entry = model.put(5)
   const copy = copyValue(entry)

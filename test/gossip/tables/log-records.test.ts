@@ -1,7 +1,7 @@
 import t from 'tap'
 import type { Telepathine } from '../../../lib/index.js'
 import { getPeerPort } from '../../../lib/peer/port.js'
-import { HybridLogicalClock } from '../../../lib/peer/stamps.js'
+import { HybridLogicalClock } from '../../../lib/peer/hybrid-logical-clock.js'
 import { encodeValue } from '../../../lib/common/codec/values.js'
 import { recordHeaderBytes, setFlags, writeCopy } from '../../../lib/gossip/tables/record.js'
 import { certificatesOf } from '../../fixtures/tls.js'

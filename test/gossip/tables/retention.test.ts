@@ -1,6 +1,6 @@
 import t from 'tap'
 import { Slices } from '../../../lib/common/pure/slices.js'
-import { KeyLog } from '../../../lib/gossip/state/keyspace.js'
+import { KeyLog } from '../../../lib/gossip/state/key-log.js'
 import { TableReplication } from '../../../lib/gossip/tables/replication.js'
 import { RecordRetention } from '../../../lib/gossip/tables/retention.js'
 

@@ -20,11 +20,11 @@ async function startCommand(t: Test, seed: string, options: TelepathineOptions, 
   const file = await scriptFile(
     t,
     `import { Telepathine } from '${sourceOf('telepathine')}'
-    import { portOf } from '${new URL('../../../lib/peer/port.ts', import.meta.url).href}'
+    import { getPeerPort } from '${new URL('../../../lib/peer/port.ts', import.meta.url).href}'
     const peer = new Telepathine(0, ${JSON.stringify(seed === '' ? [] : [seed])}, ${JSON.stringify(options)})
     await peer.start().joined()
     // An encrypted connection takes nothing while it is busy.
-    while (peer.livePeers().some((name) => portOf(peer).backlog(name) > 0)) await new Promise(setImmediate)
+    while (peer.livePeers().some((name) => getPeerPort(peer).backlog(name) > 0)) await new Promise(setImmediate)
     const exit = () => {
       const beganAt = process.uptime()
       process.on('exit', () => process.uptime() - beganAt >= 1 && console.error('${waitedMark}'))
@@ -150,11 +150,11 @@ async function runBesidePaused(t: Test, options: TelepathineOptions, code: strin
     t,
     server.lines[0]!,
     options,
-    `await new Promise((done) => portOf(peer).whenSpread(Infinity, done))
+    `await new Promise((done) => getPeerPort(peer).whenReplicated(Infinity, done))
     process.kill(${server.child.pid}, 'SIGSTOP')
     const taken = async () => {
       do await new Promise((resolve) => setTimeout(resolve, 20))
-      while (portOf(peer).backlog('${server.lines[0]}') > 0)
+      while (getPeerPort(peer).backlog('${server.lines[0]}') > 0)
     }
     ${code}`,
   )
@@ -177,8 +177,8 @@ for (const [name, code] of Object.entries(unread)) {
 }
 
 const settle = `peer.set('first', Buffer.alloc(5_000))
-  await new Promise((done) => portOf(peer).whenSpread(Infinity, done))
-  while (peer.livePeers().some((name) => portOf(peer).backlog(name) > 0)) await new Promise(setImmediate)`
+  await new Promise((done) => getPeerPort(peer).whenReplicated(Infinity, done))
+  while (peer.livePeers().some((name) => getPeerPort(peer).backlog(name) > 0)) await new Promise(setImmediate)`
 
 for (const options of [{}, { network }]) {
   t.test(`an exit waits for one reader, not for a paused peer, with ${JSON.stringify(options)}`, onLinux, async (t) => {
@@ -203,7 +203,7 @@ for (const options of [{}, { network }]) {
     const code = `const second = new Telepathine(0, ['${stranger.lines[0]}'], ${JSON.stringify(options)})
       await second.start().joined()
       ${settle}
-      while (portOf(second).backlog('${stranger.lines[0]}') > 0) await new Promise(setImmediate)
+      while (getPeerPort(second).backlog('${stranger.lines[0]}') > 0) await new Promise(setImmediate)
       process.kill(${paused.child.pid}, 'SIGSTOP')
       process.uptime = () => (console.log('waits'), 0)
       ${burst(300_000)}

@@ -250,7 +250,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     Date.now = () => now() + aheadMs
     await first.close()
     const { token, isPossibleRedelivery } = await received(second)
-    t.strictSame({ token, isDoubtful: isPossibleRedelivery, asked }, { token: 'again', isDoubtful: true, asked: 3 })
+    t.strictSame({ token, isPossibleRedelivery, asked }, { token: 'again', isPossibleRedelivery: true, asked: 3 })
   })
 
   await t.test('leases are published again after the server was killed', async (t) => {

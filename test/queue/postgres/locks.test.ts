@@ -3,7 +3,7 @@ import t, { type Test } from 'tap'
 import { systemClock } from '../../../lib/common/time/clock.js'
 import type { ProcessLease } from '../../../lib/queue/postgres/lease.js'
 import { PgLocks } from '../../../lib/queue/postgres/locks.js'
-import { reconcileIntervalMs, type BatchRunner } from '../../../lib/queue/postgres/steps.js'
+import { reconcileIntervalMs, type BatchRunner } from '../../../lib/queue/postgres/batch-runner.js'
 import { groupEvents, type BatchArguments, toHex } from '../../../lib/queue/postgres/wire.js'
 
 /**

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { type ErrorCode, Telepathine, TelepathineError } from '../../../lib/index.js'
 import { Queue } from '../../../lib/queue/queue.js'
-import { jobLookupService } from '../../../lib/work/jobs/holders.js'
+import { jobLookupService } from '../../../lib/work/jobs/running-job-lookup.js'
 import { Dispatcher, openQueue } from '../../../lib/work/index.js'
 import { long } from '../../fixtures/long.js'
 import { until } from '../../fixtures/until.js'

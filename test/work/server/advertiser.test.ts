@@ -27,7 +27,7 @@ class FakePort {
     },
   }
 
-  readonly pulse = this.clock
+  readonly coalescer = this.clock
 
   advertise(name: string): boolean {
     this.adverts.push(name)

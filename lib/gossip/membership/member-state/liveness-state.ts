@@ -31,7 +31,7 @@ export class LivenessState {
   wasRefused = false
   /** Whether it turned out to be alive after that, so that refusals prove nothing. */
   ignoresRefusals = false
-  /** When it was last known to be alive, if this peer has slept since then, or else Infinity. See `waking.ts`. */
+  /** When it was last known to be alive, if this peer has slept since then, or else Infinity. See `resume-detector.ts`. */
   lastSeenBeforeSleep = Infinity
 
   static #writable(member: HasLivenessState): LivenessState {

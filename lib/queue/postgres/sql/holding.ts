@@ -1,5 +1,5 @@
 /** Jobs that a process takes, holds and settles. */
-import { maxCatchUpMs } from '../../pace.js'
+import { maxCatchUpMs } from '../../rate-limiter.js'
 import { quarantineRank } from '../../quarantine.js'
 import { maxPriority } from '../wire.js'
 import { maxResultBytes, nowMsSql, maxScannedRows, defineHelper, stateIn, leaseMs, maxRows } from './define.js'
@@ -51,7 +51,7 @@ const isAllowedByControls = `not exists(
           select from rules where service = want.service and (is_paused or (per_second is not null and gap is null)))`
 
 /**
- * Takes jobs for a list of `Want`. A limit spreads starts as `lib/queue/pace.ts` does. The query that takes jobs reads
+ * Takes jobs for a list of `Want`. A limit spreads starts as `lib/queue/rate-limiter.ts` does. The query that takes jobs reads
  * the rule again, so a job that was added after a pause or a limit heeds it.
  *
  * With `has_turn`, the first quarantined job of all wanted services is among them. If that is null, each want gets one.

@@ -1,0 +1,480 @@
+import { setLongTimeout } from '../../common/time/clock.js'
+import { createDebug } from '../../common/debug.js'
+import { TelepathineError } from '../../common/errors.js'
+import { JobCall } from '../../work/jobs/job-call.js'
+import type { Dispatcher, Handler, Withdraw } from '../../work/index.js'
+import { durableLaterTag, startingTag } from '../../work/routing/adverts.js'
+import { type AppCode, type VersionCatalog, VersionMissingError } from '../bundle/catalog.js'
+import { mayOwnAddress } from './addresses.js'
+import { CrashRecovery } from './crash-recovery.js'
+import { RestartBackoff } from './restart-backoff.js'
+import { AppRunner, type RunnerOptions, type RunnerOwner } from './runner.js'
+import type { TaskOptions } from '../tasks.js'
+import { handoffTimeoutMs } from '../rollout/rollout.js'
+import { maxErrorLength, type Standing, type Want } from '../rollout/app-state.js'
+
+const log = createDebug('telepathine:apps')
+
+/** The services of an app host that its slots use. */
+export interface SupervisorOwner extends RunnerOptions {
+  readonly work: Dispatcher
+  readonly catalog: Pick<VersionCatalog, 'has' | 'ran' | 'resolveRequested' | 'resolveEarlier'>
+  /** Milliseconds that running tasks have to finish when their app is stopped or replaced. */
+  readonly graceMs: number
+  /**
+   * Waits until this peer may start a deployed version. Resolves to whether it is the first peer to try it. Rejects if
+   * the version has failed on the first peer, or with the signal's reason.
+   */
+  waitForTurn(app: string, want: Want, signal: AbortSignal): Promise<boolean>
+  /** Whether the app has run for this order on any peer. If so, a failed start is repeated. */
+  isProven(app: string, want: Want): boolean
+  /** Publishes a changed status. */
+  publish(app: string, standing: Standing): void
+  /** The app sent a message that answers no task. */
+  onEvent(app: string, value: unknown): void
+  onOutput(app: string, line: string): void
+  /** Code was refused. */
+  onCodeRejected(app: string, error: Error): void
+}
+
+/** Time that a new version must stay up on the first peer before it replaces the old one. */
+const canaryUptimeMs = 1_000
+/** Earlier versions that are tried after an order has failed. */
+const maxFallbacks = 3
+
+/** What a new process must show before it counts as running. */
+interface StartupChecks {
+  /** This peer is the first to try the version, so it must stay up for a moment. */
+  readonly isFirst: boolean
+  readonly awaitsTasks: boolean
+  /** The version before took tasks, so a handler that gets none is a failure. */
+  readonly replacesWorker?: boolean
+}
+
+/** The handler of a new version has got no tasks in the time for the hand-over. */
+class UnusedHandlerError extends TelepathineError {
+  constructor(issue: string) {
+    const remedy = 'To replace the version deliberately, run `telepathine stop` before `telepathine start`'
+    super(
+      'ERR_NO_WORKER',
+      `it accepted no tasks within ${handoffTimeoutMs / 1_000} s, unlike the previous version: ${issue}. ${remedy}`,
+    )
+  }
+}
+
+/** A start has failed because another process holds the app's port or lock. */
+class ResourceInUseError extends TelepathineError {
+  constructor(cause: Error) {
+    super('ERR_DRAINING', cause.message, { cause })
+  }
+}
+
+/** Name of the service through which an app receives its tasks. */
+export function appServiceName(app: string): string {
+  return `apps/${app}`
+}
+
+/**
+ * One app on this peer. Follows the latest order one step at a time, and publishes the status. A new version starts
+ * before the old one stops. If it fails before it takes tasks, the old one continues. If none runs, the last version
+ * that ran is started.
+ */
+export class AppSupervisor {
+  readonly app: string
+  readonly #owner: SupervisorOwner
+  readonly #recovery: CrashRecovery
+  #runner: AppRunner | undefined
+  /** The code of the runner. */
+  #code: AppCode | undefined
+  #withdraw: Withdraw | undefined
+  /** Whether this peer offers the service while the app is up. */
+  #isOffered = false
+  /** Whether the service is offered for an app that takes no tasks yet. */
+  #isStarting = false
+  /** Whether the runner has replaced one that took tasks. */
+  #replacesWorker = false
+  /** Replaced runners that finish their last tasks, with the hashes of their archives. */
+  readonly #drainingRunners = new Map<AppRunner, string | undefined>()
+  /** Replaced runners and withdrawn services, until their last tasks are done. */
+  readonly #pendingStops = new Set<Promise<void>>()
+  #desiredState: Want
+  /** Whether this peer is among those that should run the app. */
+  #isChosen = false
+  /** Why this peer cannot run the app although it is chosen. */
+  #blockedReason: string | undefined
+  /** Whether the runner belongs to the latest order. Until then its state must not be published for that order. */
+  #isRunnerCurrent = false
+  #status: Standing = {
+    state: 'stopped',
+    order: '',
+    version: undefined,
+    holds: undefined,
+    error: undefined,
+    tried: false,
+  }
+  #stepQueue: Promise<void> = Promise.resolve()
+  #stepController: AbortController | undefined
+  #backoff = new RestartBackoff()
+  #cancelRetry: (() => void) | undefined
+
+  constructor(app: string, want: Want, owner: SupervisorOwner) {
+    this.app = app
+    this.#owner = owner
+    this.#desiredState = want
+    this.#recovery = new CrashRecovery({
+      sharedRunner: () => this.#activeRunner,
+      createRunner: () =>
+        new AppRunner(
+          this.#activeRunner.spec,
+          owner,
+          this.#createRunnerOwner(() => undefined),
+        ),
+    })
+  }
+
+  get standing(): Standing {
+    return this.#status
+  }
+
+  /** Whether the app should run here, or still does. */
+  get isInUse(): boolean {
+    return this.#isChosen || this.#runner !== undefined
+  }
+
+  /** Hash of the archive that contains the running app; undefined: none. */
+  get archive(): string | undefined {
+    return this.#code?.archive
+  }
+
+  /** Whether an app from this archive still runs here. */
+  needs(archive: string): boolean {
+    return (
+      this.archive === archive ||
+      [...this.#drainingRunners].some(([{ isBusy }, runnerArchive]) => isBusy && runnerArchive === archive)
+    )
+  }
+
+  /** Process id of the app; undefined while no process runs. */
+  get pid(): number | undefined {
+    return this.#runner?.pid
+  }
+
+  /**
+   * Sets the latest order, and aborts the steps for the one before.
+   * An `obstacle` says why the app cannot run here, and is published as a failure.
+   */
+  applyCommand(want: Want, { isChosen = false, blockedReason }: { isChosen?: boolean; blockedReason?: string }): void {
+    const isSame =
+      want.order === this.#desiredState.order &&
+      want.hash === this.#desiredState.hash &&
+      blockedReason === this.#blockedReason
+    if (this.#stepController && isSame && isChosen === this.#isChosen) return this.#publishStoredHash()
+    this.#desiredState = want
+    this.#isChosen = isChosen
+    this.#blockedReason = blockedReason
+    this.#isRunnerCurrent = false
+    this.#backoff = new RestartBackoff()
+    // a caller that waits for this order must not take the previous state for its result
+    const fresh = { order: want.order, error: blockedReason, tried: false }
+    if (blockedReason !== undefined) this.#publish({ ...fresh, state: 'failed' })
+    else if (this.#shouldRun) this.#publish({ ...fresh, state: 'starting' })
+    this.#startStep('superseded by another start or stop request', (signal) => this.#run(signal))
+  }
+
+  /** Accepts no more tasks. Stops the app once the running ones are done, or after `graceMs`. */
+  async close(graceMs: number): Promise<void> {
+    this.#cancelRetry?.()
+    this.#stepController?.abort(new Error('the peer is stopping'))
+    await this.#stepQueue
+    await this.#drainAndStop(graceMs)
+  }
+
+  /** Ends all processes at once. Their jobs return to the queue. */
+  async stopNow(): Promise<void> {
+    const runners = [...this.#drainingRunners.keys(), ...(this.#runner ? [this.#runner] : [])]
+    await Promise.all([...runners, this.#recovery].map((each) => each.stop()))
+  }
+
+  /** Aborts the present step and starts the next one. */
+  #startStep(reason: string, run: (signal: AbortSignal) => Promise<void>): void {
+    this.#cancelRetry?.()
+    this.#stepController?.abort(new Error(reason))
+    const { signal } = (this.#stepController = new AbortController())
+    this.#stepQueue = this.#stepQueue.then(() => (signal.aborted ? undefined : run(signal)))
+  }
+
+  get #shouldRun(): boolean {
+    return this.#desiredState.run && this.#isChosen
+  }
+
+  /** Starts or stops the app. Never rejects: failures are published. */
+  async #run(signal: AbortSignal): Promise<void> {
+    const { order } = this.#desiredState
+    try {
+      if (this.#shouldRun) return await this.#start(signal)
+      // another order to start the app does not wait for the last tasks
+      await Promise.race([this.#drainAndStop(this.#owner.graceMs, signal), waitForAbort(signal)])
+      if (signal.aborted || this.#blockedReason !== undefined) return
+      this.#publish({ state: 'stopped', order, holds: this.#storedHash(), error: undefined, tried: false })
+    } catch (error) {
+      if (signal.aborted) return
+      const { code, message } = error as NodeJS.ErrnoException
+      // the old version continues
+      this.#publish({ state: 'failed', order, error: message.slice(0, maxErrorLength) })
+      if (code === 'ERR_DENIED') this.#owner.onCodeRejected(this.app, error as Error)
+      await this.#recover(error, signal)
+    }
+  }
+
+  /** After a failed order: runs the last version that ran, and repeats the start when that may succeed. */
+  async #recover(failure: unknown, signal: AbortSignal): Promise<void> {
+    if (!this.#runner) await this.#fallBack(signal)
+    if (signal.aborted) return
+    this.#cancelRetry = this.#owner.clock.after(this.#backoff.recordCrash(0), () => {
+      const isDue = this.#shouldRetry(failure)
+      this.#startStep('the start is being retried', (next) => (isDue ? this.#run(next) : this.#recover(failure, next)))
+    })
+  }
+
+  #shouldRetry(failure: unknown): boolean {
+    if (failure instanceof VersionMissingError) return true
+    // If an older version is running, each retry would stop it in case it holds the lock.
+    if (failure instanceof ResourceInUseError && !this.#runner) return true
+    return (
+      (failure as NodeJS.ErrnoException).code !== 'ERR_DENIED' && this.#owner.isProven(this.app, this.#desiredState)
+    )
+  }
+
+  async #fallBack(signal: AbortSignal): Promise<void> {
+    const { catalog } = this.#owner
+    for (const name of catalog
+      .ran(this.app)
+      .filter(({ hash }) => hash !== this.#desiredState.hash)
+      .slice(0, maxFallbacks)) {
+      try {
+        const code = await catalog.resolveEarlier(this.app, name, signal)
+        signal.throwIfAborted()
+        this.#switchTo(await this.#launch(code, { isFirst: false, awaitsTasks: false }, signal), code)
+        return this.#publish({ version: code.spec.version })
+      } catch (error) {
+        log('version %d of %s also failed to start: %s', name.version, this.app, error)
+        if (signal.aborted) return
+      }
+    }
+  }
+
+  async #start(signal: AbortSignal): Promise<void> {
+    const want = this.#desiredState
+    const { catalog } = this.#owner
+    // an app that was being stopped starts anew, because its files may have changed
+    if (!this.#isOffered) this.#retireRunner()
+    if (want.hash !== undefined && !catalog.has(want.hash)) this.#publish({ state: 'fetching' })
+    const code = await catalog.resolveRequested(this.app, want, this.#owner.isProven(this.app, want), signal)
+    signal.throwIfAborted()
+    const isSame =
+      code.identity === this.#code?.identity && (code.archive !== undefined || !(await this.#runner?.isOutdated()))
+    signal.throwIfAborted()
+    const { state = 'stopped' } = this.#runner ?? {}
+    if (isSame && state !== 'failed' && state !== 'stopped') {
+      this.#isRunnerCurrent = true
+      return this.#publish({ state, holds: this.#storedHash() })
+    }
+    let isFirst = false
+    if (want.hash !== undefined) {
+      this.#publish({ state: 'ready', holds: this.#storedHash() })
+      isFirst = await this.#owner.waitForTurn(this.app, want, signal)
+    }
+    this.#publish({ state: 'starting', tried: true })
+    const replacesWorker = this.#runner?.hasAcceptedTasks ?? (isFirst && want.replacesWorker === true)
+    const awaitsTasks = replacesWorker || this.#awaitsTasks(want, isFirst)
+    const runner = await this.#launch(code, { isFirst, awaitsTasks, replacesWorker }, signal)
+    this.#switchTo(runner, code)
+    this.#isRunnerCurrent = want === this.#desiredState
+    this.#publish({ version: code.spec.version })
+    this.#handleStateChange(runner.state, runner.reason)
+  }
+
+  /** Whether a new version must take tasks before it counts as running: it ends one that may take them. */
+  #awaitsTasks({ hash }: Want, isFirst: boolean): boolean {
+    if (this.#runner) return this.#runner.hasAcceptedTasks
+    return isFirst && this.#owner.catalog.ran(this.app).some((name) => name.hash !== hash)
+  }
+
+  async #launch(code: AppCode, checks: StartupChecks, signal: AbortSignal): Promise<AppRunner> {
+    const runner: AppRunner = new AppRunner(
+      code.spec,
+      this.#owner,
+      this.#createRunnerOwner((state, reason) => {
+        if (this.#runner === runner) this.#handleStateChange(state, reason)
+      }),
+    )
+    const stop = (): void => void runner.stop()
+    signal.addEventListener('abort', stop)
+    try {
+      await runner.start()
+      if (checks.awaitsTasks) await runner.verifyStaysUp(handoffTimeoutMs, { untilReady: true })
+      if (checks.replacesWorker && runner.handlerIssue !== undefined) throw new UnusedHandlerError(runner.handlerIssue)
+      if (checks.isFirst) await runner.verifyStaysUp(canaryUptimeMs)
+      signal.throwIfAborted()
+      return runner
+    } catch (error) {
+      await runner.stop()
+      if (signal.aborted || error instanceof UnusedHandlerError || !runner.isResourceInUse) throw error
+      // stopping the old version does not free an address that a third program holds
+      if (!this.#runner || !(await mayOwnAddress(this.#runner.pid, runner.addressInUse)))
+        throw new ResourceInUseError(error as Error)
+    } finally {
+      signal.removeEventListener('abort', stop)
+    }
+    // The app cannot run twice. If the new version also fails alone, the old one is started again.
+    await this.#drainAndStop(this.#owner.graceMs, signal)
+    signal.throwIfAborted()
+    return this.#launch(code, checks, signal)
+  }
+
+  /** Gives all new tasks to a runner. The one before finishes its own. */
+  #switchTo(runner: AppRunner, code: AppCode): void {
+    const [before, after] = [this.#runner?.spec.config, code.spec.config]
+    if (before?.concurrency !== after.concurrency || before.queue !== after.queue) this.#withdrawService()
+    this.#replacesWorker = this.#runner?.hasAcceptedTasks === true
+    this.#retireRunner()
+    this.#runner = runner
+    this.#code = code
+    this.#serve()
+  }
+
+  #createRunnerOwner(onStateChange: RunnerOwner['onStateChange']): RunnerOwner {
+    return {
+      onStateChange,
+      onEvent: (value) => this.#owner.onEvent(this.app, value),
+      onOutput: (line) => this.#owner.onOutput(this.app, line),
+    }
+  }
+
+  /** @throws TelepathineError `ERR_DRAINING` if the app does not run, so that another peer does the task */
+  get #activeRunner(): AppRunner {
+    if (this.#runner) return this.#runner
+    throw new TelepathineError('ERR_DRAINING', `${this.app} is no longer running on this peer`)
+  }
+
+  /** Lets the present runner finish its tasks and stop, so that another can take its place. */
+  #retireRunner(): void {
+    const runner = this.#runner
+    if (!runner) return
+    this.#drainingRunners.set(runner, this.archive)
+    this.#runner = undefined
+    this.#code = undefined
+    this.#trackStop(runner.drainAndStop(this.#owner.graceMs).finally(() => this.#drainingRunners.delete(runner)))
+  }
+
+  #trackStop(ended: Promise<void>): void {
+    this.#pendingStops.add(ended)
+    void ended.finally(() => this.#pendingStops.delete(ended))
+  }
+
+  #serve(): void {
+    this.#isOffered = true
+    const { acceptsTasks, spec } = this.#activeRunner
+    if (this.#isStarting === acceptsTasks) this.#withdrawService()
+    this.#isStarting = !acceptsTasks
+    const { concurrency, queue } = spec.config
+    const { work } = this.#owner
+    const handler: Handler = (input: unknown, call) => {
+      const { streams, signal, deadline } = call
+      const options = { streams, signal, deadline, emit: (value: unknown) => call.emit(value) }
+      return this.#runTask(input, options, call instanceof JobCall ? call.delivery.token : undefined)
+    }
+    this.#withdraw ??= work.serve(appServiceName(this.app), handler, {
+      concurrency,
+      queue,
+      // on a peer with a queue the app also does its jobs
+      durable: work.hasQueue && acceptsTasks,
+      tags: acceptsTasks ? [] : [startingTag, ...(work.hasQueue ? [durableLaterTag] : [])],
+    })
+  }
+
+  /** A task that still waited for a replaced runner goes to its successor. */
+  async #runTask(input: unknown, options: TaskOptions, token: string | undefined): Promise<unknown> {
+    for (;;) {
+      const runner = this.#activeRunner
+      try {
+        // a call runs at most once, so only jobs are repeated after a crash
+        return await (token === undefined ? runner.run(input, options) : this.#recovery.run(token, input, options))
+      } catch (error) {
+        const isUnsent = error instanceof TelepathineError && error.code === 'ERR_DRAINING'
+        if (!isUnsent || runner === this.#runner) throw error
+      }
+    }
+  }
+
+  /** Peers of earlier releases find a version only by this status, also on a peer that does not run it. */
+  #publishStoredHash(): void {
+    const holds = this.#storedHash()
+    if (this.#status.state === 'stopped' && holds !== this.#status.holds) this.#publish({ holds })
+  }
+
+  /** The manifest that other peers can download here. */
+  #storedHash(): string | undefined {
+    const { hash } = this.#desiredState
+    return hash !== undefined && this.#owner.catalog.has(hash) ? hash : undefined
+  }
+
+  /** Handles a changed state of the present runner. */
+  #handleStateChange(state: AppRunner['state'], reason?: string): void {
+    if (this.#runner?.isRestartDelayed === true) this.#withdrawService()
+    else if (state === 'running' && this.#isOffered) this.#tryServe()
+    if (this.#isRunnerCurrent) this.#publish({ state, error: state === 'running' ? undefined : reason })
+  }
+
+  #tryServe(): void {
+    try {
+      this.#serve()
+    } catch (error) {
+      // the dispatcher or the queue is being stopped
+      log('cannot serve %s: %s', this.app, error)
+    }
+  }
+
+  /** Stops the app as {@link Slot.close} does, unless `goesOn` aborts before its tasks are done. */
+  async #drainAndStop(graceMs: number, resumeSignal?: AbortSignal): Promise<void> {
+    this.#isOffered = false
+    this.#withdrawService()
+    const cancel = setLongTimeout(this.#owner.clock, graceMs, () => void this.stopNow())
+    resumeSignal?.addEventListener('abort', cancel)
+    while (this.#pendingStops.size > 0) await Promise.all(this.#pendingStops)
+    cancel()
+    if (resumeSignal?.aborted === true) return
+    const runner = this.#runner
+    this.#runner = undefined
+    this.#code = undefined
+    await runner?.stop()
+  }
+
+  /** Accepts no more tasks. Running ones continue. */
+  #withdrawService(): void {
+    const withdraw = this.#withdraw
+    this.#withdraw = undefined
+    if (withdraw) this.#trackStop(withdraw({ grace: Infinity }))
+  }
+
+  #getNotice({ state, version }: Standing): string | undefined {
+    const runner = this.#runner
+    if (state === 'failed') return runner && version === undefined ? 'its old process is still running' : undefined
+    if (state !== 'running' || !runner || runner.acceptsTasks) return undefined
+    return (
+      runner.notice ?? (this.#replacesWorker ? 'it is not accepting tasks yet, unlike the previous version' : undefined)
+    )
+  }
+
+  #publish(change: Partial<Standing>): void {
+    const { notice: _, ...standing } = { ...this.#status, ...change }
+    const notice = this.#getNotice(standing)
+    this.#status = { ...standing, ...(notice !== undefined && { notice }) }
+    this.#owner.publish(this.app, this.#status)
+  }
+}
+
+/** Resolves when the signal aborts. */
+function waitForAbort(signal: AbortSignal): Promise<void> {
+  return new Promise((resolve) => signal.addEventListener('abort', () => resolve(), { once: true }))
+}

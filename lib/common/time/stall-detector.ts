@@ -1,0 +1,70 @@
+import type { Clock } from './clock.js'
+import type { TimerCoalescer } from './timer-coalescer.js'
+
+const tickMs = 500
+/** Other peers declare a process dead after about two seconds of silence, and close their connections to it. */
+const stallThresholdMs = 1_750
+/** Recovery counts timers, not time: the process reads its input between any two of them. */
+const recoveryTicks = 10
+const recoveryTickMs = 10
+
+/**
+ * Notices that this process has stood still. Its connections then look open until it has read their ends, and messages
+ * written to them are lost. Senders wait for {@link StallWatch.recovery} first.
+ */
+export class StallDetector {
+  readonly #pulse: TimerCoalescer
+  readonly #clock: Clock
+  readonly #onStall: (() => void) | undefined
+  /** When the watch last ticked; Infinity while it is stopped. */
+  #tickedAt = Infinity
+  #ticksLeft = 0
+  #recovery: Promise<void> | undefined
+  #resolveRecovery: (() => void) | undefined
+  #cancelTimer: (() => void) | undefined
+
+  /** @param stalled called when a stall is noticed */
+  constructor(pulse: TimerCoalescer, onStall?: () => void) {
+    this.#onStall = onStall
+    this.#pulse = pulse
+    this.#clock = pulse.clock
+  }
+
+  start(): void {
+    this.#schedule()
+  }
+
+  /** Stops the watch, and releases the senders that wait for a recovery. */
+  stop(): void {
+    this.#cancelTimer?.()
+    this.#tickedAt = Infinity
+    this.#endRecovery()
+  }
+
+  /** Shortly after a stall, returns a promise that resolves when sending is safe again. Otherwise undefined. */
+  recovery(): Promise<void> | undefined {
+    if (this.#clock.now() - this.#tickedAt < stallThresholdMs) return this.#recovery
+    // A further stall does not prolong a recovery: a process that is always busy would never send.
+    if (this.#recovery === undefined) this.#ticksLeft = recoveryTicks
+    this.#recovery ??= new Promise((resolve) => (this.#resolveRecovery = resolve))
+    this.#schedule()
+    this.#onStall?.()
+    return this.#recovery
+  }
+
+  #schedule(): void {
+    this.#cancelTimer?.()
+    this.#tickedAt = this.#clock.now()
+    const tick = (): void => {
+      if (this.recovery() !== undefined && --this.#ticksLeft === 0) this.#endRecovery()
+      this.#schedule()
+    }
+    this.#cancelTimer =
+      this.#recovery === undefined ? this.#pulse.after(tickMs, tick) : this.#clock.after(recoveryTickMs, tick)
+  }
+
+  #endRecovery(): void {
+    this.#resolveRecovery?.()
+    this.#recovery = this.#resolveRecovery = undefined
+  }
+}

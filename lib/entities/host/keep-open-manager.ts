@@ -1,0 +1,125 @@
+import type { Clock } from '../../common/time/clock.js'
+import type { EntityStore } from '../store/store.js'
+import { Semaphore } from '../../common/async/semaphore.js'
+import { Invocation } from '../invocation.js'
+import { noResult } from './replies.js'
+import type { Shard } from './shard.js'
+
+/** Longest time between two reads of the kept shards. Each read also retries the openings that have failed. */
+const scanIntervalMs = 5_000
+/** Delay after a wake-up, so that a burst of wake-ups causes one read. */
+const debounceMs = 10
+/** Maximum concurrent store operations: enough to batch requests, but few enough for calls to interleave. */
+const maxConcurrentOperations = 128
+/** Maximum number of entities that open concurrently in one shard. */
+const maxConcurrentOpens = 4
+
+export interface KeepOpenManagerDeps {
+  readonly clock: Clock
+  readonly store: EntityStore
+  readonly isAssigned: (shard: number) => boolean
+  /** Resolves to the shard if this host owns it, or gets it now. */
+  readonly locate: (shard: number) => Promise<Shard | string | undefined>
+}
+
+/**
+ * Opens the entities that are kept open, without a call. Removes the marks of keys and shards that are no longer kept.
+ */
+export class KeepOpenManager {
+  readonly #deps: KeepOpenManagerDeps
+  readonly #semaphore = new Semaphore({ maxHolders: maxConcurrentOperations })
+  /** The shards whose entities the keeper is opening. */
+  readonly #scanningShards = new Set<Shard>()
+  #dueAt = Infinity
+  #wokenAt = 0
+  #cancelTimer: (() => void) | undefined
+  #isScanning = false
+  #isEnded = false
+
+  constructor(deps: KeepOpenManagerDeps) {
+    this.#deps = deps
+  }
+
+  /** The hosts have changed, or a kept entity has closed. */
+  wake(): void {
+    this.#wokenAt = this.#deps.clock.now()
+    this.#schedule(debounceMs)
+  }
+
+  end(): void {
+    this.#isEnded = true
+    this.#cancelTimer?.()
+  }
+
+  #schedule(ms: number): void {
+    const { clock } = this.#deps
+    const dueAt = clock.now() + ms
+    if (this.#isEnded || dueAt >= this.#dueAt) return
+    this.#cancelTimer?.()
+    this.#dueAt = dueAt
+    this.#cancelTimer = clock.after(ms, () => {
+      this.#dueAt = Infinity
+      if (this.#isScanning) this.#retry()
+      else void this.#scan()
+    })
+  }
+
+  /** Backs off: the pause is a tenth of the time since the last wake-up. */
+  #retry(): void {
+    this.#schedule(Math.min(Math.max(debounceMs, (this.#deps.clock.now() - this.#wokenAt) / 10), scanIntervalMs))
+  }
+
+  async #scan(): Promise<void> {
+    this.#isScanning = true
+    const isDone = await this.#claimAll().catch(() => false)
+    this.#isScanning = false
+    if (isDone) this.#schedule(scanIntervalMs)
+    else this.#retry()
+  }
+
+  /** Resolves to whether this host owns each kept shard that is proposed for it. */
+  async #claimAll(): Promise<boolean> {
+    const { store, isAssigned, locate } = this.#deps
+    const claim = async (index: number): Promise<boolean> => {
+      const shard = await this.#runLimited(() => locate(index))
+      if (typeof shard !== 'object') return false
+      if (shard.needsKeepOpenScan && !this.#scanningShards.has(shard)) void this.#scanShard(shard)
+      return true
+    }
+    return (await Promise.all((await store.keptShards()).filter(isAssigned).map(claim))).every(Boolean)
+  }
+
+  async #scanShard(shard: Shard): Promise<void> {
+    shard.needsKeepOpenScan = false
+    this.#scanningShards.add(shard)
+    const keys = await this.#runLimited(async () => (shard.isOpen() ? shard.ownership.keptKeys() : [])).catch(() => {
+      shard.needsKeepOpenScan = true
+      return []
+    })
+    const openAll = async (): Promise<void> => {
+      for (let key; !shard.isClosing && (key = keys.pop()) !== undefined;) await this.#open(shard, key)
+    }
+    await Promise.all(Array.from({ length: maxConcurrentOpens }, openAll))
+    this.#scanningShards.delete(shard)
+  }
+
+  /** Only the read of the state counts as a step, so a slow `open` hook holds up no other shard. */
+  async #open(shard: Shard, key: string): Promise<void> {
+    if (shard.instances.get(key)?.isKept === true) return
+    await shard.host.slices.next()
+    const invocation = new Invocation('keep')
+    const [outcome] = await this.#runLimited(async () => {
+      const isInUse = shard.instances.has(key)
+      const loaded = new Promise<void>((resolve) => (invocation.onLoad = resolve))
+      const opened = shard.call(key, invocation)
+      if (!isInUse) await Promise.race([loaded, opened])
+      return [opened]
+    })
+    // The shard needs another visit: to retry a failed opening, or to remove its mark if no kept entity is left.
+    if ((await outcome) !== noResult || shard.instances.get(key)?.isKept !== true) shard.needsKeepOpenScan = true
+  }
+
+  #runLimited<T>(operation: () => Promise<T>): Promise<T> {
+    return this.#semaphore.run(operation)
+  }
+}

@@ -1,0 +1,106 @@
+import type { GossipConfig } from '../config.js'
+import type { Heartbeats } from './heartbeats.js'
+import type { Member } from './member.js'
+import type { MemberList } from './member-list.js'
+import type { HeartbeatRotation } from './heartbeat-rotation.js'
+import type { Watchlist } from './watchlist.js'
+
+/** How far along the ring a peer stands in for silent observers. */
+const maxRingDistance = 16
+
+/**
+ * Decides when this peer stands in for observers that have gone silent. Correlated failures, such as losing every
+ * process on a machine, can leave a peer with too few observers to confirm a suspicion, or with none at all.
+ */
+export class BackupObserver {
+  readonly #config: GossipConfig
+  readonly #memberList: MemberList
+  readonly #rotation: HeartbeatRotation
+  readonly #heartbeats: Heartbeats
+  readonly #watchlist: Watchlist
+  /** The earliest time for the next connectivity test. */
+  #nextTestAt = -Infinity
+  #awaitsEcho = false
+  /** How much later than planned the echo was requested. */
+  #lateMs = 0
+
+  constructor(
+    config: GossipConfig,
+    memberList: MemberList,
+    rotation: HeartbeatRotation,
+    heartbeats: Heartbeats,
+    watchlist: Watchlist,
+  ) {
+    this.#config = config
+    this.#memberList = memberList
+    this.#rotation = rotation
+    this.#heartbeats = heartbeats
+    this.#watchlist = watchlist
+  }
+
+  /** When the connectivity test is due, which is once two watched members are overdue. */
+  get dueAt(): number {
+    if (this.#memberList.liveCount <= this.#watchlist.regular.length) return Infinity
+    return Math.max(this.#nextTestAt, this.#twoOverdueAt)
+  }
+
+  get #twoOverdueAt(): number {
+    return getSecondOldestHeartbeat(this.#watchlist.regular) + this.#rotation.overdueMs
+  }
+
+  /**
+   * Tests connectivity by requesting an echo from this peer's observers. Until one arrives, this peer may be cut off
+   * itself, so it must not suspect additional members.
+   *
+   * @param soonest the earliest time at which a timer for `dueAt` could have run this check. Any delay since then is
+   * added to the silence of the additional members, so that skipping the timer doesn't slow down failure detection.
+   */
+  check(soonest: number, now: number): void {
+    if (now < this.dueAt) return
+    this.#lateMs = Math.max(0, now - Math.max(this.dueAt, soonest))
+    this.#nextTestAt = now + 2 * this.#config.heartbeatIntervalMs
+    this.#awaitsEcho = true
+    for (const member of this.#heartbeats.observers) this.#heartbeats.ping(member, now)
+  }
+
+  /** Handles an echo by watching additional members, because the overdue ones may be their only observers. */
+  onEcho(now: number): void {
+    const isNeeded = this.#awaitsEcho && now >= this.#twoOverdueAt
+    this.#awaitsEcho = false
+    if (!isNeeded) return
+    const { rings, self } = this.#memberList
+    for (const member of rings[0].preceding(self, maxRingDistance))
+      this.#watchlist.watchTemporarily(member, now, this.#lateMs)
+  }
+
+  /** Whether this peer is among a suspect's first `count` successors on the ring, not counting other suspects. */
+  isNeededFor(suspect: Member, count: number): boolean {
+    const { rings, self } = this.#memberList
+    return rings[0]
+      .following(suspect, maxRingDistance)
+      .filter(({ state }) => state === 'alive')
+      .slice(0, count)
+      .includes(self)
+  }
+
+  /**
+   * Whether a suspicion is old enough for a stand-in to confirm it. A stand-in is no faster than the regular observers
+   * would have been, so a stalled peer has just as long to refute the suspicion.
+   */
+  canConfirm(suspectedAt: number, probedAt: number, now: number): boolean {
+    const { heartbeatIntervalMs } = this.#config
+    return now >= suspectedAt + 1.5 * heartbeatIntervalMs && now >= probedAt + heartbeatIntervalMs / 2
+  }
+}
+
+/** When the member that has been silent for the second-longest time was last heard from. */
+function getSecondOldestHeartbeat(members: readonly Member[]): number {
+  let first = Infinity
+  let second = Infinity
+  for (const { liveness } of members) {
+    const at = liveness.detector?.lastHeartbeat ?? Infinity
+    second = Math.min(second, Math.max(first, at))
+    first = Math.min(first, at)
+  }
+  return second
+}

@@ -1,0 +1,88 @@
+import type { GossipConfig } from '../config.js'
+import type { ExchangeRequests } from '../replication/exchange-requests.js'
+import { LivenessState } from './member-state/liveness-state.js'
+import type { Member } from './member.js'
+import type { MemberList } from './member-list.js'
+import { crossings, thresholds } from '../../common/pure/thresholds.js'
+
+/** Messages read within this time after waking may have been in a socket buffer for the entire sleep. */
+const staleInputMs = 1_000
+/** The delay between rounds of digests, and between groups of digests within a round. */
+const roundMs = 1_000
+const groupMs = 100
+
+/**
+ * Detects that this peer has slept, and finds out which members are still running.
+ *
+ * The cluster forgets a member that has been gone for `forgetAfterMs`. A peer that slept through this would bring the
+ * member back, along with keys that the member had deleted. Time spent asleep is therefore treated as time without
+ * contact: a log isn't passed on while its owner hasn't been seen for half of `forgetAfterMs`.
+ */
+export class ResumeDetector {
+  readonly #memberList: MemberList
+  readonly #requests: ExchangeRequests
+  /** The shortest pause that is treated as sleep. */
+  readonly #minSleepMs: number
+  #activeAt: number
+  #wokeAt = -Infinity
+  #nextRound = Infinity
+  #membersToQuery: Member[] = []
+  /** The heartbeat of each member not heard from since the sleep, recorded after the buffered messages were read. */
+  readonly #beats = new Map<Member, number>()
+
+  constructor(config: GossipConfig, memberList: MemberList, requests: ExchangeRequests, now: number) {
+    this.#memberList = memberList
+    this.#requests = requests
+    this.#minSleepMs = Math.max(config.forgetAfterMs / 8, 2 * config.heartbeatIntervalMs + staleInputMs)
+    this.#activeAt = now
+  }
+
+  get nextWake(): number {
+    return this.#nextRound
+  }
+
+  /** Must be called before any input is handled. */
+  recordActivity(now: number): void {
+    const from = this.#activeAt
+    this.#activeAt = now
+    if (now - from < this.#minSleepMs) return
+    const memberList = this.#memberList
+    memberList.staleInput = { from, until: now + staleInputMs }
+    this.#wokeAt = this.#nextRound = now
+    this.#membersToQuery = []
+    this.#beats.clear()
+    for (const member of memberList.members()) {
+      if (member !== memberList.self) LivenessState.markUnverified(member, from)
+    }
+  }
+
+  /** Called when a member responds to a request that was sent at `askedAt`. */
+  onResponse(member: Member, requestedAt: number, now: number): void {
+    if (requestedAt >= this.#wokeAt) this.#memberList.markAliveAt(member, now, now)
+  }
+
+  tick(now: number): void {
+    if (now < this.#nextRound) return
+    let isOver = false
+    if (this.#membersToQuery.length === 0) {
+      const unverified = this.#memberList.members().filter(({ liveness }) => liveness.lastSeenBeforeSleep < Infinity)
+      if (now >= this.#memberList.staleInput.until) for (const member of unverified) this.#compareBeat(member, now)
+      this.#membersToQuery = unverified.filter(
+        ({ isLive, liveness }) => isLive && liveness.lastSeenBeforeSleep < Infinity,
+      )
+      isOver = unverified.length === 0 && now >= this.#memberList.staleInput.until
+    }
+    for (const member of this.#membersToQuery.splice(0, thresholds.maxQueriedPeers))
+      this.#requests.sendDigest(member, 'regular', now)
+    if (this.#membersToQuery.length > 0) crossings.maxQueriedPeers++
+    if (isOver) this.#beats.clear()
+    this.#nextRound = isOver ? Infinity : now + (this.#membersToQuery.length > 0 ? groupMs : roundMs)
+  }
+
+  /** Even if this peer can't reach a member, an advancing heartbeat relayed by other peers shows that it is running. */
+  #compareBeat(member: Member, now: number): void {
+    const before = this.#beats.get(member) ?? Infinity
+    if (member.state === 'alive' && member.beat > before) this.#memberList.markAliveAt(member, now, now)
+    else this.#beats.set(member, member.beat)
+  }
+}

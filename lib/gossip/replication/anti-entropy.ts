@@ -1,0 +1,141 @@
+import { randomChance, pick, type Random } from '../../common/pure/random.js'
+import type { GossipConfig } from '../config.js'
+import type { MemberList } from '../membership/member-list.js'
+import type { Watchlist } from '../membership/watchlist.js'
+import type { TableReplication } from '../tables/replication.js'
+import type { GapDetector, Repair } from './gap-detector.js'
+import type { Exchanges } from './exchanges.js'
+import type { ExchangeRequests } from './exchange-requests.js'
+
+/** Initial exchange interval, short because joining peers have the most to learn. Doubles up to `gossipIntervalMs`. */
+const initialIntervalMs = 50
+/** Caps the interval while new peers are being discovered, unless it has already reached `gossipIntervalMs`. */
+const maxDiscoveryIntervalMs = 200
+/**
+ * Multiplies the interval in a quiet cluster, because heartbeats also compare summaries. This doesn't apply if
+ * heartbeats are less frequent than exchanges.
+ */
+const quietFactor = 5
+/**
+ * If a quiet interval passes without a mismatch or a loss, the next one is twice as long, up to this limit. Only
+ * digests compare tables, so the limit lets peers converge within 15 s even if one digest has to be retried.
+ */
+const maxIdleIntervalMs = 10_000
+
+interface Deps {
+  readonly config: GossipConfig
+  readonly memberList: MemberList
+  readonly random: Random
+  readonly requests: ExchangeRequests
+  readonly gapDetector: GapDetector
+  readonly exchanges: Exchanges
+  readonly watchlist: Watchlist
+  readonly tables: TableReplication
+}
+
+/**
+ * Decides when to compare logs with a partner in order to recover lost entries.
+ *
+ * Exchanges start periodically with a random partner, and on demand when a heartbeat has an unknown summary or a
+ * broadcast leaves a gap (see `gap-detector.ts`). `exchange-requests.ts` sends the digest that starts an exchange, and
+ * `exchanges.ts` sends all other messages.
+ */
+export class AntiEntropy {
+  readonly #deps: Deps
+  #nextExchange = 0
+  #intervalMs = initialIntervalMs
+  /** The number of known peers at the last periodic exchange. */
+  #previousMemberCount = 0
+  /** Whether the next exchange is delayed because the cluster was quiet. If so, it shares a heartbeat's wake-up. */
+  #isQuiet = false
+  /** Whether it is delayed even longer, because the previous interval was also quiet. */
+  #isIdle = false
+  /** The value of `#troubles` at the last periodic exchange. */
+  #previousAnomalyCount = 0
+
+  constructor(deps: Deps) {
+    this.#deps = deps
+  }
+
+  start(now: number): void {
+    this.#nextExchange = now + initialIntervalMs * (1 + this.#deps.random.unit())
+  }
+
+  get isQuiet(): boolean {
+    return this.#isQuiet
+  }
+
+  /** When the next periodic exchange is due, unless a heartbeat is lost. */
+  get nextExchange(): number {
+    return this.#isIdle && this.#anomalyCount !== this.#previousAnomalyCount ? -Infinity : this.#nextExchange
+  }
+
+  get nextWake(): number {
+    return Math.min(this.#isQuiet ? Infinity : this.#nextExchange, this.#deps.gapDetector.nextWake)
+  }
+
+  tick(now: number): void {
+    const { memberList, random, gapDetector } = this.#deps
+    const repair = gapDetector.takeRepair(now)
+    if (repair !== undefined) this.#repair(repair, now)
+    if (this.#isQuiet && !memberList.isQuiet(now)) {
+      this.#isQuiet = this.#isIdle = false
+      this.#nextExchange = Math.min(this.#nextExchange, now + this.#intervalMs * random.unit())
+    }
+    if (now >= this.#nextExchange || (this.#isIdle && this.#hasAnomalies(now))) this.exchange(now)
+  }
+
+  /** The total number of repairs, unanswered requests and table mismatches. */
+  get #anomalyCount(): number {
+    const { requests, tables } = this.#deps
+    return requests.counts.pulled + requests.counts.unanswered + tables.repairRequestCount
+  }
+
+  #hasAnomalies(now: number): boolean {
+    return this.#anomalyCount !== this.#previousAnomalyCount || this.#deps.watchlist.isLossy(now)
+  }
+
+  #repair(repair: Repair, now: number): void {
+    const { memberList, requests, exchanges, gapDetector } = this.#deps
+    const member = memberList.getByName(repair.partner)
+    if (member === undefined) return requests.sendFullDigest(repair.partner, now)
+    if (!member.isLive) return
+    if (repair.wants === undefined) return requests.sendDigest(member, 'repair', now)
+    exchanges.requestLogs(member, repair.wants, now)
+    gapDetector.retry(repair, now)
+  }
+
+  /** Starts an exchange with a random live peer, and occasionally with a dead one to detect a healed partition. */
+  exchange(now: number): void {
+    const { memberList, random, requests, gapDetector, exchanges } = this.#deps
+    this.#scheduleNext(now)
+    gapDetector.resetUnknownPeerLimit()
+    exchanges.pruneUnknownPeers()
+    const ring = memberList.rings[0]
+    if (ring.size > 1) {
+      let partner = ring.at(random.below(ring.size))
+      while (partner === memberList.self) partner = ring.at(random.below(ring.size))
+      if (partner !== undefined) requests.sendDigest(partner, 'regular', now)
+    }
+    if (memberList.stopped.size > 0 && randomChance(random, memberList.stopped.size / ring.size)) {
+      const dead = pick(random, memberList.dead())
+      if (dead !== undefined) requests.sendDigest(dead, 'regular', now)
+    }
+  }
+
+  #scheduleNext(now: number): void {
+    const { config, memberList, random } = this.#deps
+    const { gossipIntervalMs, heartbeatIntervalMs } = config
+    const isGrowing = memberList.size > this.#previousMemberCount && this.#intervalMs < gossipIntervalMs
+    this.#intervalMs = Math.min(gossipIntervalMs, this.#intervalMs * 2, isGrowing ? maxDiscoveryIntervalMs : Infinity)
+    this.#previousMemberCount = memberList.size
+    const canBackOff = this.#intervalMs === gossipIntervalMs && heartbeatIntervalMs <= gossipIntervalMs
+    const wasQuiet = this.#isQuiet && !this.#hasAnomalies(now)
+    this.#previousAnomalyCount = this.#anomalyCount
+    this.#isQuiet = canBackOff && memberList.isQuiet(now)
+    const usualMs = this.#isQuiet ? this.#intervalMs * quietFactor : this.#intervalMs
+    this.#isIdle = this.#isQuiet && wasQuiet && usualMs < maxIdleIntervalMs
+    const intervalMs = this.#isIdle ? Math.min(2 * usualMs, maxIdleIntervalMs) : usualMs
+    this.#nextExchange = now + intervalMs * (0.9 + 0.2 * random.unit())
+  }
+}

@@ -1,0 +1,465 @@
+import { dropOldest } from '../../common/pure/bounded.js'
+import { crossings, thresholds } from '../../common/pure/thresholds.js'
+import type { LegacyMode } from '../bulk/legacy-mode.js'
+import { getMissingRange, versionsLeft, type MissingRange } from '../bulk/missing-range.js'
+import type { Offers } from '../bulk/offers.js'
+import type { Pulls } from '../bulk/pulls.js'
+import { chooseRepairMode } from '../bulk/repair-mode.js'
+import type { Transfers } from '../bulk/transfers.js'
+import type { GossipConfig } from '../config.js'
+import type { Send } from '../effects.js'
+import { getIdentity } from '../identity.js'
+import type { Joining } from '../joining/joining.js'
+import { readLogList, writeLogList } from '../joining/log-list.js'
+import type { Seeds } from '../joining/seeds.js'
+import { ConnectionState } from '../membership/member-state/connection-state.js'
+import { ReplicationState } from '../membership/member-state/replication-state.js'
+import { supportsPulls, type Member } from '../membership/member.js'
+import type { MemberList } from '../membership/member-list.js'
+import { portClosedKey } from '../state/closed-key.js'
+import { canAdvance } from '../state/resync.js'
+import type { TableReplication } from '../tables/replication.js'
+import type { Reader, Writer } from '../wire/bytes.js'
+import {
+  maxEntryBytes,
+  readDigestHead,
+  readDigestRest,
+  readEntries,
+  writeEntry,
+  writeUnknownEntry,
+} from '../wire/digest.js'
+import type { Digest } from '../wire/digest.js'
+import { Message, type Header } from '../wire/message.js'
+import { readOffer, readPull } from '../wire/pull.js'
+import type { Sections } from '../wire/sections.js'
+import type { Broadcast } from './broadcast.js'
+import type { GapDetector } from './gap-detector.js'
+import type { FlowControl } from './flow.js'
+import type { Laggards } from './laggards.js'
+import type { Outbox } from './outbox.js'
+import type { Purpose, ExchangeRequests } from './exchange-requests.js'
+
+/** The receiver of a message, and the route that it prefers. */
+interface Partner {
+  readonly name: string
+  readonly incarnation: number
+  /** Undefined if this incarnation is not known yet. */
+  readonly member: Member | undefined
+  readonly via: Send['via']
+  /** Whether its digest advertises the `pulls` extension. */
+  readonly pulls?: boolean
+}
+
+interface Delta {
+  /** The exchange's token, or 0 if the receiver has no open request for this delta. */
+  readonly token: number
+  /** `request` requires a response. `list` appends the log list and the join state, and `state` only the latter. */
+  readonly kind: 'request' | 'answer' | 'list' | 'state'
+  /** The logs to send, and the IDs of those to request. */
+  readonly needs: readonly MissingRange[]
+  readonly wants: readonly number[]
+}
+
+/** How a digest differs from what this peer knows. */
+interface Comparison {
+  /** The logs in which the partner is behind, and the IDs of those in which this peer is behind. */
+  readonly needs: MissingRange[]
+  readonly wants: number[]
+  /** Whether the summaries differ. */
+  readonly differs: boolean
+}
+
+interface Deps {
+  readonly config: GossipConfig
+  readonly memberList: MemberList
+  readonly legacyMode: LegacyMode
+  readonly outbox: Outbox
+  readonly sections: Sections
+  readonly transfers: Transfers
+  readonly offers: Offers
+  readonly pulls: Pulls
+  readonly laggards: Laggards
+  readonly broadcast: Broadcast
+  readonly flow: FlowControl
+  readonly tables: TableReplication
+  readonly requests: ExchangeRequests
+  readonly gapDetector: GapDetector
+  readonly joining: Joining
+  readonly seeds: Seeds
+  /** Called when a member has responded to a request. */
+  onResponse(member: Member, address: string, requestedAt: number, now: number): void
+}
+
+/**
+ * Responds to the messages of an exchange (scuttlebutt reconciliation, van Renesse et al., LADIS 2008).
+ *
+ *     A                        B
+ *       digest  ─────────────▶    which logs A has, and their versions
+ *              ◀─────────────  delta   what A is missing, and which logs B requests
+ *       delta   ─────────────▶    what B is missing
+ *
+ * A digest starts with a summary, a single number that covers all of its sender's logs. If the summaries match, the
+ * exchange is over. A digest also lists the logs that changed recently.
+ *
+ * If that list doesn't explain a mismatch, the response is another digest, which adds as many other logs as fit in a
+ * datagram. With up to about fifty peers, that is all of them. Otherwise, the next digest continues from there along
+ * the ring. When a mismatch persists or a peer joins, a full digest compares all logs.
+ */
+export class Exchanges {
+  readonly #deps: Deps
+  /** The incarnations of unknown peers that made contact, and that this peer must announce. At most `maxExchanges`. */
+  readonly #unknownPeers = new Map<string, number>()
+
+  constructor(deps: Deps) {
+    this.#deps = deps
+  }
+
+  // ---- strangers
+
+  /** Whether a peer has made contact but its log hasn't arrived yet. It may already consider itself joined. */
+  get hasPendingJoiners(): boolean {
+    return [...this.#unknownPeers].some(([name, incarnation]) => !this.#isKnown(name, incarnation))
+  }
+
+  /** Forgets the strangers that another peer has introduced. */
+  pruneUnknownPeers(): void {
+    for (const [name, incarnation] of this.#unknownPeers)
+      if (this.#isKnown(name, incarnation)) this.#unknownPeers.delete(name)
+  }
+
+  #isKnown(name: string, incarnation: number): boolean {
+    const member = this.#deps.memberList.getByName(name)
+    return member?.isLive === true || (member?.state === 'left' && member.identity.incarnation >= incarnation)
+  }
+
+  /** Called when the connection to a peer closes. */
+  disconnected(peer: string): void {
+    this.#unknownPeers.delete(peer)
+  }
+
+  // ---- digests
+
+  onDigest(reader: Reader, header: Header, sender: Member | undefined, via: Send['via'], now: number): void {
+    const partner = { name: header.name, incarnation: header.incarnation, member: sender, via }
+    const digest = this.#readDigest(reader, partner, now)
+    if (digest === undefined || this.#handleJoiningPeer(digest, partner, now)) return
+    const comparison = this.#compare(digest, header, sender, now)
+    this.#respond(digest, comparison, { ...partner, pulls: digest.head.pulls }, now)
+  }
+
+  /** Reads a digest and closes any request it responds to. Returns undefined for the response to a seed probe. */
+  #readDigest(reader: Reader, { member, via }: Partner, now: number): Digest | undefined {
+    const { flow, seeds } = this.#deps
+    const head = readDigestHead(reader)
+    if (head.isResponse && seeds.consumeProbeResponse(head.token, member, via)) return undefined
+    flow.readRates(reader, now)
+    const digest = readDigestRest(reader, head)
+    if (head.isResponse && member !== undefined) this.#closeRequest(head.token, member, via, now)
+    return digest
+  }
+
+  /** Handles a joining peer's special cases before the comparison. Returns true if the digest is fully handled. */
+  #handleJoiningPeer({ head }: Digest, partner: Partner, now: number): boolean {
+    const { memberList, tables, requests, joining } = this.#deps
+    const { token, joins, isResponse } = head
+    const { name, member, via } = partner
+    if (joins && via === 'datagram') {
+      if (token === 0) joining.onBeacon(name, now)
+      else this.#sendDelta({ ...partner, member: undefined }, { token, kind: 'state', needs: [], wants: [] }, now)
+      return true
+    }
+    // A joining peer sends a datagram if its dial is refused. With the local port closed, it can only join if dialed.
+    const isProbe = member === undefined && via === 'datagram' && !isResponse
+    if (isProbe && memberList.self.log?.get(portClosedKey, now) !== undefined) {
+      requests.dial(name, now)
+      return true
+    }
+    if (joins && !head.fetchesTables) tables.copyToLog(now)
+    else if (joins && member === undefined) tables.dropOverdueRecords()
+    return false
+  }
+
+  /** Compares the logs, the summaries and the table checksums. */
+  #compare(digest: Digest, header: Header, sender: Member | undefined, now: number): Comparison {
+    const { memberList, tables } = this.#deps
+    const { needs, wants } = this.#compareLogs(digest, header, sender, now)
+    const differs = digest.head.summary !== memberList.summaryValue(now)
+    if (sender !== undefined) {
+      if (digest.tableChecksum !== undefined) tables.compare(sender, digest.tableChecksum, !differs, now)
+      if (!differs) memberList.recordMatchingSummary(sender)
+    }
+    return { needs, wants, differs }
+  }
+
+  /** Responds with a delta, or with this peer's digest if the partner's list doesn't explain a mismatch. */
+  #respond({ head, range }: Digest, { needs, wants, differs }: Comparison, requester: Partner, now: number): void {
+    const { requests, joining } = this.#deps
+    const { token, isResponse, wantsReceipt } = head
+    const { name, incarnation, member, via } = requester
+    const isWhole = range !== undefined && range.from === range.until
+    if (wantsReceipt && wants.length === 0) wants.push(getIdentity(name, incarnation).id)
+    // Use the connection, so that the receipt can't overtake the report of omitted entries.
+    const partner: Partner =
+      wantsReceipt && member?.replication.omissionReportedAt !== undefined ? { ...requester, via: 'stream' } : requester
+    if (needs.length === 0 && wants.length === 0) {
+      if (isResponse) return
+      if (differs && !isWhole) return this.#send(partner, requests.writeResponseDigest(token, now))
+    }
+    this.#sendDelta(partner, { token: isResponse ? 0 : token, kind: head.joins ? 'list' : 'answer', needs, wants }, now)
+    if (isWhole && member === undefined && (via === 'stream' || !joining.hasJoined))
+      joining.onUnknownPeer(name, via, now)
+  }
+
+  /** Finds the logs to send and to request. Logs new to the partner go first, then those it's furthest behind in. */
+  #compareLogs(
+    { entries, range }: Digest,
+    header: Header,
+    sender: Member | undefined,
+    now: number,
+  ): Omit<Comparison, 'differs'> {
+    const { memberList, gapDetector } = this.#deps
+    const needs: MissingRange[] = []
+    const wants = new Set<number>()
+    const listed = new Set<Member>()
+    if (sender === undefined) {
+      const { id } = getIdentity(header.name, header.incarnation)
+      const known = memberList.getByName(header.name)
+      const isOlder = known !== undefined && known.identity.incarnation > header.incarnation
+      if (!isOlder && !memberList.isForgotten(header.name, header.incarnation, header.beat)) {
+        wants.add(id)
+        this.#unknownPeers.set(header.name, header.incarnation)
+        if (dropOldest(this.#unknownPeers, thresholds.maxExchanges)) crossings.maxExchanges++
+      }
+      // The sender's clock was set back, so it doesn't know that it once had a higher incarnation. Send it that
+      // incarnation's log so that it finds out.
+      if (isOlder) needs.push({ member: known, from: 0 })
+    }
+    for (const entry of entries) {
+      if (gapDetector.isMissingLocally(entry, now)) wants.add(entry.id)
+      const member = memberList.getById(entry.id)
+      if (member === undefined || listed.has(member)) continue
+      listed.add(member)
+      gapDetector.compareLiveness(entry, now)
+      if (sender !== undefined) {
+        gapDetector.reportLag(sender, entry, now)
+        if (entry.max > member.maxVersion) gapDetector.recordPartnerVersion(sender, entry, now)
+      }
+      // Skip the log if the sender owns it, or is already receiving it from another peer.
+      const isUseful = member !== sender && !entry.incoming && memberList.isAdvertised(member, now)
+      if (isUseful && canAdvance(member, entry)) needs.push(getMissingRange(member, entry))
+    }
+    if (range !== undefined) {
+      const span = range.from === range.until ? Infinity : (range.until - range.from) >>> 0
+      for (const member of memberList.members()) {
+        if (listed.has(member) || member.name === header.name || !memberList.isAdvertised(member, now)) continue
+        if ((member.identity.positions[0] - range.from) >>> 0 < span) needs.push({ member, from: 0 })
+      }
+    }
+    needs.sort((a, b) => Number(b.from === 0) - Number(a.from === 0) || versionsLeft(b) - versionsLeft(a))
+    return { needs, wants: [...wants] }
+  }
+
+  // ---- deltas
+
+  /** Requests specific logs without comparing digests first. */
+  requestLogs(member: Member, wants: readonly number[], now: number): void {
+    const { name, incarnation } = member.identity
+    const token = this.#deps.requests.open(name, 'repair', now)
+    this.#sendDelta({ name, incarnation, member, via: 'datagram' }, { token, kind: 'request', needs: [], wants }, now)
+  }
+
+  /** Sends the entries that the partner is missing, and requests those that this peer is missing. */
+  #sendDelta(partner: Partner, delta: Delta, now: number): void {
+    const { config, memberList, outbox, flow, sections, joining, transfers } = this.#deps
+    const needs = delta.needs.filter(({ member }) => !memberList.isWithheld(member, now))
+    const writer = outbox.startMessage(Message.delta)
+    writer.varint(delta.token)
+    writer.u8(delta.kind === 'request' ? 1 : 0)
+    flow.writeRates(writer, now)
+
+    const wants = delta.wants.slice(0, Math.floor((config.maxFrameBytes - 1_000) / maxEntryBytes))
+    const wantsBytes = wants.length * maxEntryBytes + 10
+    const end = outbox.maxDatagramBytes - wantsBytes
+    // Encoding the entries is the only way to find out whether they fit.
+    const fitsDatagram =
+      wantsBytes < outbox.maxDatagramBytes / 2 && this.#writeIfAllFit(writer, needs, end, partner, now)
+    const canPull = partner.pulls === true || supportsPulls(partner.member)
+    const mustPushLocalLog = !joining.hasJoined && !transfers.hasPushedLocalLog(partner)
+    const mode = chooseRepairMode(this.#deps, {
+      receiver: partner.member,
+      needs,
+      fitsDatagram,
+      canPull,
+      mustPushLocalLog,
+    })
+
+    if (mode.kind === 'offer') this.#inlineSmall(writer, needs, end, partner, now)
+    sections.end(writer)
+    this.#writeWants(writer, wants, now)
+    this.#writeJoinState(writer, delta.kind, partner, now)
+    this.#send(partner, writer.take())
+
+    if (mode.kind === 'offer') this.#offer(partner, needs, now)
+    else if (mode.kind === 'push') transfers.push({ ...partner, canPull }, needs, mode.extent, now)
+  }
+
+  #writeWants(writer: Writer, wants: readonly number[], now: number): void {
+    writer.varint(wants.length)
+    for (const id of wants) {
+      const member = this.#deps.memberList.getById(id)
+      if (member === undefined) writeUnknownEntry(writer, id)
+      else writeEntry(writer, member, now)
+    }
+  }
+
+  /** Appends what a joining partner has asked for, if anything. */
+  #writeJoinState(writer: Writer, kind: Delta['kind'], partner: Partner, now: number): void {
+    const { memberList, joining, tables } = this.#deps
+    if (kind === 'list') {
+      // The partner isn't sent the logs of its earlier incarnations, so listing them would leave it waiting.
+      const listed = memberList.advertisedMembers(now).filter(({ name }) => name !== partner.name)
+      writeLogList(writer, listed, joining.progress(now), tables.deepChecksum, now)
+    } else if (kind === 'state') {
+      writeLogList(writer, [], { state: joining.progress(now).state, sources: [] }, tables.deepChecksum, now)
+    }
+  }
+
+  /** Writes all the missing entries if the message stays within `end` bytes. Otherwise, writes nothing. */
+  #writeIfAllFit(writer: Writer, needs: readonly MissingRange[], end: number, partner: Partner, now: number): boolean {
+    const start = writer.length
+    for (const { member, from } of needs) {
+      if (this.#deps.sections.write(writer, member, from, end, 'whatFits', now, partner.member) === member.maxVersion)
+        continue
+      writer.truncate(start)
+      return false
+    }
+    return true
+  }
+
+  /** Moves small updates to known logs from the end of `needs` into the delta, so they don't wait behind large ones. */
+  #inlineSmall(writer: Writer, needs: MissingRange[], end: number, partner: Partner, now: number): void {
+    for (let need = needs.at(-1); need !== undefined && need.from > 0; need = needs.at(-1)) {
+      if (!this.#writeIfAllFit(writer, [need], end, partner, now)) return
+      needs.pop()
+    }
+  }
+
+  #offer({ name, member }: Partner, needs: readonly MissingRange[], now: number): void {
+    const { offers, laggards, flow } = this.#deps
+    const lags = member !== undefined && laggards.current(now).has(member)
+    offers.send(name, member, needs, (version) => !lags && flow.isRecent(version, now), now)
+  }
+
+  #send({ name, member, via }: Partner, bytes: Uint8Array): void {
+    const { outbox } = this.#deps
+    if (via === 'datagram' && bytes.length <= outbox.maxDatagramBytes && outbox.isReachableByUDP(member)) {
+      outbox.datagram('repair', name, [bytes])
+    } else outbox.stream('repair', name, [bytes])
+  }
+
+  onDelta(reader: Reader, header: Header, sender: Member | undefined, via: Send['via'], now: number): void {
+    const { memberList, flow, requests, gapDetector, seeds } = this.#deps
+    const { name, incarnation } = header
+    const token = reader.varint()
+    const isRequest = reader.u8() === 1
+    if (!isRequest && seeds.consumeProbeResponse(token, sender, via)) return
+    if (!isRequest && requests.get(token)?.partner === name) memberList.admit(name, incarnation)
+    flow.readRates(reader, now)
+    const hasEntries = this.#readSections(reader, name, via, now)
+    const wanted = readEntries(reader)
+    if (memberList.isJoining && !isRequest) this.#readList(reader, token, header, via, now)
+    // An unknown sender may have introduced itself in this delta.
+    const from = sender ?? memberList.getByName(name)
+    const member = from?.identity.incarnation === incarnation ? from : undefined
+    const purpose = isRequest || from === undefined ? undefined : this.#closeRequest(token, from, via, now)
+    if (hasEntries || wanted.length > 0) this.#onRepaired()
+    else if (purpose === 'repair') gapDetector.onEmptyRepair()
+    const needs: MissingRange[] = []
+    const requested = new Set<Member>()
+    for (const entry of wanted) {
+      const owner = memberList.getById(entry.id)
+      if (owner === undefined || owner === from || requested.has(owner)) continue
+      if (owner === memberList.self) {
+        if (member !== undefined) ReplicationState.ack(member, entry.max)
+        // This is only a receipt, because the remaining entries are already in flight.
+        if (entry.incoming && !isRequest) continue
+      }
+      if (!canAdvance(owner, entry)) continue
+      requested.add(owner)
+      needs.push(getMissingRange(owner, entry))
+    }
+    if (needs.length === 0 && !isRequest) return
+    const response: Delta = { token: isRequest ? token : 0, kind: 'answer', needs, wants: [] }
+    this.#sendDelta({ name, incarnation, member, via }, response, now)
+  }
+
+  #onRepaired(): void {
+    this.#deps.gapDetector.onRepaired()
+    this.#deps.requests.onRepaired()
+  }
+
+  /** An offer of the local log acts as a receipt; see `lag-reports.ts`. */
+  onOffer(reader: Reader, sender: Member, now: number): void {
+    const { gapDetector, pulls } = this.#deps
+    const offer = readOffer(reader)
+    for (const entry of offer.logs) gapDetector.recordReceipt(sender, entry, now)
+    pulls.onOffer(offer, sender, now)
+  }
+
+  /** Responds to a pull, which also acts as a receipt. */
+  onPull(reader: Reader, header: Header, sender: Member | undefined, now: number): void {
+    const { gapDetector, transfers, broadcast, memberList } = this.#deps
+    const pull = readPull(reader)
+    if (sender !== undefined) for (const entry of pull.logs) gapDetector.recordReceipt(sender, entry, now)
+    // A leaving peer sends its log in the largest window, because it has no time for many round trips.
+    const isWhole = broadcast.hasSentLeave && pull.logs.some(({ id }) => id === memberList.self.identity.id)
+    transfers.serve(header, isWhole ? { ...pull, bytes: Infinity } : pull, now)
+  }
+
+  /** Handles one part of a pull response, and applies the batch if it is now complete. */
+  onPart(reader: Reader, sender: Member, now: number): void {
+    const { pulls, joining } = this.#deps
+    const batch = pulls.onPart(reader, sender, now)
+    if (pulls.isSendingLargeValue(sender.name)) joining.recordProgress(now)
+    if (batch !== undefined && this.#readSections(batch, sender.name, 'stream', now)) this.#onRepaired()
+  }
+
+  /** Applies the sections of a delta. Returns whether they contained any entries, including duplicates. */
+  #readSections(reader: Reader, sender: string, via: Send['via'], now: number): boolean {
+    const { config, sections, gapDetector, broadcast } = this.#deps
+    let hasNew = false
+    let hasDuplicates = false
+    sections.readAll(reader, sender, now, (outcome) => {
+      const { member, advanced, gap, introduced } = outcome
+      if (advanced) hasNew = true
+      else if (member !== undefined && !gap) hasDuplicates = true
+      gapDetector.onDeltaSection(outcome, sender, via, now)
+      if (member !== undefined && introduced && this.#unknownPeers.delete(member.name)) broadcast.introduce(member, now)
+    })
+    if (hasDuplicates && !hasNew && reader.source.length > config.maxDatagramBytes) gapDetector.onPrematureRepair(now)
+    return hasNew || hasDuplicates
+  }
+
+  /** Reads the log list at the end of a response to a joining peer. Older releases may not send one. */
+  #readList(reader: Reader, token: number, sender: Header, via: Send['via'], now: number): void {
+    const { requests, joining } = this.#deps
+    const request = requests.get(token)
+    const list = reader.left > 0 ? readLogList(reader) : undefined
+    if (list !== undefined || request?.purpose === 'join') {
+      joining.onResponse(request?.partner ?? sender.name, sender, list, via, now)
+    }
+  }
+
+  /** Closes the request that matches a response, if it is still open, and returns its purpose. */
+  #closeRequest(token: number, from: Member, via: Send['via'], now: number): Purpose | undefined {
+    const { requests, outbox, seeds } = this.#deps
+    const request = requests.get(token)
+    if (request === undefined) return undefined
+    requests.close(token)
+    ConnectionState.recordRoundTrip(from, now - request.at)
+    if (via === 'datagram') outbox.recordDatagramResponse(from, now)
+    seeds.onResponse(request.partner, from)
+    this.#deps.onResponse(from, request.partner, request.at, now)
+    return request.purpose
+  }
+}

@@ -1,0 +1,671 @@
+import type { BorrowedBytes } from '../../common/pure/borrowed.js'
+import { runToCompletion, keyBytesPerStep, type Steps } from '../../common/pure/slices.js'
+import { capabilitiesKey } from '../capabilities.js'
+import { reservedKeyHeadroomBytes } from '../config.js'
+import { encodeUnsigned, type EntryProofs, type LogSignature } from '../signing/log-signature.js'
+import { noBytes, textLength, type Reader, type Writer } from '../wire/bytes.js'
+import {
+  getOmissionCause,
+  endOfRecords,
+  isOpeningKey,
+  omissionFor,
+  readProof,
+  readRecord,
+  writeOmission,
+  writeRecord,
+} from '../wire/records.js'
+import type { AllowedOmissions, LogOpening, ReceivedRecord } from '../wire/records.js'
+import { Entry, isInternalKey, isTableKey, Kind, maxKind, noEntries } from './entry.js'
+import { EventLog } from './event-log.js'
+import type { Expiry, Timer, TimerOwner } from './expiry.js'
+import { KeyedEntries, sizeOfValue, type KeyedLimits, type KeyedOwner } from './keyed-entries.js'
+import { createOmission, Omissions } from './omissions.js'
+import type { EntryLimits, Omission, OmissionCause, Receiver } from './omissions.js'
+import { Resync, type LogPosition } from './resync.js'
+
+/**
+ * A replica's minimum capacity for table records. Records that don't fit arrive through table repair instead.
+ */
+const minTableRecordCapacity = 128 << 20
+const manyRecordsBytes = 16 << 10
+
+/** A new entry can cause two steps of work later: expiring it, and collecting its tombstone. */
+const cleanupStepsPerEntry = 2
+
+/** Receives the changes of a key space, in version order. */
+export interface KeyLogListener {
+  /** A key has a new value. `value` is a view into the message's buffer. */
+  changed(log: KeyLog, entry: Entry, value: Uint8Array): void
+  /** A table record has arrived, or a local one has been signed. The listener must not call back into the protocol. */
+  tableRecord(log: KeyLog, record: Entry): void
+  /** A table record has arrived without its value, or there is no room for it. */
+  tableRecordMissed(log: KeyLog): void
+  /** The owner deleted a key that had a value. */
+  removed(log: KeyLog, key: string): void
+  /** A key has expired. The entry still contains its value. */
+  expired(log: KeyLog, entry: Entry): void
+  /** An event arrived. Each event is reported once. */
+  event(log: KeyLog, entry: Entry): void
+  /** The owner dropped `count` consecutive events before they arrived here. */
+  eventsMissed(log: KeyLog, count: number): void
+  /** An entry was omitted because it exceeds one of this peer's limits. Its key's previous value has been removed. */
+  omitted(log: KeyLog, omission: Omission, cause: OmissionCause): void
+  /** The owner's metadata or one of its membership messages arrived. */
+  peerEntry(log: KeyLog, entry: Entry): void
+}
+
+/** The size limits of one key space, and how long it keeps tombstones. */
+export interface KeyLogLimits extends EntryLimits, KeyedLimits {
+  readonly maxEventBytes: number
+}
+
+/**
+ * The log of one peer: the latest entry of each key, and recent events and membership messages.
+ *
+ * The owner writes entries and numbers them 1, 2, 3 … Every other peer keeps a replica and updates it with deltas. A
+ * delta (`from`, `to`] contains every current entry in that version range. A replica applies it only if `from` is at
+ * most its own `maxVersion`, so it never has a gap.
+ *
+ * This class encodes and applies deltas. `local-key-log.ts` adds local writes, `keyed-entries.ts` expires values and
+ * collects tombstones, and `resync.ts` explains how a replica recovers if it may have missed a deletion.
+ */
+export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
+  /** Name of the owner. Only the local peer's own name can change, when it starts under another address. */
+  name: string
+  maxVersion = 0
+  gcVersion = 0
+  /** The sequence number of the owner's latest event. */
+  eventSequence = 0
+  /** Events up to this sequence number were already delivered from an earlier replica; see `delivered-events.ts`. */
+  deliveredSequence = 0
+  /** The sequence number of the first event that reached no handler because this peer was shutting down. */
+  firstUndeliveredSequence = Infinity
+  /** The latest expiry time of any event received. */
+  eventsUntil = -Infinity
+  /** The highest version that any sender has reported. The replica is complete when it reaches this version. */
+  highestReported = 0
+  /** The latest version at which this replica was known to have all of its owner's keys. */
+  completeVersion = 0
+  /** When the latest entry arrived, and the latest one that set or deleted a key. */
+  entryArrivedAt = -Infinity
+  keyArrivedAt = -Infinity
+  /** When this peer or a partner last lagged behind on this log; see `tables/retention.ts`. */
+  laggedAt = -Infinity
+  /** When this log was first and last offered to a partner. Resets after a pause; see `tables/retention.ts`. */
+  offered: { readonly first: number; last: number } | undefined = undefined
+  /** The version of the application's latest key or event, which table records must not delay. */
+  lastAppVersion = 0
+  /** The log's latest version when this peer discovered it while joining. Events up to it predate this peer. */
+  discoveryVersion = 0
+  /** Proves that the owner wrote this log. Undefined in clusters without certificates. */
+  signature: LogSignature | undefined = undefined
+  /** Values and tombstones. */
+  readonly keyed: KeyedEntries
+  protected readonly limits: KeyLogLimits
+  protected readonly listener: KeyLogListener
+  readonly #expiry: Expiry
+  /** Events and membership messages, bounded by `maxEventBytes`. Most logs have none. */
+  protected events: EventLog | undefined
+  /** The single timer that represents all events in the expiry queue. No event expires before this timer. */
+  #eventTimer: Timer | undefined
+  /** Whether this replica has ever been complete. */
+  #hasBeenComplete = false
+  /** Only events after this sequence number are reported as missed, because earlier ones may predate this peer. */
+  #expectedAfter = Infinity
+  /** Undefined before the first resync. */
+  #resync: Resync | undefined
+  /** Removes the entries that the latest resync has not confirmed. */
+  #removal: Steps | undefined
+  /** Undefined until an entry is omitted. */
+  #omissions: Omissions | undefined
+  /** Table records up to this version have been dropped. */
+  #recordsDroppedUntil = 0
+  /** Table records up to this version are being dropped. */
+  #recordsDropTarget = 0
+  /** Events after this version haven't been sent yet, so they are never dropped to satisfy `maxEventBytes`. */
+  protected sentVersion = Infinity
+
+  /** With `isSigned`, `signature` must be set before the log is sent or received. */
+  constructor(name: string, limits: KeyLogLimits, expiry: Expiry, listener: KeyLogListener, isSigned = false) {
+    this.name = name
+    this.limits = limits
+    this.#expiry = expiry
+    this.listener = listener
+    this.keyed = new KeyedEntries(this, limits, expiry, isSigned)
+  }
+
+  // ---- reading
+
+  get(key: string, now: number): Entry | undefined {
+    const entry = this.keyed.get(key)
+    return entry !== undefined && entry.kind === Kind.set && entry.deadline > now ? entry : undefined
+  }
+
+  /** `prefix` must be ASCII. */
+  keys(now: number, prefix = ''): string[] {
+    return this.keyed.keys(now, prefix)
+  }
+
+  /** Yields each key that has a value, and undefined for other entries. Entries may change or be cleared mid-walk. */
+  walkKeys(now: number): Iterable<string | undefined> {
+    return this.keyed.walkKeys(now)
+  }
+
+  /** The owner's current suspect, dead and alive messages, oldest first. */
+  membershipEntries(now: number): Entry[] {
+    return this.events?.ofKinds(Kind.suspect, maxKind).filter((entry) => entry.deadline > now) ?? []
+  }
+
+  /** The size of events and membership messages, as counted toward `maxEventBytes`. */
+  get eventBytes(): number {
+    return this.events?.bytes ?? 0
+  }
+
+  /** Whether this replica has never been complete. */
+  get isFirstCopy(): boolean {
+    return !this.#hasBeenComplete
+  }
+
+  /** The total size of values, events and table records. */
+  get contentBytes(): number {
+    return this.valueBytes + this.eventBytes + this.tableRecordBytes
+  }
+
+  /** The event count as sent to other peers: the number of events plus 1, or 0 while this replica is incomplete. */
+  get eventCountField(): number {
+    return this.#hasBeenComplete && this.#isComplete ? this.eventSequence + 1 : 0
+  }
+
+  /** The number of keys that have a value, including the metadata and the announced capabilities. */
+  get valueCount(): number {
+    return this.keyed.valueCount
+  }
+
+  /** The size of keys with a value, as counted toward `maxStateBytes`. Tombstones and tables have separate limits. */
+  get valueBytes(): number {
+    return this.keyed.stateBytes - this.keyed.tombstoneBytes - this.keyed.tableRecordBytes
+  }
+
+  /** The total size of table records. */
+  get tableRecordBytes(): number {
+    return this.keyed.tableRecordBytes
+  }
+
+  /** Whether the log has so much table data that a lagging peer shouldn't also fetch it through table repair. */
+  get hasManyRecords(): boolean {
+    return this.tableRecordBytes >= manyRecordsBytes
+  }
+
+  /** The number of bytes that a key counts toward `maxStateBytes`, or 0 if it has no value. */
+  sizeOf(key: string): number {
+    return sizeOfValue(this.keyed.get(key))
+  }
+
+  /** Whether the owner could restore entries that a relay omitted, or that didn't fit before ample space was freed. */
+  get canRecoverOmissions(): boolean {
+    const hasRoom = this.valueBytes <= (this.#omissions?.fullAtBytes ?? -Infinity) - this.limits.maxStateBytes / 2
+    return (hasRoom || (this.#omissions?.inherited.size ?? 0) > 0) && this.#isComplete
+  }
+
+  get #isComplete(): boolean {
+    return this.#resync?.isRunning !== true && this.maxVersion >= this.highestReported
+  }
+
+  /** Whether a resync could remove something. */
+  get hasEntries(): boolean {
+    return this.keyed.size > 0 || this.isResyncing
+  }
+
+  /** Whether unconfirmed entries are still readable. */
+  get isResyncing(): boolean {
+    return this.#resync?.hasOldEntries === true
+  }
+
+  // ---- appending and dropping
+
+  /** Writes the entries that every log begins with. */
+  writeOpening({ metadata, capabilities }: LogOpening, now: number): void {
+    this.append(Kind.set, '', metadata, Infinity, now)
+    if (capabilities !== undefined) this.append(Kind.set, capabilitiesKey, capabilities.bytes, Infinity, now)
+  }
+
+  /** Stores an entry at the next version. A replica uses this only for the opening previously kept in its `Member`. */
+  append(kind: Kind, key: string, value: BorrowedBytes, deadline: number, now: number): Entry {
+    const before = kind <= Kind.tombstone ? this.keyed.get(key) : undefined
+    if (before !== undefined) this.keyed.expireIfDue(before, now)
+    if (kind <= Kind.tombstone) this.#expiry.addStepBudget(estimateCleanupSteps(key))
+    return this.store(before, kind, key, value, deadline, now)
+  }
+
+  /** Stores a local entry that replaces `before`, without reporting that `before` is gone. */
+  protected store(
+    before: Entry | undefined,
+    kind: Kind,
+    key: string,
+    value: BorrowedBytes,
+    deadline: number,
+    now: number,
+  ): Entry {
+    this.#hasBeenComplete = true
+    this.#expectedAfter = 0
+    // Remember where the table records start, so that dropping them doesn't scan all earlier keys.
+    if (this.tableRecordBytes === 0) this.#recordsDroppedUntil = this.maxVersion
+    const version = this.maxVersion + 1
+    this.maxVersion = this.completeVersion = version
+    const entry = new Entry(kind, key, version, deadline)
+    if (kind === Kind.event) entry.sequence = ++this.eventSequence
+    // There is no signature before the first start, but `keyed` already uses the signed format.
+    const hasTail = this.signature !== undefined || (this.keyed.isSigned && kind <= Kind.tombstone)
+    const stored = hasTail ? encodeUnsigned(value, kind, deadline - now) : value
+    if (kind > Kind.tombstone) this.#appendEvent(entry, stored)
+    else this.keyed.replace(before, entry, stored, 0, stored.length)
+    return entry
+  }
+
+  /** Returns the steps that drop the table records up to a version, without leaving tombstones. */
+  dropTableRecords(version: number): Steps {
+    this.sign()
+    this.#recordsDropTarget = Math.max(this.#recordsDropTarget, Math.min(version, this.maxVersion))
+    return this.#dropTableRecords()
+  }
+
+  *#dropTableRecords(): Steps {
+    while (this.#recordsDroppedUntil < this.#recordsDropTarget && this.tableRecordBytes > 0) {
+      const entry = this.keyed.after(this.#recordsDroppedUntil)()
+      if (entry === undefined || entry.version > this.#recordsDropTarget) break
+      this.#recordsDroppedUntil = entry.version
+      if (entry.kind === Kind.set && isTableKey(entry.key)) this.keyed.delete(entry)
+      yield
+    }
+    this.#recordsDroppedUntil = Math.max(this.#recordsDroppedUntil, this.#recordsDropTarget)
+  }
+
+  /** Keeps the records that {@link KeySpace.dropShared} has not reached yet. */
+  cancelRecordDrop(): void {
+    this.#recordsDropTarget = this.#recordsDroppedUntil
+  }
+
+  /** Drops all entries without calling the listener. */
+  clear(): void {
+    this.#removal?.return()
+    this.keyed.clear()
+    this.#resync = undefined
+    this.highestReported = 0
+    this.unconfirmAll()
+  }
+
+  /** Prepares for version numbers to restart. Events are dropped, and values stay readable but are no longer sent. */
+  protected unconfirmAll(): void {
+    this.#omissions = undefined
+    this.#recordsDroppedUntil = this.#recordsDropTarget = this.lastAppVersion = 0
+    this.keyed.unconfirmAll()
+    this.#clearEvents()
+  }
+
+  // ---- sending deltas
+
+  /** Signs the entries written since the last signature. Does nothing on a replica, which has no unsigned entries. */
+  sign(): void {}
+
+  /** The version up to which this replica either has each entry or knows that it omitted that entry. */
+  get gaplessVersion(): number {
+    return Math.min(this.maxVersion, (this.#omissions?.firstUntrackedVersion ?? Infinity) - 1)
+  }
+
+  /** The version up to which a delta after `from` has all entries for a receiver; see {@link Omissions}. */
+  completeUntil(from: number, receiver: Receiver | undefined): number {
+    return Math.min(this.maxVersion, this.#omissions?.completeUntil(from, receiver) ?? Infinity)
+  }
+
+  /**
+   * The latest version that a delta after `from` reports. A joining peer treats later events as new, so a first copy
+   * reports at least the version at which it was discovered.
+   */
+  reportedVersion(from: number, receiver: Receiver | undefined): number {
+    const version = this.completeUntil(from, receiver)
+    const isPartial = from === 0 && this.isFirstCopy && version === this.maxVersion
+    return isPartial ? Math.max(version, Math.min(this.discoveryVersion, this.highestReported)) : version
+  }
+
+  /** The highest version up to `version` that comes before all events. */
+  versionBeforeEvents(version: number): number {
+    const next = this.events?.after(0) ?? noEntries
+    for (let entry = next(); entry !== undefined && entry.version <= version; entry = next())
+      if (entry.kind === Kind.event) return entry.version - 1
+    return version
+  }
+
+  /**
+   * Writes the records after `from`, stopping before the writer reaches offset `end`. With `atLeastOne`, the first is
+   * written regardless of its size. Signed logs require `proofs`. Entries over the receiver's limits are omitted.
+   *
+   * @returns the version reached: {@link KeySpace.completeUntil} or `versionMax` if all fit, `from` if none did
+   */
+  writeRecords(
+    writer: Writer,
+    from: number,
+    end: number,
+    atLeastOne: boolean,
+    now: number,
+    proofs?: EntryProofs,
+    receiver?: Receiver,
+    maxVersion?: number,
+  ): number {
+    const omissions = this.#omissions
+    const nextKeyed = this.keyed.after(from, proofs === undefined ? 'bytes' : 'text')
+    const nextEvent = this.events?.after(from) ?? noEntries
+    let keyed = nextKeyed()
+    let event = nextEvent()
+    let last = from
+    let reached = this.completeUntil(from, receiver)
+    if (maxVersion !== undefined && maxVersion < reached) reached = maxVersion
+    for (;;) {
+      const entry = keyed === undefined ? event : event === undefined || keyed.version < event.version ? keyed : event
+      if (entry === undefined || entry.version > reached) break
+      const omission = receiver && (omissions?.get(entry.version) ?? omissionFor(entry, receiver.limits))
+      const start = writer.length
+      const isForced = atLeastOne && last === from
+      const fits = omission !== undefined || start + entry.length < end
+      if (fits || isForced) {
+        if (omission !== undefined) writeOmission(writer, entry, omission, last, now)
+        else if (proofs === undefined) writeRecord(writer, entry, last, now)
+        else proofs.write(writer, entry, last, now)
+      }
+      if (!isForced && (!fits || writer.length >= end)) {
+        writer.truncate(start)
+        reached = last === from ? from : entry.version - 1
+        break
+      }
+      last = entry.version
+      if (entry === keyed) keyed = nextKeyed()
+      else event = nextEvent()
+    }
+    writer.u8(endOfRecords)
+    return reached
+  }
+
+  // ---- receiving deltas
+
+  /** Starts a resync with a sender that has collected tombstones up to `gc`. */
+  resync(gc: number): void {
+    if (this.#removal !== undefined) runToCompletion(this.#removal)
+    const version = Math.min(this.gaplessVersion, this.#removeInheritedOmissions() - 1)
+    const old = { hasEntries: this.hasEntries, bytes: Math.min(this.valueBytes, 2 * this.limits.maxStateBytes) }
+    this.#resync ??= new Resync()
+    this.#resync.start(version, old)
+    this.unconfirmAll()
+    this.gcVersion = gc
+    this.maxVersion = 0
+  }
+
+  /** Removes tombstones left by a relay's omissions, which would look like expired keys. Returns the lowest version. */
+  #removeInheritedOmissions(): number {
+    let first = Infinity
+    for (const [version, key] of this.#omissions?.inherited ?? []) {
+      const held = this.keyed.get(key)
+      if (held?.version === version) this.keyed.delete(held)
+      first = Math.min(first, version)
+    }
+    return first
+  }
+
+  /**
+   * Applies the records of a delta that starts at `from`, which must not exceed `maxVersion`. Skips known
+   * records. Throws `Malformed`; the records before the malformed one stay applied. `leaves` says which
+   * entries the sender may omit.
+   */
+  readRecords(
+    reader: Reader,
+    from: number,
+    now: number,
+    proofs?: EntryProofs,
+    allowedOmissions: AllowedOmissions = 'oversized',
+  ): void {
+    let version = from
+    try {
+      for (;;) {
+        const record = readRecord(reader, version, this.limits, proofs)
+        if (record === undefined) return
+        const cause = getOmissionCause(record, this.limits, allowedOmissions)
+        this.#receive(record, reader, proofs && readProof(reader, record, proofs), cause, now)
+        version = record.version
+      }
+    } finally {
+      this.events?.endMessage()
+      if (version > this.maxVersion) this.entryArrivedAt = now
+      this.#advance(version)
+      this.keyed.collectExcess(now)
+    }
+  }
+
+  /** Applies a record unless it is already known. In a signed log, `proven` is its value followed by the proof. */
+  #receive(
+    record: ReceivedRecord,
+    reader: Reader,
+    proven: BorrowedBytes | undefined,
+    cause: OmissionCause | undefined,
+    now: number,
+  ): void {
+    const { kind, key, version, sequence, remainingMs, start, length, valueBytes } = record
+    const { source } = reader
+    if (version <= this.maxVersion) return
+    if (kind <= Kind.tombstone && this.#resync?.isOutdated(this.keyed, key, version) === true) return
+    const deadline = kind === Kind.tombstone ? now + this.limits.tombstoneGraceMs : now + remainingMs
+    const entry = new Entry(kind, key, version, deadline)
+    entry.sequence = sequence
+    const isRecord = kind === Kind.set && isTableKey(key)
+    if (isRecord && (cause !== undefined || !this.#hasRoomForRecord(length))) this.listener.tableRecordMissed(this)
+    else if (cause !== undefined)
+      this.#omit(entry, createOmission(entry, source, start, length, valueBytes), cause, now)
+    else if (kind > Kind.tombstone) this.#applyEvent(entry, source, start, start + length, proven, now)
+    else this.#apply(entry, length === 0 ? noBytes : reader.view(start, length), proven, now)
+  }
+
+  #hasRoomForRecord(bytes: number): boolean {
+    return this.tableRecordBytes + bytes <= Math.max(2 * this.limits.maxStateBytes, minTableRecordCapacity)
+  }
+
+  /** Stores an entry without its value. A key becomes a tombstone, kept for the value's TTL plus the grace period. */
+  #omit(entry: Entry, omission: Omission, cause: OmissionCause, now: number): void {
+    if (omission.isEvent) {
+      this.#reportMissedEvents(entry.sequence)
+      if (entry.deadline <= now) return
+      this.#appendEvent(entry, noBytes)
+    } else {
+      entry.kind = Kind.tombstone
+      entry.deadline += this.limits.tombstoneGraceMs
+      this.#apply(entry, noBytes, undefined, now)
+    }
+    this.#omissions ??= new Omissions()
+    this.#omissions.add(entry.version, omission, cause)
+    if (omission.deadline > now) this.listener.omitted(this, omission, cause)
+  }
+
+  /** Omits a value because the replica is full, and removes the key's previous value. */
+  #drop(entry: Entry, before: Entry | undefined, omission: Omission, now: number): void {
+    if (before !== undefined) this.keyed.expireIfDue(before, now)
+    if (before !== undefined) this.keyed.delete(before)
+    this.#omissions ??= new Omissions()
+    this.#omissions.dropped(entry.version, this.valueBytes)
+    if (before?.kind === Kind.set) this.listener.removed(this, entry.key)
+    this.listener.omitted(this, omission, 'maxStateBytes')
+  }
+
+  /**
+   * Finishes a delta: all current entries up to `to` are now known. The sender has the log up to `latest`, and reports
+   * `eventSequence` if the delta reached that version. `isComplete` means that the sender's replica is also complete.
+   */
+  finishDelta(to: number, latest: number, eventSequence: number | undefined, isComplete = false): void {
+    this.#advance(to)
+    this.highestReported = Math.max(this.highestReported, latest)
+    if (isComplete && to >= this.highestReported) this.completeVersion = to
+    if (eventSequence === undefined || to < this.maxVersion) return
+    // Senders skip replaced entries. Below the highest reported version, a missing key may have been replaced, not
+    // deleted.
+    if (this.#resync?.isRunning === true && to >= this.highestReported) {
+      this.#resync.end()
+      this.#expiry.slices.add((this.#removal = this.#removeUnconfirmed(this.#resync)))
+    }
+    this.#reportMissedEvents(eventSequence)
+    this.#hasBeenComplete = true
+    this.#expectedAfter = 0
+  }
+
+  /** Treats events after `count` as missed if they never arrive, even in the first sync, which can take minutes. */
+  expectEventsAfter(count: number): void {
+    this.#expectedAfter = Math.min(this.#expectedAfter, count)
+  }
+
+  #advance(to: number): void {
+    if (to > this.maxVersion) this.maxVersion = to
+  }
+
+  /** Reports the events up to `sequence` that never arrived. */
+  #reportMissedEvents(sequence: number): void {
+    if (sequence <= this.eventSequence) return
+    const missing = sequence - Math.max(this.eventSequence, this.deliveredSequence, this.#expectedAfter)
+    this.eventSequence = sequence
+    if (missing > 0) this.listener.eventsMissed(this, missing)
+  }
+
+  /** `value` is a view into the message. A signed log stores `proven` instead: the value followed by its proof. */
+  #apply(entry: Entry, value: Uint8Array, proven: BorrowedBytes | undefined, now: number): void {
+    const { key } = entry
+    const stored = proven ?? value
+    const { length } = stored
+    entry.length = length
+    const { keyed } = this
+    const before = keyed.get(key)
+    const growth = entry.deadline > now ? sizeOfValue(entry) - sizeOfValue(before) : 0
+    if (growth > 0 && !this.#hasRoom(key, this.valueBytes + growth)) {
+      return this.#drop(entry, before, createOmission(entry, stored, 0, length, length), now)
+    }
+    const isRepeated = before !== undefined && before.version === entry.version
+    if (before !== undefined) keyed.expireIfDue(before, now)
+    const hadValue = before?.kind === Kind.set
+    if (isRepeated && hadValue) {
+      // A resync is confirming this entry. Only its remaining TTL can differ, and a tombstone means that it expired.
+      if (this.signature !== undefined) entry.deadline = before.deadline
+      else if (entry.kind === Kind.tombstone) this.listener.expired(this, before)
+      else entry.deadline = Math.min(entry.deadline, before.deadline)
+    }
+    if (entry.kind === Kind.set && ((isRepeated && !hadValue) || entry.deadline <= now)) {
+      entry.kind = Kind.tombstone
+      entry.deadline = now + this.limits.tombstoneGraceMs
+    }
+    const hasValue = entry.kind === Kind.set || this.signature !== undefined
+    keyed.replace(before, entry, stored, 0, hasValue ? length : 0)
+    this.#expiry.addStepBudget(estimateCleanupSteps(key))
+    if (isRepeated && hadValue) return
+    if (key === '') this.listener.peerEntry(this, entry)
+    else if (!isTableKey(key)) {
+      this.keyArrivedAt = now
+      if (entry.kind === Kind.set) this.listener.changed(this, entry, value)
+      else if (hadValue) this.listener.removed(this, key)
+    } else if (entry.kind === Kind.set) this.listener.tableRecord(this, entry)
+    else this.listener.tableRecordMissed(this)
+  }
+
+  /** The owner stays within `maxStateBytes`, but a replica can temporarily exceed it while deletions are in flight. */
+  #hasRoom(key: string, bytes: number): boolean {
+    const { maxStateBytes } = this.limits
+    if (bytes <= maxStateBytes) return true
+    const room = 2 * maxStateBytes + (this.#resync?.extraBytes ?? 0)
+    return bytes <= room || (isInternalKey(key) && bytes <= room + reservedKeyHeadroomBytes)
+  }
+
+  /** The value is a byte range of `message`. A signed log stores `proven` instead: the value followed by its proof. */
+  #applyEvent(
+    entry: Entry,
+    message: Uint8Array,
+    start: number,
+    end: number,
+    proven: BorrowedBytes | undefined,
+    now: number,
+  ): void {
+    const isEvent = entry.kind === Kind.event
+    const isNew = !isEvent || (entry.sequence > this.eventSequence && entry.sequence > this.deliveredSequence)
+    if (isEvent && entry.sequence > this.eventSequence) {
+      this.#reportMissedEvents(entry.sequence - 1)
+      this.eventSequence = entry.sequence
+      if (entry.deadline > this.eventsUntil) this.eventsUntil = entry.deadline
+    }
+    if (entry.deadline <= now) {
+      if (isEvent && isNew && entry.sequence > this.#expectedAfter) this.listener.eventsMissed(this, 1)
+      return
+    }
+    if (proven === undefined) {
+      this.#getOrCreateEvents().appendReceived(entry, message, start, end)
+      this.#eventStored(entry)
+    } else this.#appendEvent(entry, proven)
+    if (!isNew) return
+    if (isEvent) this.listener.event(this, entry)
+    else this.listener.peerEntry(this, entry)
+  }
+
+  /** Removes the entries that weren't in the resent log, because their keys must have been deleted. */
+  *#removeUnconfirmed(resync: Resync): Steps {
+    for (const entry of this.keyed.unconfirmed()) {
+      this.keyed.delete(entry)
+      const { kind, key } = entry
+      if (kind === Kind.set && !isOpeningKey(key)) this.listener.removed(this, key)
+      yield
+    }
+    resync.extraBytes = 0
+  }
+
+  // ---- see `KeyedOwner`
+
+  valueExpired(entry: Entry): void {
+    this.listener.expired(this, entry)
+  }
+
+  entryReplaced(version: number): void {
+    this.#omissions?.replaced(version)
+  }
+
+  tombstoneCollected(version: number, now: number): void {
+    if (version <= this.maxVersion) this.gcVersion = Math.max(this.gcVersion, version)
+    this.#omissions?.collected(version, now)
+  }
+
+  // ---- events
+
+  /** Drops the events whose deadline has passed. */
+  expire(_timer: Timer, now: number): void {
+    this.#omissions?.expire(now)
+    this.#expireEventsAt(this.events?.expire(now) ?? Infinity)
+  }
+
+  #appendEvent(entry: Entry, value: BorrowedBytes): void {
+    this.#getOrCreateEvents().append(entry, value, 0, value.length)
+    this.#eventStored(entry)
+  }
+
+  #getOrCreateEvents(): EventLog {
+    return (this.events ??= new EventLog(this.signature !== undefined))
+  }
+
+  /** Drops the oldest events beyond `maxEventBytes`, and schedules the expiry of the new one. */
+  #eventStored(entry: Entry): void {
+    this.events?.dropOldest(this.limits.maxEventBytes, this.sentVersion)
+    if (entry.deadline < (this.#eventTimer?.deadline ?? Infinity)) this.#expireEventsAt(entry.deadline)
+  }
+
+  /** Schedules the next event expiry, or cancels it if `deadline` is Infinity. */
+  #expireEventsAt(deadline: number): void {
+    if (this.#eventTimer !== undefined) this.#expiry.cancel(this.#eventTimer)
+    this.#eventTimer = deadline === Infinity ? undefined : this.#expiry.add(this, deadline)
+  }
+
+  #clearEvents(): void {
+    this.events = undefined
+    this.#expireEventsAt(Infinity)
+  }
+}
+
+/** The number of steps that an entry may cause later. Each one reads or writes the key up to three times. */
+function estimateCleanupSteps(key: string): number {
+  if (3 * key.length < keyBytesPerStep) return cleanupStepsPerEntry
+  return cleanupStepsPerEntry * (1 + 3 * Math.floor(textLength(key) / keyBytesPerStep))
+}

@@ -1,0 +1,189 @@
+/**
+ * The small form of a table. Columns and an index of its own take a table 3 kB, and a program may have a counter for
+ * each user. So small tables share the columns of one pool, in which each has a range of rows.
+ *
+ * No row of a pool is used twice. A table that outgrows its range moves to a new one. Once most rows are abandoned, the
+ * store moves all tables to a new pool.
+ */
+import type { BorrowedBytes } from '../../common/pure/borrowed.js'
+import { updateChecksum, initialChecksum } from '../../common/pure/hash.js'
+import { chargeKey } from '../../common/pure/slices.js'
+import { thresholds } from '../../common/pure/thresholds.js'
+import { maxWireKeyBytes } from '../config.js'
+import { Column } from '../state/columns.js'
+import { Entry, Kind } from '../state/entry.js'
+import type { NumberedRows, RowMapping } from '../state/row-remap.js'
+import { ValueHeap } from '../state/value-heap.js'
+import { decodeText, noBytes, writeText, type Writer } from '../wire/bytes.js'
+import { RowColumns } from './row-columns.js'
+
+/** Stands in for the hash of a deleted row. No key has this hash. */
+const deletedHash = 0
+
+/** The rows of all small tables, with their keys. */
+export class RowPool extends RowColumns {
+  readonly keys = new ValueHeap()
+  readonly hashes = new Column(4)
+  /** Number of rows that were given to tables. */
+  rowCount = 0
+  /** Number of rows with a key. */
+  size = 0
+  changesUntilCheck = 0
+
+  /** Whether a new pool would take less than a third of the rows. */
+  get isFragmented(): boolean {
+    return this.rowCount > 3 * this.size + thresholds.minAbandonedRows
+  }
+
+  /** Whether a row has a key, or had one when its table moved away. */
+  has(row: number): boolean {
+    return this.hashes.at(row) !== deletedHash
+  }
+
+  /** See `CheckedTable`. */
+  check(): number {
+    return this.rowCount + this.keys.check(this) + this.heap.check(this)
+  }
+}
+
+/** The keys of a small table, in the order in which they were added. It stands in for a `KeyIndex`. */
+export class SmallTableKeys implements NumberedRows, RowMapping {
+  /** Number of keys. */
+  size = 0
+  /** Number of rows, deleted ones included. */
+  rowCount = 0
+  next: RowMapping | undefined
+  readonly firstRow: number
+  readonly #pool: RowPool
+  #capacity: number
+
+  constructor(pool: RowPool, capacity: number) {
+    this.#pool = pool
+    this.firstRow = pool.rowCount
+    this.#capacity = capacity
+    pool.rowCount += capacity
+  }
+
+  /** The row of a key, or -1. */
+  find(key: string): number {
+    return key.length > maxWireKeyBytes ? -1 : this.#find(encoded, 0, encode(key), encodedHash)
+  }
+
+  #find(source: BorrowedBytes, start: number, end: number, hash: number): number {
+    const { hashes } = this.#pool
+    const last = this.firstRow + this.rowCount
+    for (let row = hashes.indexOf(hash, this.firstRow, last); row >= 0; row = hashes.indexOf(hash, row + 1, last)) {
+      const bytes = this.#pointToKey(row)
+      const { offset, length } = scratchEntry
+      let same = 0
+      while (same < length && bytes[offset + same] === source[start + same]) same++
+      if (same === length && length === end - start) return row
+    }
+    return -1
+  }
+
+  add(key: string): number {
+    return this.addBytes(encoded, 0, encode(key))
+  }
+
+  /** Finds or adds a key, and returns its row; -1 if the range has no room for it. */
+  addBytes(source: BorrowedBytes, start: number, end: number): number {
+    const hash = hashOf(source, start, end)
+    const found = this.#find(source, start, end, hash)
+    if (found >= 0) return found
+    const pool = this.#pool
+    const row = this.firstRow + this.rowCount
+    if (this.rowCount === this.#capacity) {
+      // The last range of the pool grows in place.
+      if (row !== pool.rowCount || this.rowCount >= thresholds.maxSmallTableKeys) return -1
+      this.#capacity++
+      pool.rowCount++
+    }
+    pool.keys.put(row, source, start, end)
+    pool.hashes.set(row, hash)
+    this.rowCount++
+    this.size++
+    pool.size++
+    return row
+  }
+
+  delete(row: number): void {
+    this.#pool.keys.release(row)
+    this.#pool.hashes.set(row, deletedHash)
+    this.size--
+    this.#pool.size--
+  }
+
+  has(row: number): boolean {
+    return this.#pool.has(row)
+  }
+
+  keyAt(row: number): string {
+    const bytes = this.#pointToKey(row)
+    chargeKey(scratchEntry.length)
+    return decodeText(bytes, scratchEntry.offset, scratchEntry.offset + scratchEntry.length)
+  }
+
+  keyBytesAt(row: number): number {
+    this.#pointToKey(row)
+    return scratchEntry.length
+  }
+
+  /** Writes a key as a text. */
+  writeKey(row: number, writer: Writer): void {
+    const bytes = this.#pointToKey(row)
+    const start = scratchEntry.length === 0 ? 0 : scratchEntry.offset
+    writer.bytes(bytes, start, start + scratchEntry.length)
+  }
+
+  #pointToKey(row: number): Uint8Array {
+    this.#pool.keys.pointToValue(scratchEntry, row)
+    return scratchEntry.chunk?.bytes ?? noBytes
+  }
+
+  // ---- iterations. Rows keep their numbers until the table moves, so the range is its own numbering.
+
+  get remap(): RowMapping {
+    return this
+  }
+
+  /** See `KeyIndex.continueIn`. */
+  redirectIterators(next: RowMapping): void {
+    for (let i = 0; i < this.rowCount; i++) this.#pool.keys.release(this.firstRow + i)
+    this.#pool.size -= this.size
+    this.next = next
+  }
+
+  toOldRow(row: number): number {
+    return row
+  }
+
+  toNewRow(oldRow: number): number {
+    if (this.next === undefined) return oldRow
+    let kept = 0
+    for (let i = 0; i < oldRow; i++) if (this.has(this.firstRow + i)) kept++
+    return kept
+  }
+}
+
+function hashOf(source: BorrowedBytes, start: number, end: number): number {
+  return updateChecksum(initialChecksum, source, start, end) >>> 2 || 1
+}
+
+// The latest key that was looked up, because most callers read a key and then change it.
+const encoded = new Uint8Array(3 * maxWireKeyBytes)
+let encodedKey = ''
+let encodedEnd = 0
+let encodedHash = hashOf(encoded, 0, 0)
+
+/** Returns the length of the bytes. */
+function encode(key: string): number {
+  if (key === encodedKey) return encodedEnd
+  encodedKey = key
+  encodedEnd = writeText(key, encoded, 0)
+  encodedHash = hashOf(encoded, 0, encodedEnd)
+  return encodedEnd
+}
+
+/** One reusable entry that points to a stored key. */
+const scratchEntry = new Entry(Kind.set, '', 0, 0)

@@ -1,0 +1,250 @@
+import { getDispatcherInternals } from '../../work/dispatcher.js'
+import { setLongTimeout, type Clock } from '../../common/time/clock.js'
+import type { StallDetector } from '../../common/time/stall-detector.js'
+import { outsideRequest } from '../../common/async/context.js'
+import type { CallError, Dispatcher } from '../../work/index.js'
+import type { AgentRegistry, KnownAgent } from './agent-registry.js'
+import { CapacityBacklog } from './backlog.js'
+import { sendRequest, isNotStarted, sendTrackedPush, sendLegacyPush } from './calls.js'
+import type { RequestSettings } from '../options.js'
+import type { DeliveryFailure, OutgoingRequest } from './outgoing-request.js'
+import type { AgentSelector } from './selectors.js'
+
+/** The maximum number of busy agents to try for a request, unless the request waits for capacity. */
+const maxBusyAttempts = 3
+
+/** The failure for an order that was waiting for capacity when its last agent disappeared. */
+export const unreachableFailure: DeliveryFailure = { code: 'ERR_NO_WORKER', message: 'the agent is unreachable' }
+
+/** What a {@link Courier} needs from its mapper. */
+export interface DirectSenderDeps {
+  readonly clock: Clock
+  readonly stalls: StallDetector
+  readonly registry: AgentRegistry
+  readonly selector: AgentSelector
+  /** Pushes have a dispatcher of their own, so that they do not count against the limit of pending requests. */
+  readonly requests: Dispatcher
+  readonly pushes: Dispatcher
+  /** The order has failed at an agent. */
+  failed(outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void
+  /** Called when the order's only agent hasn't started it and no other agent is reachable. */
+  onUnreachable(outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void
+  /** An agent returned a push that it had accepted. Returns a new order for it. */
+  reopen(outgoing: OutgoingRequest): OutgoingRequest
+}
+
+/** The state of an order's delivery to one agent. */
+interface Delivery {
+  outgoing: OutgoingRequest
+  /** The identity that the job lists as a target. */
+  agent: string
+  /** Whether the order has one agent, so that another can replace it. */
+  readonly isSingleTarget: boolean
+  /** Agents that refused the order or were lost. Full agents count only if the order does not wait for room. */
+  readonly tried: Set<string>
+  busyCount: number
+  lastFailure?: DeliveryFailure | undefined
+  /** The delivery's lane in the backlog; empty if the order does not wait for room. */
+  lane: string
+  cancelTimer?: () => void
+}
+
+/** Sends orders directly to agents: selects them, waits for capacity, and fails over if an order wasn't started. */
+export class DirectSender {
+  readonly #deps: DirectSenderDeps
+  readonly #backlog: CapacityBacklog<Delivery>
+  readonly #attempts = new Set<Promise<void>>()
+  #isStopped = false
+
+  constructor(deps: DirectSenderDeps) {
+    this.#deps = deps
+    // A retry must not become part of the action whose push or request has caused it.
+    this.#backlog = new CapacityBacklog(deps.clock, (delivery) => outsideRequest(() => this.#trySend(delivery)))
+  }
+
+  /** The agents that a request would go to now. */
+  choose(type: string, settings: RequestSettings, isEligible?: (agent: KnownAgent) => boolean): readonly KnownAgent[] {
+    const { selector, target, tags } = settings
+    let candidates = this.#deps.registry.candidates(type)
+    if (target !== undefined) candidates = candidates.filter(({ identity }) => identity === target)
+    if (tags !== undefined) candidates = candidates.filter((agent) => hasTags(agent, tags))
+    if (isEligible !== undefined) candidates = candidates.filter(isEligible)
+    return target === undefined ? this.#deps.selector.choose(selector, type, candidates) : candidates
+  }
+
+  /** Sends an order to the chosen agents, now or when they have room. */
+  deliver(outgoing: OutgoingRequest, agents: readonly KnownAgent[]): void {
+    outgoing.job.addTargets(agents)
+    const isSingleTarget = agents.length === 1
+    for (const { identity: agent } of agents) {
+      this.#sendOrQueue({ outgoing, agent, isSingleTarget, tried: new Set(), busyCount: 0, lane: '' })
+    }
+  }
+
+  /** An agent has appeared, or has new routes. */
+  agentsChanged(): void {
+    this.#backlog.retrySoon()
+  }
+
+  /** Gives up on the deliveries that are waiting for capacity, because no agent is reachable. */
+  abandonWaiting(failure: DeliveryFailure): void {
+    for (const delivery of this.#backlog.clear()) this.#giveUp(delivery, failure)
+  }
+
+  /** Fails all orders. Resolves when each is reported. */
+  async stop(failure: DeliveryFailure): Promise<void> {
+    this.#isStopped = true
+    for (const { outgoing, agent, cancelTimer } of this.#backlog.clear()) {
+      cancelTimer?.()
+      this.#deps.failed(outgoing, agent, failure)
+    }
+    // If the mapper owns the queue, an explicit grace of 0 would also abort jobs that other shutdowns are waiting for.
+    const { pushes, requests } = this.#deps
+    await Promise.all(
+      [pushes, requests].map((work) => getDispatcherInternals(work).lifecycle.shutdown.stop(undefined, 0)),
+    )
+    await Promise.all(this.#attempts)
+  }
+
+  #sendOrQueue(delivery: Delivery, state: 'new' | 'refused' = 'new'): void {
+    const { outgoing } = delivery
+    const { clock } = this.#deps
+    if (outgoing.waitsForRoom) delivery.lane = laneKey(delivery)
+    if (!this.#backlog.has(delivery.lane) && this.#trySend(delivery)) return
+    this.#backlog.add(delivery, state === 'refused')
+    delivery.cancelTimer = setLongTimeout(clock, (outgoing.dueAt ?? Infinity) - clock.now(), () => {
+      if (!this.#backlog.delete(delivery)) return
+      this.#deps.failed(outgoing, delivery.agent, { code: 'ERR_TIMEOUT', message: 'no agent had capacity in time' })
+    })
+  }
+
+  /** Sends a delivery, or ends it. Returns false if it must wait for room. Calls no callback in this turn. */
+  #trySend(delivery: Delivery): boolean {
+    let agent: KnownAgent | undefined
+    let failure = delivery.lastFailure
+    try {
+      agent = this.#resolveAgent(delivery)
+    } catch (cause) {
+      failure = { code: 'ERR_HANDLER', message: 'the selector threw', cause }
+    }
+    if (agent !== undefined) {
+      delivery.outgoing.job.replaceTarget(delivery.agent, agent.identity)
+      delivery.agent = agent.identity
+      if (delivery.outgoing.waitsForRoom && !this.#hasCapacity(agent)) return false
+    }
+    delivery.cancelTimer?.()
+    const attempt =
+      agent === undefined
+        ? Promise.resolve().then(() => this.#giveUp(delivery, failure ?? unreachableFailure))
+        : this.#attempt(delivery, agent)
+    this.#attempts.add(attempt)
+    void attempt.then(() => this.#attempts.delete(attempt))
+    return true
+  }
+
+  /** The chosen agent, or a replacement if it is gone or full; undefined if there is none. */
+  #resolveAgent(delivery: Delivery): KnownAgent | undefined {
+    const {
+      outgoing: {
+        job: { type },
+        settings,
+        waitsForRoom,
+      },
+      tried,
+      isSingleTarget,
+    } = delivery
+    const known = this.#deps.registry.agents.get(delivery.agent)
+    const chosen = known?.isAvailable === true && !tried.has(known.identity) ? known : undefined
+    if (!isSingleTarget) return chosen
+    const agent = chosen ?? this.choose(type, settings, ({ identity }) => !tried.has(identity))[0]
+    if (agent === undefined || !waitsForRoom || this.#hasCapacity(agent) || !canUseAnyAgent(delivery)) return agent
+    return this.choose(type, settings, (other) => this.#hasCapacity(other) && !tried.has(other.identity))[0] ?? agent
+  }
+
+  #hasCapacity({ room, outstanding }: KnownAgent): boolean {
+    return room.hasCapacity(outstanding, this.#deps.clock.now())
+  }
+
+  /** Never rejects. */
+  async #attempt(delivery: Delivery, agent: KnownAgent): Promise<void> {
+    const { outgoing } = delivery
+    let isAccepted = false
+    let error: CallError | undefined
+    agent.outstanding++
+    try {
+      await this.#call(outgoing, agent, () => {
+        isAccepted = true
+        agent.room.recordAccepted(agent.outstanding)
+        this.#backlog.retrySoon()
+        outgoing.job.addResult(agent.identity, undefined)
+      })
+    } catch (thrown) {
+      error = thrown as CallError
+    }
+    agent.outstanding--
+    this.#backlog.retrySoon()
+    if (error === undefined) return isAccepted ? undefined : agent.room.recordAccepted(agent.outstanding)
+    // The agent runs an accepted push without its mapper, and reports it if it cannot.
+    if (isAccepted && error.code === 'ERR_STOPPED') return
+    if (isAccepted) {
+      delivery.outgoing = this.#deps.reopen(outgoing)
+      delivery.outgoing.job.addTargets([agent])
+    }
+    this.#handleAttemptFailure(delivery, agent, error)
+  }
+
+  async #call(outgoing: OutgoingRequest, { identity, room }: KnownAgent, accepted: () => void): Promise<void> {
+    const { clock, stalls, requests, pushes } = this.#deps
+    const { request, job, settings } = outgoing
+    if (request instanceof Error) throw request
+    const recovery = stalls.recovery()
+    if (recovery !== undefined) await recovery
+    const now = clock.now()
+    outgoing.dueAt ??= now + settings.defaultTimeoutMs
+    room.recordSent(now)
+    // A timeout of 0 would mean none.
+    const to = { target: identity, timeout: Math.max(outgoing.dueAt - now, 1) }
+    if (!outgoing.isPush) return sendRequest({ work: requests, request, to }, job)
+    return (room.capacity === undefined ? sendLegacyPush : sendTrackedPush)({ work: pushes, request, to }, accepted)
+  }
+
+  #handleAttemptFailure(delivery: Delivery, agent: KnownAgent, error: CallError): void {
+    const { outgoing } = delivery
+    if (error.code === 'ERR_HANDLER' && !outgoing.isPush)
+      return outgoing.job.addError(agent.identity, error.cause as Error)
+    const isBusy = error.code === 'ERR_BUSY'
+    if (isBusy) agent.room.recordRejected(agent.outstanding)
+    const isGivenUp = isBusy && !outgoing.waitsForRoom && ++delivery.busyCount >= maxBusyAttempts
+    if (this.#isStopped || isGivenUp || !isNotStarted(error)) return this.#deps.failed(outgoing, agent.identity, error)
+    if (!isBusy || !outgoing.waitsForRoom) delivery.tried.add(agent.identity)
+    delivery.lastFailure = isBusy && outgoing.waitsForRoom ? undefined : error
+    this.#sendOrQueue(delivery, 'refused')
+  }
+
+  #giveUp({ outgoing, agent, isSingleTarget, cancelTimer }: Delivery, failure: DeliveryFailure): void {
+    cancelTimer?.()
+    const isUnreachable = isSingleTarget && failure.code !== 'ERR_BUSY' && failure.code !== 'ERR_HANDLER'
+    if (isUnreachable && !this.#isStopped) this.#deps.onUnreachable(outgoing, agent, failure)
+    else this.#deps.failed(outgoing, agent, failure)
+  }
+}
+
+/** Whether another agent may replace a full one. A target, `all` and a selector function insist on their choice. */
+function canUseAnyAgent({
+  isSingleTarget,
+  outgoing: {
+    settings: { selector, target },
+  },
+}: Delivery): boolean {
+  return isSingleTarget && target === undefined && typeof selector === 'string' && selector !== 'all'
+}
+
+/** Deliveries that wait for the same agents share a lane. */
+function laneKey(delivery: Delivery): string {
+  const { job, settings } = delivery.outgoing
+  return canUseAnyAgent(delivery) ? JSON.stringify([job.type, settings.tags]) : `to ${delivery.agent}`
+}
+
+function hasTags({ tags }: KnownAgent, { any, all }: NonNullable<RequestSettings['tags']>): boolean {
+  return (any.length === 0 || any.some((tag) => tags.includes(tag))) && all.every((tag) => tags.includes(tag))
+}

@@ -1,0 +1,94 @@
+import { setLongTimeout, type Clock } from '../../common/time/clock.js'
+import { TelepathineError } from '../../common/errors.js'
+import { RemoteError, type CallError, type Dispatcher } from '../../work/index.js'
+import type { RequestSettings } from '../options.js'
+import type { DeliveryFailure, OutgoingRequest } from './outgoing-request.js'
+import type { PendingRequests } from './pending.js'
+import { decodeOutcome, queueJobName } from '../wire.js'
+
+/** What {@link QueuedOrders} need from their mapper. */
+export interface QueueSenderDeps {
+  readonly clock: Clock
+  readonly work: Dispatcher
+  readonly pending: PendingRequests
+  failed(outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void
+}
+
+/** Sends the orders of a mapper through the durable queue. */
+export class QueueSender {
+  readonly #deps: QueueSenderDeps
+  /** Orders that are awaiting an outcome, each with the controller that aborts the wait. */
+  readonly #awaiting = new Map<OutgoingRequest, AbortController>()
+
+  constructor(deps: QueueSenderDeps) {
+    this.#deps = deps
+  }
+
+  /** Any consumer may take a queued request, so a target or tags cannot be respected there. */
+  canEnqueue({ target, tags }: RequestSettings): boolean {
+    return this.#deps.work.hasQueue && target === undefined && tags === undefined
+  }
+
+  /** @throws TelepathineError `ERR_OPTION` if a request cannot be persistent */
+  checkPersistent(settings: RequestSettings): void {
+    if (this.canEnqueue(settings)) return
+    const example = 'new Mapper(peer, { queue: await openQueue(url) })'
+    const rule = this.#deps.work.hasQueue ? 'with a target or tags' : `without a queue: ${example}`
+    throw new TelepathineError('ERR_OPTION', `persistent must be false ${rule}`)
+  }
+
+  /** Stores an order, and passes its outcome to its job. Never rejects. */
+  async add(outgoing: OutgoingRequest): Promise<void> {
+    const { clock, work, pending } = this.#deps
+    const { job, request, settings, dueAt = Infinity } = outgoing
+    const remainingMs = dueAt - clock.now()
+    const controller = new AbortController()
+    this.#awaiting.set(outgoing, controller)
+    pending.setInTransit(job, true)
+    const cancelTimer = setLongTimeout(clock, remainingMs, () =>
+      this.#fail(outgoing, '', 'ERR_TIMEOUT', 'the timeout has expired'),
+    )
+    // The timeout of the mapper ends only the wait for the outcome.
+    const expires = settings.timeoutMs !== undefined && remainingMs !== Infinity
+    try {
+      const options = expires ? { expiresAt: clock.wall() + remainingMs } : {}
+      const stored = await work.enqueue(queueJobName(job.type), request, options)
+      pending.setInTransit(job, false)
+      if (!outgoing.hasCallback && this.#awaiting.has(outgoing)) {
+        job.addResult('', undefined)
+        // Only a push that can expire needs a report of its outcome.
+        if (!expires) return void this.#awaiting.delete(outgoing)
+      }
+      this.#handleOutcome(outgoing, await work.outcome(stored, { timeout: Infinity, signal: controller.signal }))
+    } catch (error) {
+      const { code, peer = '', cause, message } = error as CallError
+      if (code !== 'ERR_HANDLER') this.#fail(outgoing, peer, code, message)
+      else if (this.#awaiting.delete(outgoing)) job.addError(peer, cause as Error)
+    } finally {
+      cancelTimer()
+    }
+  }
+
+  /** Ends all waits. Stored orders stay in the queue. */
+  stop(): void {
+    for (const outgoing of this.#awaiting.keys()) this.#fail(outgoing, '', 'ERR_STOPPED', 'the mapper was stopped')
+  }
+
+  #handleOutcome(outgoing: OutgoingRequest, stored: unknown): void {
+    const outcome = decodeOutcome(stored)
+    if (outcome === undefined) return this.#fail(outgoing, '', 'ERR_VALUE', 'the outcome is invalid')
+    if (!this.#awaiting.delete(outgoing)) return
+    const { identity, result, error } = outcome
+    if (error === undefined) return outgoing.job.addResult(identity, result)
+    const remote = { ...error, code: undefined, data: undefined, stack: undefined }
+    outgoing.job.addError(identity, new RemoteError(remote, identity))
+  }
+
+  /** A failed order may still be in the queue. A push that is known to be stored isn't reported as lost at shutdown. */
+  #fail(outgoing: OutgoingRequest, agent: string, code: DeliveryFailure['code'], message: string): void {
+    this.#awaiting.get(outgoing)?.abort()
+    const isSafe = outgoing.job.completed && code === 'ERR_STOPPED'
+    if (this.#awaiting.delete(outgoing) && !isSafe)
+      this.#deps.failed(outgoing, agent, { code, message, maybeExecuted: true })
+  }
+}

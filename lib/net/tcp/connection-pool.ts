@@ -1,0 +1,589 @@
+import { randomBytes } from 'node:crypto'
+import { connect, type Socket } from 'node:net'
+import { setImmediate as immediate } from 'node:timers/promises'
+import type { TLSSocket } from 'node:tls'
+import type { RejectionCause } from '../../common/pure/rejection-cause.js'
+import { outsideRequest } from '../../common/async/context.js'
+import { dropOldest } from '../../common/pure/bounded.js'
+import { refSystemTimers } from '../../common/async/timers.js'
+import { deferred, sleep } from '../../common/async/wait.js'
+import type { TimerCoalescer } from '../../common/time/timer-coalescer.js'
+import { StallDetector } from '../../common/time/stall-detector.js'
+import { Acceptor } from './acceptor.js'
+import type { AddressBook, Destination } from '../address/address-book.js'
+import type { Authenticator } from '../auth/authenticator.js'
+import { maxExpansion, negotiateCompression } from './compression.js'
+import { Connection, type ConnectionHandlers } from './connection.js'
+import { findDeadConnections } from './dead-connections.js'
+import { flushAtExit } from './exit-flush.js'
+import { type Hello, serialLimit } from './hello.js'
+import { InputLimit, largeReadBytes, type ReadHandler } from './input-limit.js'
+import { shuffledLookup } from '../address/host-resolver.js'
+import type { SocketLimits } from '../limits.js'
+import type { PeerConnection, PeerLink } from './link.js'
+import { LinkTable } from './links.js'
+import type { LinkDown, LinkProgress, Traffic, TransportHandlers } from '../transport.js'
+
+export interface PoolOptions {
+  /** Our own name: the address that other peers dial. */
+  readonly name: string
+  readonly cluster: string
+  readonly maxFrameBytes: number
+  readonly compress: boolean | undefined
+  /** Authenticates all connections if the cluster is closed. */
+  readonly authenticator: Authenticator | undefined
+  readonly addresses: AddressBook
+  readonly limits: SocketLimits
+  readonly coalescer: TimerCoalescer
+  readonly traffic: Required<Traffic>
+  readonly handlers: TransportHandlers
+}
+
+const lookup = shuffledLookup()
+
+/** How long the peer with the larger name lets the other one dial first. */
+const dialDelayMs = 300
+
+/** After a connection of this duration it is safe to dial again without a pause. */
+const stableConnectionMs = 1_000
+
+/** The longest wait for new connections when the port closes, and the interval of its checks. */
+const maxSettleMs = 500
+const settlePollIntervalMs = 5
+
+/** Turns of the event loop in which a process reads what has arrived on a connection, and then its end. */
+const closeDetectionIterations = 3
+
+/** How long {@link ConnectionPool.progressOf} reports an event. */
+const progressWindowMs = 5_000
+
+/** Fewer bytes do not hold up a request for long, even on a slow line. */
+const minUploadBytes = 32 << 10
+
+const maxOwnAddresses = 64
+
+/**
+ * Uses both forms of `setImmediate`, because a fake one may never fire. A test can replace the global at any time, and
+ * the import stays fake if fake timers were installed when it was loaded.
+ */
+function nextIteration(): Promise<unknown> {
+  return Promise.race([immediate(), new Promise((resolve) => setImmediate(resolve))])
+}
+
+/** One TCP connection per peer, reused for all frames in both directions, whichever side dialled it. */
+export class ConnectionPool implements ConnectionHandlers<PeerLink> {
+  readonly #options: PoolOptions
+  readonly #acceptor: Acceptor
+  /** Callbacks for the connection limit, by incoming connection without a hello. */
+  readonly #helloCallbacks = new WeakMap<PeerConnection, () => void>()
+  /** Identifies this pool in its hellos. */
+  readonly #instance = randomBytes(8).toString('hex')
+  #serial = 0
+  readonly #links: LinkTable
+  readonly #connections = new Set<PeerConnection>()
+  /** Addresses whose latest dial has reached this pool. */
+  readonly #ownAddresses = new Set<string>()
+  #keepList: ReadonlySet<string> = new Set()
+  /** Links to flush at the end of this turn of the event loop. */
+  #scheduled: PeerLink[] = []
+  readonly #stopSweeps: () => void
+  readonly #stalls: StallDetector
+  readonly #input: InputLimit
+  #isCheckingDead = false
+  /** Resolves `close` when the last connection is gone; set once the pool closes. */
+  #onEmpty: (() => void) | undefined
+
+  constructor(options: PoolOptions) {
+    this.#options = options
+    this.#acceptor = new Acceptor(options.limits, options.authenticator, {
+      peer: (socket, identified) => this.#receive(socket, identified),
+      http: options.handlers.http?.bind(options.handlers),
+      server: options.handlers.server,
+      rejected: (from, reason, cause) => this.#rejected(from, reason, cause),
+    })
+    this.#links = new LinkTable(options.limits, options.traffic)
+    this.#input = new InputLimit(options.limits.inputBudgetMs, () => performance.now())
+    // Sweep after reading what has arrived. Otherwise a stall of this process looks like silence of the peers.
+    this.#stopSweeps = options.coalescer.every(options.limits.sweepIntervalMs, () => setImmediate(() => this.#sweep()))
+    this.#stalls = new StallDetector(options.coalescer)
+    this.#stalls.start()
+  }
+
+  /** Open connections, including those still being established. */
+  get connections(): number {
+    return this.#connections.size
+  }
+
+  /** Sends a frame; see {@link Transport.sendFrame}. */
+  send(to: string, parts: readonly Uint8Array[], mayCompress: boolean): number {
+    if (this.#closing) return 0
+    const link = this.#links.find(to) ?? this.#links.getOrCreate(to)
+    link.add(parts, mayCompress)
+    if (link.connection !== undefined) this.#schedule(link)
+    else if (link.defersDial) this.#dialNow(link)
+    else this.#dial(link)
+    return link.backlogBytes
+  }
+
+  /** Sets the peers to stay connected to; see {@link Transport.keep}. */
+  keep(names: readonly string[]): void {
+    if (this.#closing) return
+    this.#keepList = new Set(names)
+    for (const link of this.#links.all()) {
+      link.keepConnected = this.#keepList.has(link.name)
+      if (!link.keepConnected && link.retryTimer !== undefined && link.queue.frames === 0) this.#links.remove(link)
+    }
+    for (const name of this.#keepList) {
+      if (name === this.#options.name) continue
+      const link = this.#links.getOrCreate(name)
+      link.keepConnected = true
+      // Usually each peer keeps the other. If both dialled, one connection would be closed again.
+      if (this.#options.name > name) this.#deferDial(link)
+      else this.#dial(link)
+    }
+  }
+
+  /** Dials all kept peers now. Resolves when the dials have ended, or after a moment. */
+  connectKept(): Promise<void> {
+    const links = [...this.#links.all()].filter(({ keepConnected }) => keepConnected)
+    for (const link of links) this.#dialNow(link)
+    return this.#waitWhile(() => links.some(({ dialled }) => dialled !== undefined))
+  }
+
+  /** Resolves when the protocol of each accepted connection is known, or after a moment. */
+  waitForDetection(): Promise<void> {
+    return this.#waitWhile(() => this.#acceptor.hasPending)
+  }
+
+  async #waitWhile(isPending: () => boolean): Promise<void> {
+    const until = performance.now() + maxSettleMs
+    while (!this.#closing && isPending() && performance.now() < until)
+      await sleep(refSystemTimers, settlePollIntervalMs)
+  }
+
+  #deferDial(link: PeerLink): void {
+    if (link.connection !== undefined || link.dialled !== undefined || link.retryTimer !== undefined) return
+    link.defersDial = true
+    link.retryTimer = setTimeout(() => this.#dialNow(link), dialDelayMs).unref()
+  }
+
+  #dialNow(link: PeerLink): void {
+    if (!link.defersDial) return
+    link.defersDial = false
+    clearTimeout(link.retryTimer)
+    link.retryTimer = undefined
+    this.#dial(link)
+  }
+
+  /** Closes all connections to a peer without calling `linkDown`; see {@link Transport.drop}. */
+  drop(name: string): void {
+    const link = this.#links.find(name)
+    if (link !== undefined) this.#links.remove(link)
+  }
+
+  /** Replaces connections that were authenticated by replaced keys or authorities; see {@link Transport.renew}. */
+  renew(): void {
+    const { authenticator } = this.#options
+    authenticator?.renew()
+    // A copy, because dialling adds to the set.
+    const before = Array.from(this.#connections)
+    for (const connection of before) {
+      const { socket, hello, outbound } = connection
+      if (hello === undefined) {
+        if (outbound) this.#redialUnidentified(connection)
+      } else if (authenticator?.rejectionReason(socket as TLSSocket, hello.name) !== undefined) {
+        connection.finish()
+      }
+    }
+  }
+
+  /** The connection in use for a peer. */
+  connectionTo(name: string): PeerConnection | undefined {
+    return this.#links.find(name)?.connection
+  }
+
+  /** Unsent bytes for a peer. */
+  backlog(to: string): number {
+    return this.#links.find(to)?.backlogBytes ?? 0
+  }
+
+  /** See {@link Transport.progressOf}. */
+  progressOf(name: string): LinkProgress {
+    const link = this.#links.find(name)
+    if (link === undefined) return 'none'
+    const since = performance.now() - progressWindowMs
+    if (link.receivingAtMs > since) return 'receiving'
+    const { connection } = link
+    const isUnresponsive =
+      connection && connection.unansweredMs >= progressWindowMs && connection.socket.bytesWritten < minUploadBytes
+    return isUnresponsive || link.failedAtMs > since ? 'failing' : 'none'
+  }
+
+  /** See {@link Transport.leadsHere}. */
+  leadsHere(address: string): boolean {
+    return this.#ownAddresses.has(address)
+  }
+
+  /** See {@link Transport.unsent}. */
+  unsent(to: string): (() => boolean) | undefined {
+    return this.#links.find(to)?.unsent()
+  }
+
+  /** See {@link Transport.flushAtExit}. */
+  flushAtExit(readers: readonly string[]): () => void {
+    return flushAtExit(this.#links.all(), readers)
+  }
+
+  /** Accepts an incoming connection. */
+  accept(socket: Socket): void {
+    if (this.#closing) return void socket.destroy()
+    this.#acceptor.accept(socket)
+  }
+
+  #receive(socket: Socket, identified: () => void): void {
+    if (this.#closing) return void socket.destroy()
+    const { limits, maxFrameBytes, traffic } = this.#options
+    const connection = new Connection<PeerLink>(socket, undefined, maxFrameBytes, limits, traffic, this)
+    this.#helloCallbacks.set(connection, identified)
+    this.#connections.add(connection)
+    socket.resume()
+  }
+
+  /** Sends the queued frames, for at most `lingerMs`, and closes all connections. */
+  async close(lingerMs: number): Promise<void> {
+    this.#stopSweeps()
+    this.#stalls.stop()
+    this.#acceptor.close()
+    const emptied = deferred()
+    this.#onEmpty = emptied.resolve
+    for (const link of this.#links.all()) {
+      clearTimeout(link.retryTimer)
+      if (link.backlogBytes === 0) link.dialled?.destroy()
+    }
+    for (const connection of this.#connections) {
+      const link = connection.link
+      if (connection.hello === undefined && (!connection.outbound || connection.finished)) connection.destroy()
+      else if (link?.connection === connection && link.backlogBytes === 0) connection.finish()
+    }
+    const timer = setTimeout(() => {
+      for (const connection of this.#connections) connection.destroy()
+    }, lingerMs)
+    if (this.#connections.size === 0) this.#onEmpty?.()
+    await emptied.promise
+    clearTimeout(timer)
+    this.#acceptor.close()
+    this.#acceptor.closeHTTP()
+    for (const link of this.#links.all()) this.#links.remove(link)
+  }
+
+  read(connection: PeerConnection, bytes: Buffer, handle: ReadHandler): void {
+    const expansion = connection.allowsCompression ? maxExpansion : 1
+    if (bytes.length * expansion < largeReadBytes || this.#isRecoveringFromStall(connection)) handle(bytes)
+    else this.#input.run(connection.socket, bytes, handle, expansion)
+    if (connection.hasPartialFrame && connection.link !== undefined) connection.link.receivingAtMs = performance.now()
+  }
+
+  /** After a stall, all that has waited is read at once: heartbeats and the end of the connection may be last. */
+  #isRecoveringFromStall({ link }: PeerConnection): boolean {
+    return this.#stalls.recovery() !== undefined && performance.now() - (link?.upAtMs ?? Infinity) >= stableConnectionMs
+  }
+
+  identified(connection: PeerConnection, hello: Hello): void {
+    const { name, cluster, authenticator, handlers } = this.#options
+    const dialledLink = connection.link
+    this.#helloCallbacks.get(connection)?.()
+    if (!connection.outbound) this.#sendHello(connection)
+    if (hello.instance === this.#instance) {
+      // We dialled ourselves. A socket connected to itself also proves that no process listens on that port.
+      const how = connection.isSelfConnected ? 'refused' : 'unreachable'
+      if (dialledLink !== undefined) this.#onDialFailed(dialledLink, how)
+      else connection.finish()
+      if (dialledLink !== undefined && how === 'unreachable') this.#ownAddresses.add(dialledLink.name)
+      dropOldest(this.#ownAddresses, maxOwnAddresses)
+      return
+    }
+    this.#ownAddresses.delete(connection.remote)
+    const rejectionReason = authenticator?.rejectionReason(connection.socket as TLSSocket, hello.name)
+    if (rejectionReason !== undefined) {
+      connection.reject(rejectionReason, 'security')
+      if (dialledLink !== undefined) this.#onDialFailed(dialledLink, 'unreachable')
+      return
+    }
+    const foreign = hello.cluster !== cluster
+    if (foreign || hello.name === name) {
+      const clusters = `of cluster ${JSON.stringify(hello.cluster)}, not ${JSON.stringify(cluster)}`
+      if (foreign) connection.reject(clusters, 'cluster')
+      else connection.reject(`has our own name, ${name}`, 'security:name')
+      if (dialledLink !== undefined) this.#onDialFailed(dialledLink, 'unreachable')
+      return
+    }
+    connection.allowsCompression = negotiateCompression(this.#options.compress, hello.compress)
+    const link = this.#assign(connection, hello.name)
+    this.#schedule(link)
+    const current = link.connection
+    const isSameInstance = current?.hello?.instance === hello.instance
+    // A peer that dials again has given up the first connection, with the frames that were on their way.
+    const haveCrossed = connection.outbound || performance.now() - link.upAtMs < stableConnectionMs
+    const isUninterrupted = isSameInstance && haveCrossed && current?.unansweredMs === 0
+    if (isSameInstance && current?.finished === false && this.#rank(current) > this.#rank(connection)) {
+      return connection.finish()
+    }
+    if (isSameInstance && !isUninterrupted) link.failedAtMs = performance.now()
+    if (isSameInstance) current?.finish()
+    else current?.destroy()
+    // Once our hello is sent on a dialled connection, the peer answers it, and both sides compare the ranks.
+    if (link.dialled !== undefined && link.dialled.serial === undefined) {
+      link.dialled.cancelDial()
+      link.dialled.link = undefined
+      link.dialled = undefined
+    }
+    clearTimeout(link.retryTimer)
+    link.retryTimer = undefined
+    link.defersDial = false
+    link.connection = connection
+    link.resetBeforeHello = false
+    link.upAtMs = performance.now()
+    link.queue.rewind()
+    if (!connection.outbound) void this.#holdFirstWrite(connection)
+    if (!isUninterrupted && !this.#closing) handlers.linkUp(link.name)
+  }
+
+  /**
+   * If this process was blocked, the dialer may have timed out and closed the connection, so frames written to it would
+   * be lost. That close is only read in the next poll phase, which lies between these two turns.
+   */
+  async #holdFirstWrite(connection: PeerConnection): Promise<void> {
+    connection.mayBeAbandoned = true
+    await nextIteration()
+    await nextIteration()
+    connection.mayBeAbandoned = false
+    if (connection.link?.scheduled === false) connection.link.flush()
+  }
+
+  frame(connection: PeerConnection, bytes: Uint8Array): void {
+    const link = connection.link
+    // The frame follows a rejected hello, or the link was dropped.
+    if (link === undefined || this.#closing) return
+    this.#options.traffic.framesIn++
+    this.#options.handlers.frame(bytes, link.name)
+  }
+
+  written(connection: PeerConnection): void {
+    const link = connection.link
+    if (link?.connection !== connection) return
+    if (!link.continueWriting()) this.#schedule(link)
+    if (this.#closing) {
+      if (link.backlogBytes === 0) connection.finish()
+    } else if (link.hasDrained()) {
+      this.#options.handlers.drained(link.name)
+    }
+  }
+
+  rejected(connection: PeerConnection, reason: string, cause: RejectionCause): void {
+    // From our hello, a peer of another release learns which version to speak.
+    if (!connection.outbound && connection.isPeer && connection.serial === undefined) this.#sendHello(connection)
+    this.#rejected(connection.remote, reason, cause)
+  }
+
+  closed(connection: PeerConnection, error: NodeJS.ErrnoException | undefined): void {
+    const reason = error && this.#options.authenticator?.explainError(error, connection.hello !== undefined)
+    if (reason !== undefined) this.#rejected(connection.remote, reason, 'security')
+    const link = connection.link
+    this.#connections.delete(connection)
+    connection.link = undefined
+    if (this.#connections.size === 0) this.#onEmpty?.()
+    if (link?.dialled === connection) {
+      link.dialled = undefined
+      if (link.connection === undefined) this.#closedBeforeHello(link, error?.code)
+    } else if (link?.connection === connection) {
+      link.connection = undefined
+      if (link.dialled === undefined) this.#closedAfterHello(link)
+    }
+  }
+
+  #rejected(from: string, reason: string, cause: RejectionCause): void {
+    this.#options.traffic.rejected++
+    if (!this.#closing) this.#options.handlers.rejected(from, reason, cause)
+  }
+
+  get #closing(): boolean {
+    return this.#onEmpty !== undefined
+  }
+
+  #dial(link: PeerLink): void {
+    if (link.connection !== undefined || link.dialled !== undefined || link.retryTimer !== undefined) return
+    const destination = this.#options.addresses.find(link.name)
+    if (destination === undefined || destination.name === this.#options.name) {
+      link.retryTimer = setTimeout(() => this.#onDialFailed(link, 'unreachable'), 0)
+    } else this.#connect(link, destination)
+  }
+
+  #connect(link: PeerLink, { host, port }: Destination): void {
+    const { maxFrameBytes, authenticator, limits, traffic } = this.#options
+    const where = { host, port, lookup }
+    // The connection outlasts the request that opens it, so it must not keep that request's async context.
+    const socket = outsideRequest(() => (authenticator === undefined ? connect(where) : authenticator.dial(where)))
+    socket.once('connect', () => socket.setNoDelay().setKeepAlive(true, limits.idleTimeoutMs))
+    const connection = new Connection<PeerLink>(socket, link.name, maxFrameBytes, limits, traffic, this)
+    socket.once(authenticator === undefined ? 'connect' : 'secureConnect', () => {
+      if (!connection.finished) this.#sendHello(connection)
+    })
+    link.dialled = connection
+    this.#connections.add(connection)
+    connection.link = link
+  }
+
+  #sendHello(connection: PeerConnection): void {
+    const { name, cluster, compress } = this.#options
+    this.#serial = (this.#serial + 1) % serialLimit
+    connection.sendHello({ instance: this.#instance, serial: this.#serial, cluster, name, compress })
+  }
+
+  /** Assigns a connection to the link of the peer that its hello names, and returns that link. */
+  #assign(connection: PeerConnection, name: string): PeerLink {
+    const dialledLink = connection.link
+    if (dialledLink?.dialled === connection) dialledLink.dialled = undefined
+    const link = this.#links.getOrCreate(name)
+    link.keepConnected = this.#keepList.has(name)
+    connection.link = link
+    if (dialledLink === undefined || dialledLink === link) return link
+    // A kept link was dialled by the peer's name: another peer has that address now.
+    if (dialledLink.keepConnected) this.#onDialFailed(dialledLink, 'unreachable')
+    else this.#links.merge(dialledLink, link)
+    return link
+  }
+
+  /**
+   * Of two connections between the same peers, the one with the higher rank stays. The rank is the serial in the hello
+   * of the peer with the larger name, so both sides decide alike without a message. A later connection replaces an
+   * earlier one. If both sides dial at once, the connection dialled by the smaller name stays.
+   */
+  #rank(connection: PeerConnection): number {
+    const { hello, serial } = connection
+    if (hello === undefined) return -1
+    return this.#options.name > hello.name ? (serial ?? -1) : hello.serial
+  }
+
+  /** Dials again in place of a connection that has not received a hello. */
+  #redialUnidentified(connection: PeerConnection): void {
+    const link = connection.link
+    if (link?.dialled === connection) {
+      link.dialled = undefined
+      this.#dial(link)
+    }
+    connection.destroy()
+  }
+
+  /**
+   * A peer that closes before its hello is probably about to exit. A second dial finds out: if the process is gone, the
+   * connection is refused; if it closes again, the peer does not accept us.
+   */
+  #closedBeforeHello(link: PeerLink, code: string | undefined): void {
+    const isReset = code === undefined || code === 'ECONNRESET' || code === 'EPIPE'
+    const isFirstReset = isReset && !link.resetBeforeHello
+    if (isReset && !isFirstReset) {
+      const causes = 'it has another key, or is not a peer, or is out of file descriptors (EMFILE)'
+      this.#rejected(link.name, `closed the connection before its hello: ${causes}`, 'security:closed')
+    }
+    link.resetBeforeHello = isFirstReset
+    if (isFirstReset && !this.#closing) this.#dial(link)
+    else this.#onDialFailed(link, code === 'ECONNREFUSED' ? 'refused' : 'unreachable')
+  }
+
+  #closedAfterHello(link: PeerLink): void {
+    link.queue.rewind()
+    if (performance.now() - link.upAtMs >= stableConnectionMs) link.failures = 0
+    if ((link.keepConnected || link.queue.frames > 0) && !this.#closing) this.#redial(link)
+    else this.#reportLinkDown(link, 'closed')
+  }
+
+  /** No connection could be established: drops the queue, and dials a kept peer again. */
+  #onDialFailed(link: PeerLink, how: LinkDown): void {
+    this.#ownAddresses.delete(link.name)
+    link.dialled = undefined
+    link.retryTimer = undefined
+    link.discard()
+    link.failures = Math.max(1, link.failures)
+    if (link.keepConnected && !this.#closing) this.#redial(link)
+    this.#reportLinkDown(link, how)
+  }
+
+  #reportLinkDown(link: PeerLink, how: LinkDown): void {
+    if (!link.keepConnected) this.#links.remove(link)
+    if (this.#closing) return
+    this.#options.handlers.linkDown(link.name, how)
+    if (link.hasDrained()) this.#options.handlers.drained(link.name)
+  }
+
+  /** Dials at once after the first failure, then with exponential backoff. */
+  #redial(link: PeerLink): void {
+    const failures = link.failures++
+    if (failures === 0) return this.#dial(link)
+    const { minRetryDelayMs: minRetryMs, maxRetryDelayMs: maxRetryMs } = this.#options.limits
+    const delayMs = Math.min(maxRetryMs, minRetryMs * 2 ** (failures - 1))
+    link.retryTimer = setTimeout(() => {
+      link.retryTimer = undefined
+      this.#dial(link)
+    }, delayMs).unref()
+  }
+
+  /** Flushes a link at the end of this turn of the event loop, so that all frames of the turn go out in one write. */
+  #schedule(link: PeerLink): void {
+    if (this.#scheduled.length === 0) setImmediate(() => this.#flush(closeDetectionIterations))
+    if (!link.scheduled) this.#scheduled.push(link)
+    link.scheduled = true
+  }
+
+  /** After a stall, first reads the ends of connections. That is bounded, as a busy process stalls again and again. */
+  #flush(iterationsLeft: number): void {
+    if (iterationsLeft > 0 && this.#stalls.recovery() !== undefined) {
+      return void setImmediate(() => this.#flush(iterationsLeft - 1))
+    }
+    const scheduled = this.#scheduled
+    this.#scheduled = []
+    for (const each of scheduled) each.flush()
+  }
+
+  #sweep(): void {
+    const unanswered: PeerConnection[] = []
+    for (const connection of this.#connections) {
+      const idleMs = connection.sweep()
+      const link = connection.link
+      if (link?.connection !== connection) continue
+      const { limits } = this.#options
+      if (connection.unansweredMs >= limits.pingAfterMs) unanswered.push(connection)
+      else if (
+        connection.outbound &&
+        idleMs >= limits.idleTimeoutMs &&
+        !link.keepConnected &&
+        link.backlogBytes === 0
+      ) {
+        connection.finish()
+      }
+    }
+    if (unanswered.length > 0 && this.#options.handlers.unanswered !== undefined) void this.#replaceDead(unanswered)
+  }
+
+  /** Requests an answer on each connection, and dials a replacement for each dead connection. */
+  async #replaceDead(unanswered: readonly PeerConnection[]): Promise<void> {
+    const { handlers, limits, addresses } = this.#options
+    for (const connection of unanswered) {
+      const link = connection.link
+      if (link !== undefined) handlers.unanswered?.(link.name, connection.unansweredMs)
+    }
+    // Most peers just had nothing to say. Asking the system is expensive, so it waits until a request has failed.
+    const pinged = unanswered.filter(({ unansweredMs }) => unansweredMs >= limits.pingAfterMs + limits.sweepIntervalMs)
+    if (this.#isCheckingDead || pinged.length === 0) return
+    this.#isCheckingDead = true
+    const dead = await findDeadConnections(pinged, limits.deadAfterMs)
+    this.#isCheckingDead = false
+    for (const connection of dead) {
+      const link = connection.link
+      const destination = link && addresses.find(link.name)
+      const isCurrent = link?.connection === connection && link.dialled === undefined && connection.unansweredMs > 0
+      if (isCurrent) link.failedAtMs = performance.now()
+      // The old connection stays in use until the new one has exchanged hellos.
+      if (isCurrent && destination !== undefined && !this.#closing) this.#connect(link, destination)
+    }
+  }
+}

@@ -1,0 +1,87 @@
+import type { RejectionCause } from '../../common/pure/rejection-cause.js'
+import { dropOldest } from '../../common/pure/bounded.js'
+import type { Finding, ProblemKind } from '../health/problems.js'
+import { blockedRemedy } from '../health/seed-rejections.js'
+import type { CheckDeps } from './deps.js'
+
+/** A rejection is reported once it has recurred for this long, because a killed peer can abort a handshake or two. */
+const reportAfterMs = 3_000
+/** A misconfigured peer tries again sooner than this. */
+const problemTtlMs = 15_000
+const maxSources = 256
+
+/** Turns rejections that recur into problems: another key, another cluster, a wrong clock, a limit. */
+export class RejectionCheck {
+  readonly #deps: CheckDeps
+  /** By kind and host. */
+  readonly #sources = new Map<string, { readonly firstAt: number; lastAt: number }>()
+
+  constructor(deps: CheckDeps) {
+    this.#deps = deps
+  }
+
+  add(address: string, reason: string, cause: RejectionCause): void {
+    const { clock, problems } = this.#deps
+    // the port of an incoming connection changes each time
+    const host = address.replace(/:\d+$/, '')
+    const finding = this.#explain(host, reason, cause)
+    if (finding === undefined) return
+    if (finding.kind === 'limit') return problems.report(finding)
+    const now = clock.now()
+    const key = `${finding.kind} ${host}`
+    const known = this.#sources.get(key)
+    const source = known !== undefined && now < known.lastAt + problemTtlMs ? known : { firstAt: now, lastAt: now }
+    source.lastAt = now
+    this.#sources.set(key, source)
+    dropOldest(this.#sources, maxSources)
+    if (now >= source.firstAt + reportAfterMs) problems.report(finding, problemTtlMs)
+  }
+
+  #explain(host: string, reason: string, cause: RejectionCause): Finding | undefined {
+    const found = (kind: ProblemKind, what: string, remedy: string): Finding => ({
+      kind,
+      subject: host,
+      cause: `a peer at ${host} ${what} (${reason})`,
+      remedy,
+    })
+    const limit = (remedy: string): Finding => ({
+      kind: 'limit',
+      subject: reason.replaceAll(/\S*\d\S*/g, ''),
+      cause: `a limit is reached: ${reason}`,
+      remedy,
+    })
+    switch (cause) {
+      case 'cluster':
+        return found(
+          cause,
+          'belongs to another cluster',
+          'give all peers the same cluster option, or correct the seeds',
+        )
+      case 'blocked':
+        return found('tcp', 'cannot be reached over TCP', blockedRemedy)
+      case 'size:entries':
+        return limit('give all peers the same limits')
+      case 'limit:peers':
+        return limit('raise maxPeers')
+      case 'limit:connections':
+        return limit('find the client or proxy that is opening these connections')
+      case 'security:clock':
+        return found('clock', 'has clock skew', 'synchronize the clocks, for example with NTP')
+      case 'security:name':
+        return found('address', 'uses the same address as this peer', 'give each peer its own address option or port')
+      case 'security:closed':
+        return found('key', 'rejects connections', 'check its log, and that the network, tls and cluster options match')
+      case 'security':
+        return this.#deps.view.config.identified
+          ? found(
+              'key',
+              'fails certificate verification',
+              'give all peers valid tls certificates from the same authority',
+            )
+          : found('key', 'has another key, or none', 'give all peers the same network and cluster options')
+      default:
+        // A replay is no problem either, because networks duplicate datagrams.
+        return undefined
+    }
+  }
+}

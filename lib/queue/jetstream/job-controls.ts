@@ -1,0 +1,106 @@
+import type { NatsConnection } from '@nats-io/transport-node'
+import { refSystemTimers, every } from '../../common/async/timers.js'
+import { settledWithin } from '../../common/async/wait.js'
+import { createDebug } from '../../common/debug.js'
+import type { EngineRecords, JobControlChange, JobControls } from '../engine.js'
+import {
+  limitsRecordName,
+  pausesRecordName,
+  JobControlReader,
+  controlsPollMs,
+  storeJobControl,
+} from '../job-controls.js'
+import { type StreamClient, requestTimeoutMs } from './messages.js'
+
+const log = createDebug('telepathine:queue')
+
+/**
+ * The pauses and limits as the consumers of this process know them.
+ *
+ * The server cannot apply them when it delivers a job. A process that has changed one sends a notice, which the server
+ * passes on before any job that it delivers later. From a notice or a lost connection until the rules have been read
+ * again, no job begins.
+ */
+export class StreamJobControls {
+  /** Undefined while they may be outdated. */
+  cached: JobControls | undefined
+  readonly #nc: NatsConnection
+  readonly #messages: StreamClient
+  readonly #records: EngineRecords
+  readonly #reader = new JobControlReader()
+  readonly #listeners = new Set<(rules: JobControls) => void>()
+  readonly #stopPolling: () => void
+  #reading: Promise<JobControls> | undefined
+  /** How often the rules have become outdated. */
+  #invalidations = 0
+
+  constructor(nc: NatsConnection, messages: StreamClient, records: EngineRecords) {
+    this.#nc = nc
+    this.#messages = messages
+    this.#records = records
+    nc.subscribe(messages.subject('rules'), { callback: () => this.invalidate() })
+    this.#stopPolling = every(refSystemTimers, controlsPollMs, () => this.#poll())
+  }
+
+  /** The rules as they are stored now. */
+  async read(): Promise<JobControls> {
+    const [pauses, limits] = await Promise.all([
+      this.#records.get(pausesRecordName),
+      this.#records.get(limitsRecordName),
+    ])
+    return this.#reader.read(pauses, limits)
+  }
+
+  /** Rules that are later than the last notice. */
+  async current(): Promise<JobControls> {
+    return this.cached ?? this.#update()
+  }
+
+  async set(service: string, change: JobControlChange): Promise<void> {
+    await storeJobControl(this.#records, service, change)
+    this.invalidate()
+    this.#messages.send(this.#messages.subject('rules'), '')
+    await settledWithin(refSystemTimers, requestTimeoutMs, [this.#nc.flush()])
+  }
+
+  /** Calls the listener whenever the rules have been read. Returns a function that ends that. */
+  watch(listener: (rules: JobControls) => void): () => void {
+    this.#listeners.add(listener)
+    return () => void this.#listeners.delete(listener)
+  }
+
+  /** The rules have changed, or a notice may be missed. */
+  invalidate(): void {
+    this.cached = undefined
+    this.#invalidations++
+    this.#poll()
+  }
+
+  close(): void {
+    this.#stopPolling()
+  }
+
+  #poll(): void {
+    if (this.#listeners.size === 0) this.cached = undefined
+    else this.#update().catch((error: unknown) => log('rules: %O', error))
+  }
+
+  #update(): Promise<JobControls> {
+    return (this.#reading ??= this.#readLatest())
+  }
+
+  async #readLatest(): Promise<JobControls> {
+    try {
+      for (;;) {
+        const invalidations = this.#invalidations
+        const rules = await this.read()
+        if (invalidations !== this.#invalidations) continue
+        this.cached = rules
+        for (const listener of this.#listeners) listener(rules)
+        return rules
+      }
+    } finally {
+      this.#reading = undefined
+    }
+  }
+}

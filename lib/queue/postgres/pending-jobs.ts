@@ -1,0 +1,36 @@
+import type { AddResult, NewJob } from '../engine.js'
+import { type PendingCall, CallQueue } from './calls.js'
+import { linkCostBytes } from './sql/define.js'
+import type { BatchParticipant } from './batch-runner.js'
+import { toJobArgument, type BatchArguments, type BatchEvents } from './wire.js'
+
+/** New jobs on their way into a step. */
+export class PendingJobs implements BatchParticipant {
+  readonly #jobs = new CallQueue<NewJob, AddResult>()
+  #sent: readonly PendingCall<NewJob, AddResult>[] = []
+
+  get isDue(): boolean {
+    return !this.#jobs.isEmpty
+  }
+
+  add(job: NewJob): Promise<AddResult> {
+    return this.#jobs.add(job, job.bytes.length + job.service.length + linkCostBytes * (job.after?.tokens.length ?? 0))
+  }
+
+  contribute(args: BatchArguments): (events: BatchEvents) => void {
+    this.#sent = this.#jobs.take(({ token }) => token)
+    args.jobs = this.#sent.map(({ item }) => toJobArgument(item))
+    args.may_postpone = true
+    return ({ dropped = [], orphan = [], added: [[firstId] = [Infinity]] = [], postponed }) => {
+      if (postponed !== undefined) return this.#jobs.putBack(this.#sent)
+      const results = new Map<string, AddResult>()
+      for (const [token, id] of dropped) if (id >= firstId) results.set(token, 'dropped')
+      for (const [token, id, , unknown] of orphan) if (id >= firstId) results.set(token, { unknown })
+      for (const { item, resolve } of this.#sent) resolve(results.get(item.token) ?? 'stored')
+    }
+  }
+
+  onBatchFailed(error: unknown): void {
+    this.#jobs.fail(this.#sent, error)
+  }
+}

@@ -1,0 +1,81 @@
+import { refTimers } from '../../common/async/timers.js'
+import { settledWithin } from '../../common/async/wait.js'
+import type { Clock } from '../../common/time/clock.js'
+import { requireCapability } from '../capabilities.js'
+import type { Capabilities } from '../engine.js'
+import { KeyQueue, type Operation, type StoreDeps } from './key-queue.js'
+import { Semaphore } from '../../common/async/semaphore.js'
+
+/**
+ * Limits the number and total size of each store's in-flight rounds. Otherwise a burst would become one long commit, or
+ * one large message to the engine's thread, and delay jobs, locks and other stores.
+ */
+const roundLimits = { maxHolders: 1_000, maxWeight: 4 << 20 }
+
+/** How long to wait for pending operations when the queue is closed. */
+const shutdownTimeoutMs = 5_000
+
+interface ActiveStore extends StoreDeps {
+  readonly queues: Map<string, KeyQueue>
+}
+
+/** Tracks this process's in-flight operations on a queue's stores. */
+export class KeyQueues {
+  readonly engine: Capabilities
+  readonly clock: Clock
+  /** The stores with running operations. Bounded by what the callers request at a time. */
+  readonly #stores = new Map<string, ActiveStore>()
+  readonly #tracked = new Set<Promise<void>>()
+
+  constructor(engine: Capabilities, clock: Clock) {
+    this.engine = engine
+    this.clock = clock
+  }
+
+  get isIdle(): boolean {
+    return this.#stores.size + this.#tracked.size === 0
+  }
+
+  /** Runs an operation after the earlier ones of its key. */
+  add(store: string, key: string, operation: Operation): Promise<unknown> {
+    const active = this.#stores.get(store) ?? this.#activateStore(store)
+    const { queues } = active
+    let queue = queues.get(key)
+    if (queue === undefined) {
+      queue = new KeyQueue(active, key, () => {
+        queues.delete(key)
+        if (queues.size === 0) this.#stores.delete(store)
+      })
+      queues.set(key, queue)
+    }
+    return queue.add(operation)
+  }
+
+  /** Runs an operation on many keys, for which {@link KeyLines.end} waits. */
+  track(run: () => Promise<void>): Promise<void> {
+    const running = run()
+    this.#tracked.add(running)
+    return running.finally(() => this.#tracked.delete(running))
+  }
+
+  /** Resolves when the present operations on the keys of a store have ended. */
+  async settled(store: string): Promise<void> {
+    await Promise.allSettled(
+      Array.from(this.#stores.get(store)?.queues.values() ?? [], ({ lastOperation }) => lastOperation),
+    )
+  }
+
+  /** Resolves when the currently pending operations have finished, or after five seconds. */
+  async drain(): Promise<void> {
+    const ends = [...this.#tracked, ...Array.from(this.#stores.keys(), (store) => this.settled(store))]
+    await settledWithin(refTimers(this.clock), shutdownTimeoutMs, ends)
+  }
+
+  #activateStore(store: string): ActiveStore {
+    const engine = requireCapability(this.engine, 'stores', 'queue.store()')
+    const limit = new Semaphore(roundLimits)
+    const active = { engine, store, clock: this.clock, limit, queues: new Map<string, KeyQueue>() }
+    this.#stores.set(store, active)
+    return active
+  }
+}

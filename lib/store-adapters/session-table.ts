@@ -1,0 +1,137 @@
+import type { ItemValue } from '../queue/engine.js'
+import { isKey } from '../queue/stores/limits.js'
+import { seenItem, type Store } from '../queue/stores/store.js'
+import type { CorkableResponse } from './cork-response.js'
+import { isStaleRenewal, isNegligibleRenewal, type SessionExpiry, toSessionExpiry } from './session-expiry.js'
+
+export interface WebSession {
+  /** Only a session of express-session has this; a plain object of the user lacks it. */
+  readonly req?: { readonly res?: CorkableResponse }
+  readonly cookie?: { readonly expires?: Date | string | false | null }
+}
+
+/** A session in the store, when it was last read or written. Only a read gives the item. */
+interface KnownSession {
+  readonly id: unknown
+  readonly expiry: SessionExpiry
+  readonly item?: ItemValue | undefined
+}
+
+/** Ends an update without a write. */
+const skipWrite = new Error('the stored session is unchanged')
+
+/** The sessions of express-session, as JSON texts in a store. */
+export class SessionTable {
+  readonly #store: Store<string>
+  readonly #lifetimeMs: number
+  readonly #known = new WeakMap<WebSession, KnownSession>()
+  /** The latest save or removal of each id, while it is under way. */
+  readonly #writes = new Map<string, Promise<unknown>>()
+
+  constructor(store: Store<string>, lifetimeMs: number) {
+    this.#store = store
+    this.#lifetimeMs = lifetimeMs
+  }
+
+  async get(id: string): Promise<WebSession | null> {
+    if (!isKey(id)) return null
+    // A user's wrapper around a store has only the public methods.
+    const [text, item] = (await this.#store.getWithItem?.(id)) ?? [await this.#store.get(id)]
+    const data = JSON.parse(text ?? 'null') as WebSession | null
+    if (data !== null)
+      this.#known.set(data, { id, expiry: toSessionExpiry(data.cookie, item?.expiresAt ?? Number.NaN), item })
+    return data
+  }
+
+  /** Records that express-session has made `session` from `data`, a result of {@link SessionTable.get}. */
+  recordLoaded(id: unknown, data: WebSession, session: WebSession): void {
+    const { expiry, item } = this.#getKnown(id, data) ?? {}
+    this.#known.set(session, { id, expiry: toSessionExpiry(session.cookie, expiry?.endsAt ?? Number.NaN), item })
+  }
+
+  async set(id: string, data: WebSession): Promise<void> {
+    const [text, next] = [JSON.stringify(data), this.#nextExpiry(data)]
+    const isFromRequest = data.req !== undefined
+    // If the store lacks a session that a request has loaded or saved, the session has ended and must not return.
+    if (isFromRequest && this.#getKnown(id, data) !== undefined) {
+      return this.#track(
+        id,
+        this.#replace(id, data, next, { text, canSkip: (stored) => isNegligibleRenewal(stored, next) }),
+      )
+    }
+    await this.#track(id, this.#store.set(id, text, next.endsAt))
+    if (isFromRequest) this.#known.set(data, { id, expiry: next })
+  }
+
+  async touch(id: string, data: WebSession): Promise<void> {
+    if (!isKey(id)) return
+    const [known, next] = [this.#getKnown(id, data)?.expiry, this.#nextExpiry(data)]
+    // The response ends after this call, which must therefore wait behind a save that had no callback.
+    if (known !== undefined && isNegligibleRenewal(known, next) && !this.#writes.has(id)) return
+    await this.#replace(id, data, next, {
+      canSkip: (stored) =>
+        isNegligibleRenewal(stored, next) || (known !== undefined && isStaleRenewal(known, stored, next)),
+    })
+  }
+
+  async destroy(id: string): Promise<void> {
+    if (isKey(id)) await this.#track(id, this.#store.delete(id))
+  }
+
+  async ids(): Promise<string[]> {
+    const ids: string[] = []
+    for await (const id of this.#store.keys()) ids.push(id)
+    return ids
+  }
+
+  /**
+   * Replaces a stored session by `text`; without one, only its cookie. `isNeedless` decides about a write that leaves
+   * all but the cookie as it is.
+   */
+  async #replace(
+    id: string,
+    data: WebSession,
+    next: SessionExpiry,
+    { text, canSkip }: { readonly text?: string; readonly canSkip: (stored: SessionExpiry) => boolean },
+  ): Promise<void> {
+    const cookie: unknown = data.cookie && JSON.parse(JSON.stringify(data.cookie))
+    let stored: WebSession = {}
+    let renewed = ''
+    const change = (old: string | undefined): string | undefined => {
+      if (old === undefined) return undefined
+      stored = JSON.parse(old) as WebSession
+      renewed = JSON.stringify({ ...stored, cookie })
+      return text ?? renewed
+    }
+    // A renewal reads first, because a parallel request has often renewed the session already.
+    change[seenItem] = text === undefined ? undefined : this.#getKnown(id, data)?.item
+    try {
+      await this.#store.update(id, change, (endsAt = Number.NaN) => {
+        if ((text ?? renewed) === renewed && canSkip(toSessionExpiry(stored.cookie, endsAt))) throw skipWrite
+        return next.endsAt
+      })
+      if (this.#getKnown(id, data) !== undefined) this.#known.set(data, { id, expiry: next })
+    } catch (error) {
+      if (error !== skipWrite) throw error
+    }
+  }
+
+  async #track(id: string, write: Promise<unknown>): Promise<void> {
+    this.#writes.set(id, write)
+    await write.finally(() => this.#writes.get(id) === write && this.#writes.delete(id))
+  }
+
+  #getKnown(id: unknown, data: WebSession): KnownSession | undefined {
+    const known = this.#known.get(data)
+    return known?.id === id ? known : undefined
+  }
+
+  #nextExpiry({ cookie }: WebSession): SessionExpiry {
+    const now = Date.now()
+    // A past expiry counts as now, because a cookie that expires in 1970 is a common way to end a session.
+    return toSessionExpiry(
+      cookie,
+      cookie?.expires ? Math.max(new Date(cookie.expires).getTime(), now) : now + this.#lifetimeMs,
+    )
+  }
+}

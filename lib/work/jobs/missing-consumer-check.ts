@@ -1,0 +1,106 @@
+import { describeValue } from '../../common/arguments.js'
+import { setLongTimeout } from '../../common/time/clock.js'
+import type { PeerPort } from '../../peer/port.js'
+import type { Engine, FoundJob } from '../../queue/engine.js'
+import { isSuccess } from '../../queue/dependencies.js'
+import type { ServiceRegistry } from '../routing/service-registry.js'
+import { confirmDelayMs } from './unreachable-worker-check.js'
+
+/** What the queue reveals about the jobs of a name. */
+type Verdict = 'consumed' | 'waiting' | 'unknown'
+
+/**
+ * Warns once per name if this peer enqueues a job that it serves without `durable: true`, and nothing consumes the job.
+ * The check is delayed, because a worker may be about to join, or may share only the queue with this peer.
+ */
+export class MissingConsumerCheck {
+  readonly #port: PeerPort
+  readonly #registry: ServiceRegistry
+  readonly #engine: Engine
+  /** For each name, the job that is due first. */
+  readonly #pending = new Map<string, { readonly token: string; readonly dueAt: number; cancel(): void }>()
+  /** Names that have caused the warning, or that have a worker outside the cluster. */
+  readonly #decided = new Set<string>()
+
+  constructor(port: PeerPort, registry: ServiceRegistry, engine: Engine) {
+    this.#port = port
+    this.#registry = registry
+    this.#engine = engine
+  }
+
+  enqueued(name: string, token: string, delayMs = 0): void {
+    if (this.#decided.has(name) || !this.#isServedOnlyForCalls(name)) return
+    const { clock } = this.#port
+    const dueAt = clock.now() + delayMs
+    const earlier = this.#pending.get(name)
+    if (earlier !== undefined && earlier.dueAt <= dueAt) return
+    earlier?.cancel()
+    const cancel = setLongTimeout(clock, delayMs + confirmDelayMs, () => {
+      this.#pending.delete(name)
+      if (this.#port.hasJoined) this.#confirm(name, token)
+      else this.enqueued(name, token)
+    })
+    this.#pending.set(name, { token, dueAt, cancel })
+  }
+
+  /** Drops the pending checks. Running them early would delay shutdown, and give a worker no time to take the job. */
+  cancel(): void {
+    for (const { cancel } of this.#pending.values()) cancel()
+    this.#pending.clear()
+  }
+
+  #isServedOnlyForCalls(name: string): boolean {
+    return this.#registry.knows(name, this.#port.name) && !this.#registry.isDurable(name)
+  }
+
+  #confirm(name: string, token: string): void {
+    if (this.#registry.isDurable(name)) return
+    const decide = (verdict: Verdict): void => {
+      if (verdict === 'unknown' || this.#decided.has(name)) return
+      this.#decided.add(name)
+      if (verdict === 'waiting') this.#warn(name)
+    }
+    // The queue reports its own failures.
+    this.#checkQueue(name, token)
+      .then(decide)
+      .catch(() => undefined)
+  }
+
+  async #checkQueue(name: string, token: string): Promise<Verdict> {
+    const [job, hasWorker, rules] = await Promise.all([
+      this.#find(token),
+      this.#hasWorker(name),
+      this.#engine.control?.rules(),
+    ])
+    const { state, outcome, attempts = 0, dueAt = Infinity } = job ?? {}
+    if (hasWorker || attempts > 0 || (outcome !== undefined && isSuccess(outcome))) return 'consumed'
+    // A due job stays delayed while no process consumes jobs.
+    const isWaiting = state === 'waiting' || (state === 'delayed' && dueAt <= this.#port.clock.wall())
+    return isWaiting && rules?.paused.has(name) !== true ? 'waiting' : 'unknown'
+  }
+
+  async #find(token: string): Promise<Partial<FoundJob> | undefined> {
+    if (this.#engine.lists !== undefined) return this.#engine.find(token)
+    // Without lists, a lookup can be expensive, and reveals no more than the outcome does.
+    const outcome = await this.#engine.outcome(token)
+    return outcome === undefined ? { state: 'waiting' } : { state: 'finished', outcome }
+  }
+
+  async #hasWorker(name: string): Promise<boolean> {
+    const engine = this.#engine
+    if (engine.consumerCount !== undefined) return (await engine.consumerCount(name)) > 0
+    const depths = await (engine.lists?.survey() ?? engine.depths())
+    return depths.some(({ service, running = 0 }) => service === name && running > 0)
+  }
+
+  #warn(name: string): void {
+    this.#port.reporter.report({
+      code: 'ERR_NO_WORKER',
+      subject: `durable ${name}`,
+      cause:
+        `no live peer in this cluster consumes the jobs of ${describeValue(name)}, ` +
+        'and this process serves that name only for calls',
+      remedy: 'pass { durable: true } to serve(), or start a worker that does',
+    })
+  }
+}

@@ -1,0 +1,104 @@
+import { settledWithin } from '../../common/async/wait.js'
+import { randomChance, type Random } from '../../common/pure/random.js'
+import type { PeerPort } from '../../peer/port.js'
+import type { FoundJob } from '../../queue/engine.js'
+import type { JobClaims } from './claims.js'
+import type { JobConsumers } from './consumers.js'
+import type { JobStorage } from './job-storage.js'
+
+/** Time for a job to get from the queue to its worker, and for a new worker to join. */
+export const confirmDelayMs = 2_000
+/** Keeps a queue outage from blocking `progress()`, which otherwise doesn't need the queue. */
+const lookupTimeoutMs = 100
+
+interface Deps {
+  readonly port: PeerPort
+  readonly store: JobStorage
+  readonly claims: JobClaims
+  readonly consumers: JobConsumers
+}
+
+/**
+ * Warns once if the queue lists a job as running but no cluster member has it, so its progress can't be read. Every job
+ * looks like that briefly as it starts and finishes, so one job at a time is checked again after a delay.
+ */
+export class UnreachableWorkerCheck {
+  readonly #deps: Deps
+  #pending: { readonly job: FoundJob; readonly mayBeLocal: boolean; cancel(): void } | undefined
+  /** A lookup reads the whole job and delays other statements, so polling must not cause one per call. */
+  #nextLookupAt = -Infinity
+  /** A random token of those polled since the last lookup. Taking the first could skip the same jobs in every round. */
+  readonly #sample = { token: '', polls: 0 }
+  readonly #random: Random
+  #hasWarned = false
+
+  constructor(deps: Deps) {
+    this.#deps = deps
+    this.#random = deps.port.random.fork('unseen jobs')
+  }
+
+  get #isIdle(): boolean {
+    return !this.#hasWarned && this.#pending === undefined && this.#isActive
+  }
+
+  get #isActive(): boolean {
+    return this.#deps.port.isRunning && !this.#deps.store.isEnded
+  }
+
+  /** Like {@link check}, given only a token. Never rejects. */
+  async checkToken(token: string): Promise<void> {
+    const { port, store } = this.#deps
+    // An engine without lists doesn't know which jobs are running.
+    if (!this.#isIdle || store.engine.lists === undefined) return
+    const sample = this.#sample
+    if (randomChance(this.#random, 1 / ++sample.polls)) sample.token = token
+    if (port.clock.now() < this.#nextLookupAt) return
+    sample.polls = 0
+    this.#nextLookupAt = Infinity
+    const lookup = store.engine.find(sample.token).then((job) => job && this.check(job))
+    const ended = lookup.finally(() => (this.#nextLookupAt = port.clock.now() + confirmDelayMs))
+    await settledWithin(port.clock, lookupTimeoutMs, [ended])
+  }
+
+  /** Checks a job that no worker has reported. */
+  check(job: FoundJob): void {
+    if (!this.#isIdle || job.state !== 'running') return
+    const { port, consumers } = this.#deps
+    const cancel = port.clock.after(confirmDelayMs, () => {
+      this.flush()
+      this.#confirm(job).catch(() => undefined)
+    })
+    this.#pending = { job, mayBeLocal: consumers.serves(job.service), cancel }
+  }
+
+  /** Ends the delay. A peer that has met no other needs no confirmation, so a short script is warned at shutdown. */
+  flush(): void {
+    if (this.#pending === undefined) return
+    const { port } = this.#deps
+    const { job, mayBeLocal } = this.#pending
+    this.#pending.cancel()
+    this.#pending = undefined
+    if (!mayBeLocal && port.hasJoined && port.state.view.peers('all').length === 0) this.#warn(job)
+  }
+
+  async #confirm(job: FoundJob): Promise<void> {
+    const { port, store, claims } = this.#deps
+    if (this.#hasWarned || !port.hasJoined || (await claims.isHeldAnywhere(job.token))) return
+    // The queue is read last, because a worker stores the outcome before it releases the job.
+    const latest = await store.engine.find(job.token)
+    if (this.#isActive && latest?.state === 'running' && latest.attempts === job.attempts) this.#warn(job)
+  }
+
+  #warn({ token, service }: FoundJob): void {
+    this.#hasWarned = true
+    this.#deps.port.reporter.report({
+      code: 'ERR_NO_WORKER',
+      subject: 'job progress',
+      cause:
+        `cannot read the progress of job ${token} of ${JSON.stringify(service)}: ` +
+        'its worker is outside this cluster, or has crashed or stalled',
+      remedy:
+        'if you need progress, use seeds to join this peer and the workers into one cluster; results are not affected',
+    })
+  }
+}

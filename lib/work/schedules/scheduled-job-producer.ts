@@ -1,0 +1,143 @@
+import { describeValue } from '../../common/arguments.js'
+import { toISOTime } from '../../common/time/timetable.js'
+import type { Report } from '../../common/warnings.js'
+import type { PeerPort } from '../../peer/port.js'
+import { requireCapability } from '../../queue/capabilities.js'
+import type { Engine, NewJob } from '../../queue/engine.js'
+import { dueTimes, isAhead, type ClockReading } from './due-times.js'
+import type { MissingConsumerCheck } from '../jobs/missing-consumer-check.js'
+import { encodeJob, encodeOutcome } from '../jobs/job.js'
+import { keyedToken } from '../jobs/token.js'
+import type { Schedule, ScheduleStore } from './schedule-store.js'
+
+/** Most jobs of a schedule that are issued in one step, and most of their bytes. */
+const maxBatchJobs = 100
+const maxBatchBytes = 256 << 10
+/** How long schedules share a count of running jobs. Counting takes time for each name in the queue. */
+const runningCacheMs = 1_000
+
+/**
+ * Issues the jobs of a schedule. Its record contains the last time that has had a job. A peer raises that time and adds
+ * the jobs in one step, which succeeds for one peer only.
+ */
+export class ScheduledJobProducer {
+  readonly #port: PeerPort
+  readonly #engine: Engine
+  readonly #store: ScheduleStore
+  readonly #durableCheck: MissingConsumerCheck | undefined
+  /** The names with jobs that consumers hold, and when they were requested; unix milliseconds. */
+  #runningCache: { readonly atMs: number; readonly names: Promise<ReadonlySet<string>> } | undefined
+
+  constructor(port: PeerPort, engine: Engine, store: ScheduleStore, durableCheck?: MissingConsumerCheck) {
+    this.#port = port
+    this.#engine = engine
+    this.#store = store
+    this.#durableCheck = durableCheck
+  }
+
+  /** Issues jobs that are due. Resolves to whether there were any; the schedule has to be read again then. */
+  async enqueueDue(schedule: Schedule, reading: ClockReading): Promise<boolean> {
+    const {
+      id,
+      name,
+      revision,
+      parts: { missed, overlap, expiresAfterMs = Infinity, input },
+      timetable,
+    } = schedule
+    if (schedule.isPaused) return false
+    if (isAhead(schedule, reading.nowMs)) this.#port.reporter.report(createClockWarning(schedule, reading.nowMs))
+    const fitting = Math.max(1, Math.min(maxBatchJobs, Math.floor(maxBatchBytes / (input.length + 1))))
+    const limit = overlap === 'skip' ? undefined : fitting
+    const due = dueTimes(timetable, schedule, reading, { missed, sinceMs: reading.nowMs - expiresAfterMs + 1, limit })
+    if (due === undefined) return false
+    if (expiresAfterMs !== Infinity) await this.#removeExpired(schedule, expiresAfterMs, reading.nowMs)
+    const times = (await this.findOverlappingJob(schedule)) === undefined ? due.times : []
+    const jobs = times.map((at) => {
+      const key = getRunKey(schedule, at)
+      return this.job(schedule, keyedToken(name, key), key, at)
+    })
+    const last = { token: jobs.at(-1)?.token ?? schedule.token, issuedAt: times.at(-1) ?? schedule.issuedAt }
+    // A conflict needs no retry: the peer that wrote first has issued these jobs.
+    await this.#store.write(id, revision, { ...schedule, ...due.progress, ...last }, jobs)
+    if (jobs[0] !== undefined) this.#durableCheck?.enqueued(name, jobs[0].token)
+    return true
+  }
+
+  /** The token of the job that waits or runs, if the schedule allows no further one beside it. */
+  async findOverlappingJob({ token, parts: { overlap } }: Schedule): Promise<string | undefined> {
+    return overlap === 'skip' && token !== undefined && (await isUnfinished(this.#engine, token)) ? token : undefined
+  }
+
+  /** Removes the jobs that have expired since the schedule last advanced, so that they do not pile up. */
+  #removeExpired(schedule: Schedule, afterMs: number, nowMs: number): Promise<void> {
+    const { name, timetable, lastMs, token, issuedAt } = schedule
+    const untilMs = Math.min(lastMs, nowMs - afterMs)
+    const times = new Map<string, number>()
+    for (let at = timetable.next(lastMs - afterMs); at !== undefined && at <= untilMs; at = timetable.next(at)) {
+      if (times.set(keyedToken(name, getRunKey(schedule, at)), at).size === maxBatchJobs) break
+    }
+    // The last job may come from `runSchedule`. If it stayed, it would block a schedule that allows no overlap.
+    if (token !== undefined && issuedAt <= nowMs - afterMs) times.set(token, issuedAt)
+    return this.#cancelUnclaimed(name, [...times.keys()], Math.max(...times.values()) + afterMs)
+  }
+
+  /** Cancels expired jobs that no worker has taken. `expiredAt` is when the last of the jobs expired. */
+  async #cancelUnclaimed(name: string, tokens: readonly string[], expiredAt: number): Promise<void> {
+    const states = await Promise.all(tokens.map((token) => isUnfinished(this.#engine, token)))
+    const left = tokens.filter((_, at) => states[at])
+    // a job that began in time may finish. If none was held after the expiry, none can begin
+    if (left.length === 0 || (await this.#getRunningNames(expiredAt)).has(name)) return
+    // the job may have had attempts, so the outcome must not say that it was never executed
+    const outcome = encodeOutcome({
+      isDone: false,
+      peer: this.#port.name,
+      attempt: 1,
+      code: 'ERR_TIMEOUT',
+      record: undefined,
+      message: 'the job expired while waiting',
+    })
+    const control = requireCapability(this.#engine, 'control', 'a schedule')
+    await Promise.all(left.map((token) => control.cancel(token, outcome)))
+  }
+
+  #getRunningNames(sinceMs: number): Promise<ReadonlySet<string>> {
+    const atMs = this.#port.clock.wall()
+    const known = this.#runningCache
+    if (known !== undefined && known.atMs >= sinceMs && Math.abs(atMs - known.atMs) < runningCacheMs) return known.names
+    const names = this.#engine
+      .depths()
+      .then((depths) => new Set(depths.filter(({ running }) => running !== 0).map(({ service }) => service)))
+    this.#runningCache = { atMs, names }
+    return names
+  }
+
+  /** @param atMs the time of the job */
+  job({ name: service, parts }: Schedule, token: string, key: string | undefined, atMs: number): NewJob {
+    const { job: settings, priority, form, input: bytes, expiresAfterMs = Infinity } = parts
+    const { name: from, clock } = this.#port
+    const input = { form, bytes, blob: undefined }
+    const times = { expiresAt: atMs + expiresAfterMs, enqueuedAt: clock.wall() }
+    const job = encodeJob({ from, key, settings, ...times, trace: undefined, input })
+    return { token, service, bytes: job, delayMs: 0, priority, isKeyed: true }
+  }
+}
+
+/** Whether a job waits, runs, or waits for its next attempt. */
+async function isUnfinished(engine: Engine, token: string): Promise<boolean> {
+  // The outcome is read last, so that a job that ends between the two reads counts as finished.
+  return (
+    (await requireCapability(engine, 'control', 'a schedule').has(token)) && (await engine.outcome(token)) === undefined
+  )
+}
+
+function getRunKey({ id, service }: Schedule, atMs: number): string {
+  return `schedule:${service === undefined ? '' : `${id}:`}${toISOTime(atMs)}`
+}
+
+function createClockWarning({ id, lastMs }: Schedule, nowMs: number): Report {
+  const cause =
+    `the schedule ${describeValue(id)} has reached ${toISOTime(lastMs)}, but the local time is ${toISOTime(nowMs)} here: ` +
+    'a clock is or was wrong'
+  const remedy = 'times that already ran are skipped, unless you unschedule it and define it again'
+  return { code: 'ERR_QUEUE', subject: 'schedule ahead', cause, remedy }
+}

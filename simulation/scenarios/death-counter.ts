@@ -1,0 +1,43 @@
+import type { Telepathine } from '../../lib/telepathine.js'
+import type { FaultResults } from '../report/fault-table.js'
+import type { Simulation } from '../simulation.js'
+import { rounded } from './statistics.js'
+
+/** Counts from now on how the peers of a cluster with one sick peer declare each other dead. */
+export class DeathCounter {
+  /** For each healthy peer that has dropped the sick one: how often it has seen it return. */
+  readonly #flapCounts = new Map<Telepathine, number>()
+  #droppedMs: number | null = null
+  #falseDeaths = 0
+  #falseDeathsAtSick = 0
+
+  constructor(sim: Simulation, sick: Telepathine) {
+    const startMs = sim.now()
+    for (const peer of sim.peers) {
+      peer.on('peer:stop', (name) => {
+        if (peer === sick) this.#falseDeathsAtSick++
+        else if (name !== sick.name) this.#falseDeaths++
+        else {
+          this.#droppedMs ??= rounded(sim.now() - startMs)
+          this.#flapCounts.set(peer, this.#flapCounts.get(peer) ?? 0)
+        }
+      })
+      peer.on('peer:start', (name) => {
+        const returns = this.#flapCounts.get(peer)
+        if (name === sick.name && returns !== undefined) this.#flapCounts.set(peer, returns + 1)
+      })
+    }
+  }
+
+  sickPeerStats(): Pick<FaultResults, 'droppedMs' | 'droppedBy' | 'flaps'> {
+    return {
+      droppedMs: this.#droppedMs,
+      droppedBy: this.#flapCounts.size,
+      flaps: Math.max(0, ...this.#flapCounts.values()),
+    }
+  }
+
+  healthyPeerStats(): Pick<FaultResults, 'falseDeaths' | 'falseDeathsAtSick'> {
+    return { falseDeaths: this.#falseDeaths, falseDeathsAtSick: this.#falseDeathsAtSick }
+  }
+}

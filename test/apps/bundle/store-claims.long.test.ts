@@ -1,0 +1,156 @@
+import { existsSync } from 'node:fs'
+import { cp, readdir, readFile, rename, stat, utimes } from 'node:fs/promises'
+import { join } from 'node:path'
+import { useFakeTimers } from 'sinon'
+import t, { type Test } from 'tap'
+import { ManifestVerifier } from '../../../lib/apps/bundle/manifest.js'
+import { VersionStore } from '../../../lib/apps/bundle/version-store.js'
+import { fileMs } from '../../fixtures/limits.js'
+import { releasedModule, releasedPackage, releases } from '../../fixtures/release.js'
+import { Script, scriptFile, top } from '../../fixtures/script.js'
+import { until } from '../../fixtures/until.js'
+import { tempFolder } from '../fixtures/archive.js'
+import { signedApp } from '../fixtures/hosts.js'
+import { deployKeys } from '../fixtures/keys.js'
+
+t.setTimeout(fileMs)
+
+const keys = deployKeys()
+const trust = new ManifestVerifier([keys.publicKey], 'telepathine')
+const withSockets = releases.find(({ version }) => version === '1.5.0')!.commit
+const sources = {
+  ours: `${top}/lib/apps/bundle/store-claims.ts`,
+  released: `${await releasedPackage(withSockets)}/dist/lib/apps/bundle/tenancy.js`,
+}
+const onLinux = { skip: process.platform !== 'linux' }
+
+/** Starts a process that claims an archive and begins a file. `held` says whether each of the two exists. */
+async function hostIn(t: Test, store: string, source: string) {
+  await sweep(store)
+  const file = await scriptFile(
+    t,
+    `import { writeFileSync } from 'node:fs'
+    import * as source from '${source}'
+    // Release 1.5.0 has other internal names.
+    const claims = new (source.StoreClaims ?? source.Tenancy)(process.argv[2])
+    await claims.claim('abc')
+    writeFileSync(process.argv[2] + '/archives/abc.tgz', 'whole')
+    const { path } = await (claims.createTempPath?.() ?? claims.aside())
+    writeFileSync(path, 'half')
+    console.log(path)
+    process.stdin.on('data', () => process.exit())`,
+  )
+  const script = new Script(t, file, [store])
+  await script.prints((lines) => lines.length > 0)
+  const unfinished = script.lines[0]!
+  return {
+    folder: join(unfinished, '..'),
+    held: () => [join(store, 'archives/abc.tgz'), unfinished].map(existsSync),
+    kill: () => (script.child.kill('SIGKILL'), script.ended),
+    exit: () => (script.child.stdin?.write('exit'), script.ended),
+  }
+}
+
+async function sweep(folder: string, Starting = VersionStore): Promise<void> {
+  const store = new Starting(folder, trust, () => false)
+  await store.open()
+  await store.close()
+}
+
+function age(folder: string, hours: number): Promise<void> {
+  const time = new Date(Date.now() - hours * 3_600_000)
+  return utimes(folder, time, time)
+}
+
+t.test('the files of a killed host are removed after a day', async (t) => {
+  const store = await tempFolder(t)
+  const { folder, held, kill } = await hostIn(t, store, sources.ours)
+  await kill()
+  await age(folder, 23)
+  await sweep(store)
+  t.strictSame(held(), [true, true])
+  await age(folder, 25)
+  await sweep(store)
+  t.strictSame(held(), [false, false])
+})
+
+t.test('the files of a host that has called process.exit() are removed at the next start', async (t) => {
+  const store = await tempFolder(t)
+  const { held, exit } = await hostIn(t, store, sources.ours)
+  await exit()
+  await sweep(store)
+  t.strictSame(held(), [false, false])
+})
+
+for (const name of ['short', 'long'.repeat(40)]) {
+  const where = `in a folder name of ${name.length} characters`
+
+  t.test(`an idle host of release 1.5.0 keeps its files while it runs, ${where}`, onLinux, async (t) => {
+    const store = join(await tempFolder(t), name)
+    const { folder, held, kill } = await hostIn(t, store, sources.released)
+    await age(folder, 25)
+    await sweep(store)
+    t.strictSame([...held(), existsSync(join(folder, 'live'))], [true, true, true])
+    await kill()
+    await sweep(store)
+    t.strictSame(held(), [false, false])
+  })
+
+  t.test(`a start removes the socket that release 1.5.0 left before a reboot, ${where}`, onLinux, async (t) => {
+    const store = join(await tempFolder(t), name)
+    const { folder, kill } = await hostIn(t, store, sources.released)
+    await kill()
+    // The name begins with a hash of the boot's id.
+    await rename(folder, join(store, 'hosts', '00000000-000000000000'))
+    await sweep(store)
+    await t.resolves(cp(store, await tempFolder(t), { recursive: true }))
+  })
+}
+
+t.test('an idle host keeps its files when ours or one of release 1.5.0 starts days later', async (t) => {
+  const released = await releasedModule<{ Store: typeof VersionStore }>(withSockets, 'apps', 'store.js')
+  const { signed, archive } = await signedApp(t, { 'w.js': '// 1' }, 'zoo', 1, keys.privateKey)
+  const folder = await tempFolder(t)
+  const clock = useFakeTimers({ now: Date.now(), toFake: ['Date', 'setTimeout', 'clearTimeout'] })
+  t.teardown(() => clock.restore())
+  const store = new VersionStore(folder, trust, () => true)
+  const { manifest } = store.verify(signed)
+  await using receiver = await store.receive(manifest)
+  await receiver.write(archive)
+  await receiver.finish()
+  const [id = ''] = await readdir(join(folder, 'hosts'))
+  for (const Starting of [released.Store, VersionStore]) {
+    clock.setSystemTime(clock.now + 48 * 3_600_000)
+    clock.tick(600_000)
+    await until(async () => (await stat(join(folder, 'hosts', id))).mtimeMs > clock.now - 600_000)
+    await sweep(folder, Starting)
+    t.ok(await store.has(manifest.sha256))
+  }
+  await store.close()
+})
+
+t.test('a host of release 1.4.0 and ours each start while the other stores a deploy', async (t) => {
+  const { commit } = releases.find(({ version }) => version === '1.4.0')!
+  const released = await releasedModule<{ Store: typeof VersionStore }>(commit, 'apps', 'store.js')
+  const { signed, archive } = await signedApp(t, { 'w.js': '// 1' }, 'zoo', 1, keys.privateKey)
+  const check = async (
+    Storing: typeof VersionStore,
+    Starting: typeof VersionStore,
+    startsAgain: boolean,
+  ): Promise<void> => {
+    const folder = await tempFolder(t)
+    const start = (): Promise<void> => new Starting(folder, trust, () => false).open()
+    const store = new Storing(folder, trust, () => false)
+    const version = store.verify(signed)
+    await using receiver = await store.receive(version.manifest)
+    await receiver.write(archive)
+    await start()
+    await receiver.finish()
+    if (startsAgain) await start()
+    const tree = await store.ensureUnpacked(version.manifest)
+    await store.save(version)
+    t.equal(await readFile(join(tree, 'w.js'), 'utf8'), '// 1')
+  }
+  await check(VersionStore, released.Store, true)
+  await check(released.Store, VersionStore, false)
+})

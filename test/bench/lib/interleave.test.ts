@@ -1,0 +1,32 @@
+import t from 'tap'
+import type { SystemName } from '../../../bench/lib/arguments.js'
+import { freshEachRound, runInterleaved } from '../../../bench/lib/interleave.js'
+
+const all = { includesSystem: () => true }
+const failing = freshEachRound<'ms'>(() => Promise.reject(new Error('too slow\n    at a stack')))
+
+t.test('the wanted sides alternate, and a warm-up does not count', async (t) => {
+  const order: SystemName[] = []
+  const side = (name: SystemName) => freshEachRound(async () => ({ ms: order.push(name) }))
+  const starters = { ours: side('ours'), redis: side('redis'), nats: side('nats') }
+  const columns = await runInterleaved({ includesSystem: (name) => name !== 'nats' }, starters, {
+    rounds: 2,
+    warmUps: 1,
+  })
+  t.strictSame(order, ['ours', 'redis', 'redis', 'ours', 'ours', 'redis'])
+  t.match(columns('ms'), { ours: { min: 4, max: 5, count: 2 }, rivals: { redis: { min: 3, max: 6, count: 2 } } })
+})
+
+t.test('a rival that fails costs no other side its figures, and its processes end', async (t) => {
+  let ended = 0
+  const redis = async () => ({ ...(await failing()), processes: [{ end: async () => void ended++ }] })
+  const steady = freshEachRound(async () => ({ ms: 1 }))
+  const starters = { redis, serf: () => Promise.reject(new Error('no start')), ours: steady, nats: steady }
+  const { ours, rivals = {}, gaveUp } = (await runInterleaved(all, starters, { rounds: 3 }))('ms')
+  t.strictSame(gaveUp, { serf: 'no start', redis: 'too slow' })
+  t.strictSame([ours?.count, rivals.nats?.count, Object.keys(rivals), ended], [3, 3, ['nats'], 1])
+})
+
+t.test('a failure of this library rejects', async (t) => {
+  await t.rejects(runInterleaved(all, { ours: failing }, { rounds: 1 }), /too slow/)
+})

@@ -1,0 +1,36 @@
+import t from 'tap'
+import { withTimeout } from '../../../lib/entities/store/with-timeout.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
+import type { EngineValues } from '../../../lib/queue/engine.js'
+import { Crew } from '../../work/fixtures/crew.js'
+
+/** An engine that answers each call after the milliseconds in its key, with a limit of one second. */
+async function engine() {
+  const crew = await Crew.of(1)
+  const get = (_: string, key: string) => crew.sleep(0, Number(key))
+  const values = withTimeout({ get } as unknown as EngineValues, getPeerPort(crew.peer(0)).clock, 1_000)
+  return { crew, get: (ms: number, group = 'states') => crew.watch(values.get(group, String(ms))) }
+}
+
+t.test('a call waits for as long as the engine answers those before it', async (t) => {
+  const { crew, get } = await engine()
+  const calls = [900, 1_800, 2_700, 3_600].map((ms) => get(ms))
+  await crew.sim.run(4_000)
+  t.ok(calls.every(({ isSettled, error }) => isSettled && error === undefined))
+})
+
+t.test('a call fails when it has been the oldest for the limit, also while later ones are answered', async (t) => {
+  const { crew, get } = await engine()
+  const [, lost, , lease] = [get(500), get(60_000), get(1_200), get(60_000, 'type/leases')]
+  await crew.sim.run(1_100)
+  const later = get(60_000)
+  await crew.sim.run(2_000)
+  t.match(
+    [lost, lease, later].map(({ error, tookMs }) => [error?.code, Math.round(tookMs / 100)]),
+    [
+      ['ERR_QUEUE', 15],
+      ['ERR_QUEUE', 10],
+      ['ERR_QUEUE', 10],
+    ],
+  )
+})

@@ -1,0 +1,91 @@
+import t from 'tap'
+import { setImmediate as turn } from 'node:timers/promises'
+import { FileNameQueue } from '../../lib/files/file-name-queue.js'
+
+t.test('processes one name at a time, and each waiting name once', async (t) => {
+  const done: string[] = []
+  let running = 0
+  const queue = new FileNameQueue(async (name) => {
+    t.equal(++running, 1)
+    await turn()
+    done.push(name)
+    running -= 1
+  })
+  for (const name of ['a', 'b', 'a', 'b', 'c']) queue.add(name)
+  await queue.idle()
+  t.strictSame(done, ['a', 'b', 'c'])
+})
+
+t.test('processes a name again if it is added during its work', async (t) => {
+  let looks = 0
+  const queue = new FileNameQueue(async (name) => {
+    if (++looks === 1) queue.add(name)
+    await turn()
+  })
+  queue.add('a')
+  await queue.idle()
+  t.equal(looks, 2)
+})
+
+t.test('continues after it was idle', async (t) => {
+  const done: string[] = []
+  const queue = new FileNameQueue(async (name) => void done.push(name))
+  queue.add('a')
+  await queue.idle()
+  queue.add('b')
+  await queue.idle()
+  t.strictSame(done, ['a', 'b'])
+})
+
+t.test('close finishes the waiting names and accepts no more', async (t) => {
+  const done: string[] = []
+  const queue = new FileNameQueue(async (name) => {
+    await turn()
+    done.push(name)
+  })
+  queue.add('a')
+  queue.add('b')
+  await Promise.resolve()
+  await Promise.resolve()
+  await queue.close()
+  queue.add('c')
+  await queue.idle()
+  t.strictSame(done, ['a', 'b'])
+})
+
+t.test('passed does not wait for later names', async (t) => {
+  const done: string[] = []
+  const queue = new FileNameQueue(async (name) => {
+    await turn()
+    done.push(name)
+    queue.add('again')
+  })
+  queue.add('a')
+  await queue.flush()
+  t.strictSame(done, ['a'])
+  await queue.close()
+})
+
+t.test('processes a backlog in batches, and the names that may not overlap alone', async (t) => {
+  const running = new Set<string>()
+  const done: string[] = []
+  const faults: string[] = []
+  let most = 0
+  const queue = new FileNameQueue(
+    async (name) => {
+      if (running.has(name) || running.has('50') || (name === '50' && running.size > 0)) faults.push(name)
+      most = Math.max(most, running.add(name).size)
+      await turn()
+      if (name === '0' && !done.includes(name)) queue.add(name)
+      running.delete(name)
+      done.push(name)
+    },
+    (name) => name !== '50',
+  )
+  const names = Array.from({ length: 200 }, (_, i) => String(i))
+  for (const name of names) queue.add(name)
+  await queue.flush()
+  t.strictSame(done, names)
+  await queue.close()
+  t.strictSame({ most, faults, last: done.at(-1) }, { most: 32, faults: [], last: '0' })
+})

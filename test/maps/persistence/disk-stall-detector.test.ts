@@ -1,0 +1,94 @@
+import sinon from 'sinon'
+import t, { type Test } from 'tap'
+import type { Directory } from '../../../lib/common/disk/directory.js'
+import { systemClock } from '../../../lib/common/time/clock.js'
+import { DiskStallDetector } from '../../../lib/maps/persistence/disk-stall-detector.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
+import { Simulation } from '../../../simulation/index.js'
+import { Disk } from '../../../simulation/world/disk.js'
+
+/** A simulated peer whose appends each take `disk.delayMs` longer. */
+function slowPeer(t: Test, { delayMs = 0, hasLogger = true } = {}) {
+  const sandbox = sinon.createSandbox()
+  t.teardown(() => sandbox.restore())
+  const disk = { delayMs }
+  const lines: string[] = []
+  const note = (line: unknown) => void (String(line).includes('has not responded') && lines.push(String(line)))
+  sandbox.stub(process, 'emitWarning').callsFake(note)
+  const open = sandbox.stub(Disk.prototype, 'directory')
+  open.callsFake(function (this: Disk, path, user) {
+    const directory = open.wrappedMethod.call(this, path, user)
+    const create: Directory['create'] = directory.create.bind(directory)
+    const delay = () => new Promise<void>((resolve) => user.after(disk.delayMs, resolve))
+    directory.create = async (name) => {
+      const file = await create(name)
+      return { ...file, append: (bytes) => delay().then(() => file.append(bytes)) }
+    }
+    return directory
+  })
+  const logger = hasLogger ? { warn: note, info() {} } : undefined
+  const sim = new Simulation({ peers: 1, options: { persistShared: 'data', logger } })
+  const peer = sim.peers[0]!
+  return { sim, peer, disk, lines, problems: getPeerPort(peer).problems }
+}
+
+t.test('a disk that hangs is a problem within 30 s, until it responds again', async (t) => {
+  const { sim, peer, disk, lines, problems } = slowPeer(t)
+  await sim.run(3_000)
+  disk.delayMs = 120_000
+  peer.map('m').set('key', 1)
+  await sim.run(30_000)
+  t.equal(problems.counts.disk, 1)
+  disk.delayMs = 0
+  await sim.run(85_000)
+  t.strictSame([problems.counts.disk, problems.startedCounts.disk, lines.length], [1, 1, 1])
+  await sim.run(30_000)
+  t.equal(problems.counts.disk, 0)
+})
+
+t.test('without a logger, it prints one warning', async (t) => {
+  const { sim, peer, disk, lines } = slowPeer(t, { hasLogger: false })
+  await sim.run(3_000)
+  disk.delayMs = 120_000
+  peer.map('m').set('key', 1)
+  await sim.run(60_000)
+  t.equal(lines.length, 1)
+})
+
+t.test("a long save that makes progress isn't reported", async (t) => {
+  const { sim, peer, disk, problems } = slowPeer(t)
+  await sim.run(3_000)
+  disk.delayMs = 10_000
+  for (let i = 0; i < 100; i++) peer.map('m').set(`${i}`, 'x'.repeat(50_000))
+  const startedAt = sim.now()
+  await peer.flushShared()
+  t.ok(sim.now() - startedAt > 40_000)
+  t.equal(problems.startedCounts.disk, 0)
+  disk.delayMs = 0
+})
+
+t.test('a start that waits for the disk says so', async (t) => {
+  const { sim, lines } = slowPeer(t, { delayMs: 60_000 })
+  await sim.run(30_000)
+  t.equal(lines.length, 1)
+})
+
+t.test('a stop waits for its final save, and says so', async (t) => {
+  const { sim, peer, disk, lines } = slowPeer(t)
+  await sim.run(3_000)
+  disk.delayMs = 60_000
+  const startedAt = sim.now()
+  await peer.stop({ timeoutMS: 1_000 })
+  t.ok(sim.now() - startedAt >= 60_000)
+  t.equal(lines.length, 1)
+})
+
+t.test("fake timers that outrun a healthy disk don't cause a report", async (t) => {
+  const timers = sinon.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
+  const report = sinon.spy()
+  const work = new DiskStallDetector(systemClock, report).monitor(() => Promise.resolve())
+  timers.tick(60_000)
+  await work
+  timers.restore()
+  t.equal(report.callCount, 0)
+})

@@ -1,0 +1,17 @@
+import t from 'tap'
+import { ResettableDeferred } from '../../lib/peer/resettable-deferred.js'
+
+t.test('a promise is renewed only once it is settled', async (t) => {
+  const first = new ResettableDeferred<number>()
+  t.equal(first.resetIfSettled(), first)
+  first.resolve(1)
+  t.not(first.resetIfSettled(), first)
+  t.equal(await first.request(), 1)
+})
+
+t.test('a rejection that was reported elsewhere causes no warning', async (t) => {
+  const readiness = new ResettableDeferred<number>()
+  readiness.rejectQuietly(new Error('seen'))
+  await new Promise((resolve) => setImmediate(resolve))
+  await t.rejects(readiness.request(), { message: 'seen' })
+})

@@ -1,0 +1,107 @@
+import { existsSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import t, { type Test } from 'tap'
+import { FileInput, FileOutput } from '../../../lib/files/index.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
+import { Dispatcher } from '../../../lib/work/index.js'
+import { isAlive } from '../../cli/fixtures/demo.js'
+import { fileMs } from '../../fixtures/limits.js'
+import { until } from '../../fixtures/until.js'
+import { warningsOf } from '../../fixtures/warnings.js'
+import { served } from '../../http/fixtures/ask.js'
+import { tempFolder } from '../../apps/fixtures/archive.js'
+import { hosted, writeFiles } from '../../apps/fixtures/hosts.js'
+
+t.setTimeout(fileMs)
+
+const prelude = `
+  const fs = require('node:fs')
+  const note = (line) => fs.appendFileSync('notes', line + '\\n')
+  const block = () => { while (!fs.existsSync('go')) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5) }
+`
+
+/** A peer with one app. The app can `note()` a line, and `block()` until `release()`. */
+async function withApp(t: Test, program: string) {
+  const { peer, host, folder } = await hosted(t)
+  const app = join(folder, 'apps/zoo')
+  await writeFiles(app, { 'w.cjs': prelude + program, notes: '' })
+  const work = new Dispatcher(peer)
+  host.run('zoo/w')
+  await work.waitFor('apps/zoo/w')
+  return {
+    peer,
+    work,
+    host,
+    ask: (input: unknown) => work.request('apps/zoo/w', input).catch(() => 'failed'),
+    notes: () => readFileSync(join(app, 'notes'), 'utf8').split('\n').slice(0, -1),
+    release: () => writeFiles(app, { go: '' }),
+    losses: () => [...getPeerPort(peer).problems.losses.values()].map(({ what, count }) => [what, count]),
+  }
+}
+
+t.test('an app finishes its task within the grace, and then ends', async (t) => {
+  const { peer, ask, notes, release, losses } = await withApp(
+    t,
+    `module.exports = () => (note(process.pid), block(), 'done')`,
+  )
+  const answer = ask(1)
+  await until(() => notes().length === 1)
+  const stopped = peer.stop({ grace: 20_000 })
+  await until(() => getPeerPort(peer).shutdown.isFinishing)
+  await Promise.all([release(), stopped])
+  t.strictSame([await answer, losses(), isAlive(Number(notes()[0]))], ['done', [], false])
+})
+
+for (const first of ['peer', 'host']) {
+  t.test(`a second stop does not end the task that the stop of the ${first} waits for`, async (t) => {
+    const slow = `module.exports = () => (note('begun'), block(), new Promise((r) => setTimeout(r, 100, 'done')))`
+    const { peer, host, ask, notes, release } = await withApp(t, slow)
+    const answer = ask(1)
+    await until(() => notes().length === 1)
+    const grace = 20_000
+    const stops = first === 'peer' ? [peer.stop({ grace }), host.stop()] : [host.stop({ grace }), peer.stop()]
+    await Promise.all([release(), ...stops])
+    t.equal(await answer, 'done')
+  })
+}
+
+const programs = {
+  handler: `module.exports = ({ id }) => (note(id), block(), id)`,
+  listener: `process.on('message', ({ id }) => (note(id), block(), process.send(id)))`,
+}
+for (const [kind, program] of Object.entries(programs)) {
+  t.test(`a ${kind} that computes begins no task after the grace, and can still clean up`, async (t) => {
+    const cleanUp = `process.on('SIGTERM', () => (note('clean'), process.exit()))`
+    const { peer, work, ask, notes, release, losses } = await withApp(t, `${cleanUp}\n${program}`)
+    // the tasks fill the channel, so that their cancellations wait behind them
+    const answers = Promise.all([1, 2, 3, 4, 5, 6].map((id) => ask({ id, padding: 'x'.repeat(200_000) })))
+    await until(() => notes().length === 1 && work.stats.inflight === 6)
+    await warningsOf(() => Promise.all([peer.stop({ grace: 50 }), answers.then(release)]))
+    t.strictSame([notes(), losses()], [['1', 'clean'], [['calls', 6]]])
+  })
+}
+
+for (const timeoutMS of [1, 1_000]) {
+  t.test(`a blocked app is gone when a stop with a timeoutMS of ${timeoutMS} resolves`, async (t) => {
+    const { peer, ask, notes } = await withApp(t, `module.exports = () => (note(process.pid), block())`)
+    const answer = ask(1)
+    await until(() => notes().length === 1)
+    await warningsOf(() => peer.stop({ grace: 50, timeoutMS }))
+    t.notOk(isAlive(Number(notes()[0])))
+    t.equal(await answer, 'failed')
+  })
+}
+
+t.test('a stop with grace shares the last change of a file', async (t) => {
+  const [from, to] = [await tempFolder(t), await tempFolder(t)]
+  const sender = await served(t)
+  const receiver = await served(t, {}, [sender.name])
+  await writeFiles(from, { first: '1' })
+  const shares = [new FileInput(sender, from), new FileOutput(receiver, to)]
+  t.teardown(() => Promise.all(shares.map((share) => share.close())))
+  await until(() => existsSync(join(to, 'first')))
+  await writeFiles(from, { last: '2' })
+  t.strictSame(await warningsOf(() => sender.stop({ grace: 5_000 })), [])
+  await until(() => existsSync(join(to, 'last')))
+  t.equal(readFileSync(join(to, 'last'), 'utf8'), '2')
+})

@@ -1,0 +1,172 @@
+import t from 'tap'
+import { getPeerPort } from '../../../lib/peer/port.js'
+import type { Telepathine } from '../../../lib/telepathine.js'
+import { Simulation } from '../../../simulation/simulation.js'
+import { warningsOf } from '../../fixtures/warnings.js'
+import { World } from '../../fixtures/world.js'
+
+/** A peer with a write that its only partner cannot receive. */
+async function cutOff(): Promise<{ sim: Simulation; peer: Telepathine; other: Telepathine }> {
+  const sim = new Simulation({ peers: 2 })
+  await sim.run(2_000)
+  const [peer, other] = sim.peers as [Telepathine, Telepathine]
+  sim.partition([0], [1])
+  peer.set('key', 'value')
+  return { sim, peer, other }
+}
+
+t.test('with timeoutMS, stop() rejects at that time and names the peers that have not confirmed', async (t) => {
+  for (const drainMS of [0, 100]) {
+    const { sim, peer, other } = await cutOff()
+    const began = sim.now()
+    let hasStopped = false
+    peer.on('stop', () => (hasStopped = true))
+    const message = `${peer.name} has stopped, but ${other.name} did not confirm its last writes in time`
+    await t.rejects(peer.stop({ timeoutMS: 700, drainMS }), { code: 'ERR_TIMEOUT', message })
+    t.equal(Math.round((sim.now() - began) / 10) * 10, 700 + drainMS)
+    t.ok(hasStopped)
+    await t.resolves(peer.stop({ timeoutMS: 700 }), 'a stopped peer has nothing to wait for')
+  }
+})
+
+t.test('without it, stop() resolves after ten seconds with a warning', async (t) => {
+  const { sim, peer } = await cutOff()
+  const began = sim.now()
+  const warnings = await warningsOf(() => peer.stop())
+  t.equal(Math.round((sim.now() - began) / 100), 100)
+  t.match(warnings, [/did not confirm its last writes/])
+})
+
+t.test('a peer can write right after it is started again, also while it still leaves', async (t) => {
+  const sim = new Simulation({ peers: 2 })
+  await sim.run(2_000)
+  const [peer, other] = sim.peers as [Telepathine, Telepathine]
+  const heard: unknown[] = []
+  other.hear('event', (data) => heard.push(data))
+  for (const leavingMs of [0, 0.3, 100]) {
+    void peer.stop()
+    await sim.run(leavingMs)
+    peer.start().set('key', leavingMs)
+    peer.say('event', leavingMs)
+    await sim.run(2_000)
+    t.equal(other.getRemote(peer.name, 'key'), leavingMs)
+  }
+  t.strictSame(heard, [0, 0.3, 100])
+})
+
+t.test('a test with a clock of its own can await stop() without advancing it', async (t) => {
+  const [peer] = (await new World().cluster(2)) as [Telepathine]
+  peer.set('key', 'value')
+  await t.resolves(peer.stop())
+})
+
+t.test('a writer that stops still learns that a peer leaves out its last write', async (t) => {
+  const world = new World()
+  const [writer] = (await world.cluster(1)) as [Telepathine]
+  await world.settle(world.peer(0, [writer.name], { maxValueBytes: 1_000 }).start().joined())
+  await world.run(100)
+  const reasons: string[] = []
+  writer.on('peer:rejected', ({ reason }) => reasons.push(reason))
+  writer.set('key', 'x'.repeat(5_000))
+  await warningsOf(() => world.settle(writer.stop()))
+  t.match(reasons, [/leaves out entries .* its maxValueBytes is 1000/])
+  await world.stop()
+})
+
+t.test('events that arrive while a peer stops are heard after its next start, once', async (t) => {
+  const sim = new Simulation({ peers: 2 })
+  await sim.run(2_000)
+  const [peer, other] = sim.peers as [Telepathine, Telepathine]
+  const heard: unknown[] = []
+  peer.hear('event', (data) => {
+    heard.push(data)
+    if (data === 1) void peer.stop()
+  })
+  for (const data of [1, 2]) other.say('event', data)
+  await sim.run(0.1)
+  other.say('event', 3)
+  await sim.run(1_000)
+  t.strictSame(heard, [1])
+  peer.start()
+  await sim.run(2_000)
+  t.strictSame(heard, [1, 2, 3])
+})
+
+t.test('addPeer finds a peer that has left and runs again', async (t) => {
+  const world = new World()
+  const [first, second] = (await world.cluster(2)) as [Telepathine, Telepathine]
+  await world.settle(second.stop())
+  await world.settle(world.peer(second.port).start().joined())
+  t.equal(first.addPeer(second.name), false)
+  await t.resolves(world.until(() => first.livePeers().length === 1))
+  await world.stop()
+})
+
+/** A peer with a layer that needs `ms` before a stop, and the order of what happens. */
+async function withLayer(ms: number | undefined): Promise<{ sim: Simulation; peer: Telepathine; seen: string[] }> {
+  const sim = new Simulation({ peers: 2 })
+  await sim.run(2_000)
+  const peer = sim.peers[0]!
+  const port = getPeerPort(peer)
+  const seen: string[] = []
+  port.shutdown.add({
+    flush: () => {
+      seen.push('before')
+      if (ms === undefined) return undefined
+      return new Promise<void>((resolve) => port.clock.after(ms, resolve)).then(() =>
+        seen.push(port.isRunning ? 'done' : 'too late'),
+      )
+    },
+  })
+  port.observe({ stopping: () => seen.push('stopping') })
+  peer.on('stop', () => seen.push('stop'))
+  return { sim, peer, seen }
+}
+
+t.test('a peer runs on until its layers are ready to stop, however often stop() is called', async (t) => {
+  for (const drainMS of [0, 100]) {
+    const { peer, seen } = await withLayer(300)
+    await Promise.all([peer.stop({ drainMS }), peer.stop(), peer.stop({ drainMS })])
+    t.strictSame(seen, ['before', 'done', 'stopping', 'stop'])
+  }
+})
+
+t.test('a peer whose layers have nothing pending begins to stop within the call', async (t) => {
+  const { peer, seen } = await withLayer(undefined)
+  const stopped = peer.stop()
+  t.strictSame(seen, ['before', 'stopping'])
+  t.throws(() => peer.set('key', 1), { code: 'ERR_STOPPED' })
+  await stopped
+})
+
+t.test('the layers and the leave share the time of a stop', async (t) => {
+  const { sim, peer, seen } = await withLayer(60_000)
+  sim.partition([0], [1])
+  peer.set('key', 'value')
+  const began = sim.now()
+  await t.rejects(peer.stop({ timeoutMS: 700 }), { code: 'ERR_TIMEOUT' })
+  t.equal(Math.round((sim.now() - began) / 10) * 10, 700)
+  t.strictSame(seen, ['before', 'stopping', 'stop'])
+})
+
+t.test('a layer that is never ready leaves time for the leave', async (t) => {
+  const { peer } = await withLayer(60_000)
+  const stopped = peer.stop({ timeoutMS: 700 })
+  await t.resolves(stopped)
+})
+
+t.test('a start ends the wait for the layers, and the peer runs again', async (t) => {
+  const { sim, peer, seen } = await withLayer(60_000)
+  void peer.stop()
+  peer.start()
+  await sim.run(15_000)
+  t.strictSame(seen, ['before', 'stopping', 'stop'])
+  t.strictSame(sim.peers[1]!.livePeers(), [peer.name])
+})
+
+t.test('a stop that cancels a restart does not repeat the error of the stop before', async (t) => {
+  const { peer } = await cutOff()
+  await t.rejects(peer.stop({ timeoutMS: 700 }), { code: 'ERR_TIMEOUT' })
+  void peer.start().stop()
+  await t.resolves(peer.stop({ timeoutMS: 700 }))
+})

@@ -1,0 +1,38 @@
+import t from 'tap'
+import { isSuccess } from '../../lib/queue/dependencies.js'
+import { encodeOutcome } from '../../lib/work/jobs/job.js'
+import { toErrorRecord } from '../../lib/work/wire/error-record.js'
+import { forEver, queuedCrew } from '../work/fixtures/simulated.js'
+
+t.test('an engine tells a result from a failure as the dispatcher encodes them', async (t) => {
+  const common = { peer: 'p', attempt: 1 }
+  const result = { form: 0, bytes: new Uint8Array(100_000), blob: undefined } as const
+  t.equal(isSuccess(encodeOutcome({ ...common, isDone: true, result })), true)
+  for (const record of [undefined, toErrorRecord(new Error('no'), true)]) {
+    t.equal(isSuccess(encodeOutcome({ ...common, isDone: false, code: 'ERR_HANDLER', message: '', record })), false)
+  }
+})
+
+for (const ending of ['runs', 'expires', 'outlasts a stop', 'outlasts a crash'] as const) {
+  t.test(`a waiting job that has expired only by another clock lets time pass, and ${ending}`, async (t) => {
+    const { crew, sim, restart } = await queuedCrew(2)
+    const [work, ahead] = [crew.work(0), crew.work(1)]
+    const serve = (worker: typeof work) => worker.serve('second', () => 'done', { durable: true })
+    const after = [await work.enqueue('first')]
+    const token = await work.enqueue('second', 0, { after, attempts: 1, expiresAt: sim.now() + 20_000 })
+    sim.skewClock(1, 60_000)
+    ahead.serve('other', forEver, { durable: true })
+    serve(work)
+    const outcome = crew.watch(ahead.outcome(token).catch(({ code }: NodeJS.ErrnoException) => code))
+    await sim.run(1_150)
+    t.equal(outcome.isSettled, false)
+    if (ending === 'outlasts a stop') await work.stop({ grace: 0 })
+    if (ending.startsWith('outlasts')) {
+      sim.crash(0)
+      serve(restart(0))
+    }
+    if (ending !== 'expires') ahead.serve('first', () => 0, { durable: true })
+    await sim.run(20_000)
+    t.equal(outcome.value, ending === 'expires' ? 'ERR_TIMEOUT' : 'done')
+  })
+}

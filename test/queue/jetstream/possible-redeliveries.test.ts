@@ -1,0 +1,14 @@
+import t from 'tap'
+import { PossibleRedeliveries } from '../../../lib/queue/jetstream/possible-redeliveries.js'
+
+t.test('jobs that wait during an outage continue after it, also when several disconnects are reported', async (t) => {
+  const jobs = new PossibleRedeliveries()
+  jobs.onDisconnect()
+  const first = jobs.lastSequence
+  jobs.onDisconnect()
+  const second = jobs.lastSequence
+  jobs.onConnect(Promise.resolve(7))
+  t.strictSame(await Promise.all([first, second, jobs.lastSequence]), [7, 7, 7])
+  jobs.onConnect(Promise.resolve(9))
+  t.equal(await jobs.lastSequence, 9)
+})

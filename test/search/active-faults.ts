@@ -1,0 +1,31 @@
+import type { Simulation } from '../../simulation/simulation.js'
+
+/** The faults of a simulation that last for a time, by name. */
+export class ActiveFaults {
+  readonly #sim: Simulation
+  readonly #due = new Map<string, { readonly at: number; end(): void }>()
+
+  constructor(sim: Simulation) {
+    this.#sim = sim
+  }
+
+  has(name: string): boolean {
+    return this.#due.has(name)
+  }
+
+  add(name: string, ms: number, end: () => void): void {
+    this.#due.set(name, { at: this.#sim.now() + ms, end })
+  }
+
+  /** Lets time pass, and ends each fault when it is due. */
+  async wait(ms: number): Promise<void> {
+    const until = this.#sim.now() + ms
+    for (const [name, fault] of [...this.#due].sort(([, a], [, b]) => a.at - b.at)) {
+      if (fault.at > until) break
+      await this.#sim.run(Math.max(0, fault.at - this.#sim.now()))
+      this.#due.delete(name)
+      fault.end()
+    }
+    await this.#sim.run(Math.max(0, until - this.#sim.now()))
+  }
+}

@@ -1,0 +1,188 @@
+/** Draws a plan of durable work. Each seed first draws which commands and faults it has at all. */
+import { randomChance, pick, seededRandom, shuffle, type Random } from '../../../lib/common/pure/random.js'
+import { scheduleIds, type Command, type Fault, type JobStep, type Plan, type Step, type World } from './plan.js'
+import { varyStop } from '../shutdown.js'
+
+const features = ['after', 'dedupe', 'cancel', 'retry', 'pause', 'limit', 'schedule', 'lock', 'killer'] as const
+const faults = ['crash', 'stop', 'stall', 'cut', 'away', 'fail', 'jump', 'outage'] as const
+
+type Feature = (typeof features)[number]
+type FaultKind = (typeof faults)[number]
+
+const dayMs = 86_400_000
+
+export function generatePlan(seed: number): Plan {
+  const random = seededRandom(seed)
+  const oneOf = <T>(...items: T[]): T => pick(random, items) as T
+  const chosen = shuffle(random, [...features]).slice(0, oneOf(1, 1, 2, 2, 3, features.length))
+  const world: World = {
+    seed,
+    machines: oneOf(1, 2, 2, 3, 3, 4),
+    keepMs: oneOf(3_600_000, 3_600_000, 30_000, 2_000),
+    latencyMs: oneOf([0, 0], [0.1, 1], [1, 20], [5, 60]),
+    names: { a: oneOf(1, 4, 256), ...(randomChance(random, 0.5) && { [`b/${'ü'.repeat(40)}`]: oneOf(1, 4, 256) }) },
+    leads: chosen.includes('lock'),
+  }
+  const kinds = shuffle(random, [...faults]).slice(0, oneOf(0, 1, 1, 2, 3, faults.length))
+  return {
+    world,
+    steps: new DurableStepGenerator(world, chosen, kinds, random.fork('steps')).generate(oneOf(20, 60, 150)),
+  }
+}
+
+class DurableStepGenerator {
+  readonly #world: World
+  readonly #features: readonly Feature[]
+  readonly #faults: readonly FaultKind[]
+  readonly #random: Random
+  readonly #steps: Step[] = []
+  /** A schedule keeps its definition, so that all its times are known. */
+  readonly #schedules = new Map<string, Command>()
+  readonly #deduped = new Set<number>()
+  #jobs = 0
+  #poisonJobsLeft: number
+
+  constructor(world: World, chosen: readonly Feature[], kinds: readonly FaultKind[], random: Random) {
+    this.#world = world
+    this.#features = chosen
+    this.#faults = kinds
+    this.#random = random
+    this.#poisonJobsLeft = chosen.includes('killer') ? this.#oneOf(1, 1, 1, 3) : 0
+  }
+
+  generate(length: number): Step[] {
+    const random = this.#random
+    for (let i = 0; i < length; i++) {
+      const machine = random.below(this.#world.machines)
+      const chance = random.unit()
+      if (this.#poisonJobsLeft > 0 && randomChance(random, 0.1)) this.#addPoisonJob(machine)
+      else if (chance < 0.35) for (let n = this.#oneOf(1, 1, 1, 3, 12); n > 0; n--) this.#add(machine, this.#job())
+      else if (chance < 0.75) this.#add(machine, this.#command())
+      else if (chance < 0.9) this.#addFault(machine)
+      else this.#add(machine, { op: 'start' })
+      this.#wait(this.#oneOf(0, 0, 1, 10, 40, 200, 1_000, 3_000))
+    }
+    return this.#steps
+  }
+
+  #job(): Command {
+    const step = this.#plainJob()
+    if (!this.#features.includes('dedupe') || randomChance(this.#random, 0.3)) return step
+    this.#deduped.add(step.job)
+    const dedupe = { id: this.#oneOf('x', 'x', 'y'), replace: randomChance(this.#random, 0.5) }
+    return { ...step, isKeyed: false, after: [], dedupe }
+  }
+
+  #plainJob(): JobStep {
+    const hasAfter = this.#features.includes('after') && this.#jobs > 0 && randomChance(this.#random, 0.5)
+    const after = hasAfter ? Array.from({ length: this.#oneOf(1, 1, 3) }, () => this.#recentJob()) : []
+    return {
+      op: 'enqueue',
+      job: this.#jobs++,
+      name: this.#name(),
+      delay: this.#oneOf(0, 0, 0, 0, 500, 8_000),
+      attempts: this.#oneOf(1, 2, 5),
+      priority: this.#oneOf(0, 0, 0, 7),
+      isKeyed: randomChance(this.#random, 0.3),
+      after: after.filter((job) => !this.#deduped.has(job)),
+      ...(randomChance(this.#random, 0.1) && { expiresInMs: this.#oneOf(50, 3_000) }),
+      takesMs: this.#oneOf(0, 0, 5, 100, 1_500),
+      throws: this.#oneOf(0, 0, 0, 0, 1, 5),
+      heeds: randomChance(this.#random, 0.6),
+    }
+  }
+
+  /** A job that kills its workers, among healthy jobs. One of those may outlast its turn in the quarantine. */
+  #addPoisonJob(machine: number): void {
+    this.#poisonJobsLeft--
+    const healthy = { delay: 0, attempts: 5, throws: 0, takesMs: 1_500 }
+    const [before, after] = [this.#oneOf(0, 1, 6), this.#oneOf(0, 3, 12)]
+    if (randomChance(this.#random, 0.3)) this.#add(machine, { ...this.#plainJob(), ...healthy, takesMs: 70_000 })
+    for (let n = -before; n <= after; n++) {
+      const kills = n === 0 && { isKeyed: false, killsInMs: this.#oneOf(0, 0, 5, 700) }
+      this.#add(machine, { ...this.#plainJob(), ...healthy, ...kills })
+    }
+  }
+
+  #command(): Command {
+    const feature = pick(this.#random, this.#features)
+    switch (feature) {
+      case 'cancel':
+        return { op: 'cancel', job: this.#recentJob() }
+      case 'retry':
+        return { op: this.#oneOf('retry', 'retry', 'discard'), job: this.#recentJob() }
+      case 'pause':
+        return { op: this.#oneOf('pause', 'resume'), name: this.#name() }
+      case 'limit':
+        return { op: 'limit', name: this.#name(), perSecond: this.#oneOf(0, 1, 2, 5, 50) }
+      case 'lock':
+        return {
+          op: 'lock',
+          name: this.#oneOf('one', 'two'),
+          takesMs: this.#oneOf(0, 50, 4_000),
+          wait: this.#oneOf(0, 100, 9_000),
+        }
+      case 'schedule':
+        return this.#schedule(this.#oneOf(...scheduleIds))
+      default:
+        return this.#job()
+    }
+  }
+
+  #schedule(id: string): Command {
+    const command = this.#schedules.get(id) ?? {
+      op: 'schedule',
+      id,
+      everyMs: this.#oneOf(1_000, 3_000, 7_000, 20_000),
+      missed: this.#oneOf('last', 'all', 'none'),
+      overlap: this.#oneOf('allow', 'allow', 'skip'),
+      takesMs: this.#oneOf(0, 100, 4_000),
+    }
+    this.#schedules.set(id, command)
+    return command
+  }
+
+  #addFault(machine: number): void {
+    const op = pick(this.#random, this.#faults)
+    const ms = this.#oneOf(30, 1_000, 4_000, 15_000)
+    if (op === undefined) return
+    if (op === 'outage') this.#addOutage(machine)
+    else if (op === 'fail') this.#add(machine, { op, ms, failures: this.#oneOf(0.05, 0.3, 0.8) })
+    else if (op === 'jump') this.#add(machine, { op, ms, byMs: this.#oneOf(-dayMs, -4_000, 4_000, 30 * dayMs) })
+    else if (op !== 'crash' && op !== 'stop') this.#add(machine, { op, ms })
+    else {
+      this.#add(machine, op === 'crash' ? { op } : { op, grace: this.#oneOf(0, 200, 5_000) })
+      this.#wait(this.#oneOf(0, 100, ms))
+      if (randomChance(this.#random, 0.8)) this.#add(machine, { op: 'start' })
+    }
+  }
+
+  /** Ends all processes, so that schedules miss their times. */
+  #addOutage(first: number): void {
+    const machines = Array.from({ length: this.#world.machines }, (_, machine) => machine)
+    for (const machine of machines) this.#add(machine, this.#oneOf<Fault>({ op: 'crash' }, { op: 'stop', grace: 200 }))
+    this.#wait(this.#oneOf(8_000, 15_000, 45_000))
+    for (const machine of this.#oneOf([first], machines)) this.#add(machine, { op: 'start' })
+    this.#wait(this.#oneOf(0, 4_000))
+  }
+
+  #add(machine: number, step: Command | Fault): void {
+    this.#steps.push({ ...(step.op === 'stop' ? varyStop(step, this.#steps.length) : step), machine })
+  }
+
+  #wait(ms: number): void {
+    if (ms > 0) this.#steps.push({ op: 'wait', ms })
+  }
+
+  #recentJob(): number {
+    return Math.max(0, this.#jobs - 1 - this.#random.below(this.#oneOf(1, 4, 20)))
+  }
+
+  #name(): string {
+    return this.#oneOf(...Object.keys(this.#world.names))
+  }
+
+  #oneOf<T>(...items: T[]): T {
+    return pick(this.#random, items) as T
+  }
+}

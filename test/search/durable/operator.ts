@@ -1,0 +1,165 @@
+import type { TelepathineError } from '../../../lib/common/errors.js'
+import type { SimulatedProcess } from '../../../lib/common/time/clock.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
+import type { Telepathine } from '../../../lib/telepathine.js'
+import { Dispatcher, openQueue, type MemoryQueue, type QueueFaults } from '../../../lib/work/index.js'
+import { Simulation } from '../../../simulation/simulation.js'
+import { ActiveFaults } from '../active-faults.js'
+import { DurableHistory } from './history.js'
+import type { Fault, Plan, Step } from './plan.js'
+import { DurableProgram, type DurableContext } from './program.js'
+
+/** Time between two looks at the outcomes; below the least `keep`. */
+const pollIntervalMs = 500
+/** After the last fault, the work has this long to end. */
+const settleTimeoutMs = 600_000
+/** A supervisor restarts a process that a job has killed. */
+const restartDelayMs = 300
+/** The run goes on for so long after that, to show what schedules and leaders do without faults. */
+export const faultFreeMs = 30_000
+
+/** Runs a plan on a queue in memory. Then ends all faults, and waits until the work is done. */
+export async function executePlan(plan: Plan): Promise<DurableHistory> {
+  return new DurableOperator(plan, await openQueue('memory:', { keep: plan.world.keepMs })).run()
+}
+
+class DurableOperator {
+  readonly #plan: Plan
+  readonly #sim: Simulation
+  readonly #context: DurableContext
+  readonly #programs: DurableProgram[]
+  /** A peer without faults, which serves nothing, issues no scheduled jobs, and reads the outcomes. */
+  readonly #observer: Dispatcher
+  readonly #lastSeen = new Map<number, string>()
+  /** The present troubles, by kind and machine. */
+  readonly #activeFaults: ActiveFaults
+
+  constructor(plan: Plan, queue: MemoryQueue) {
+    const { world } = plan
+    const sim = new Simulation({ peers: world.machines + 1, seed: world.seed })
+    this.#plan = plan
+    this.#sim = sim
+    this.#activeFaults = new ActiveFaults(sim)
+    const tokens = new Map<number, string>()
+    const onEnqueued = (job: number, token: string): void => {
+      tokens.set(job, token)
+      // a clock that is ahead can remove an outcome between two looks
+      this.#observer.outcome(token).then(
+        () => this.#pollOutcome(job, token),
+        () => this.#pollOutcome(job, token),
+      )
+    }
+    const observer = sim.peers.at(-1) as Telepathine
+    const { outside } = getPeerPort(observer).clock.simulated as SimulatedProcess
+    const crash = (machine: number): void => {
+      sim.crash(machine)
+      outside.after(restartDelayMs, () => this.#start(machine))
+    }
+    this.#context = { world, queue, history: new DurableHistory(), tokens, now: () => sim.now(), onEnqueued, crash }
+    queue.setFaults({ latencyMs: world.latencyMs })
+    this.#programs = sim.peers.slice(0, -1).map((peer, machine) => new DurableProgram(this.#context, machine, peer))
+    queue.of(observer).setFaults({})
+    // a peer without records runs no schedules, so times are missed while no program runs
+    Object.assign(queue.of(observer).engine, { records: undefined })
+    this.#observer = new Dispatcher(observer, { queue })
+    observer.every(pollIntervalMs, () => tokens.forEach((token, job) => this.#pollOutcome(job, token)))
+  }
+
+  async run(): Promise<DurableHistory> {
+    const { history, world, tokens } = this.#context
+    await this.#activeFaults.wait(1_000)
+    for (const step of this.#plan.steps) await this.#performStep(step)
+    // stalls, stops and commands that are under way end by themselves
+    await this.#activeFaults.wait(16_000)
+    for (let machine = 0; machine < world.machines; machine++) await this.#performStep({ op: 'start', machine })
+    await this.#activeFaults.wait(1_000)
+    const killed = (): number => history.processes.filter(({ killedByJob }) => killedByJob !== undefined).length
+    const isBusy = (): boolean => [...tokens.keys()].some((job) => !this.#lastSeen.has(job))
+    // a job that kills a process is a fault too, so the healing then begins again
+    for (let before = -1; before < killed();) {
+      before = killed()
+      for (const name of Object.keys(world.names)) {
+        await this.#performStep({ op: 'resume', name, machine: 0 })
+        await this.#performStep({ op: 'limit', name, perSecond: 0, machine: 0 })
+      }
+      history.healedAt = this.#sim.now()
+      for (let ms = 0; ms < settleTimeoutMs && isBusy(); ms += 2_000) await this.#activeFaults.wait(2_000)
+      await this.#activeFaults.wait(faultFreeMs)
+    }
+    history.endedAt = this.#sim.now()
+    return history
+  }
+
+  async #performStep(step: Step): Promise<void> {
+    if (step.op === 'wait') return this.#activeFaults.wait(step.ms)
+    const { machine } = step
+    const program = this.#programs[machine] as DurableProgram
+    if (step.op === 'start') {
+      return this.#start(machine) ? this.#activeFaults.wait(0) : undefined
+    }
+    if (!program.isRunning) return
+    switch (step.op) {
+      case 'crash':
+        // a latency lets a kill fall between a step of the queue and its answer; without one, no kill does
+        await this.#activeFaults.wait(0)
+        program.ended(true)
+        return this.#sim.crash(machine)
+      case 'stall':
+      case 'cut':
+      case 'away':
+      case 'fail':
+      case 'jump':
+        return this.#injectFault(step, program)
+      default:
+        // a stalled process does nothing
+        if (this.#activeFaults.has(`stall ${machine}`)) return
+        if (step.op === 'stop') void program.stop(step)
+        else program.run(step)
+    }
+  }
+
+  /** Starts a process, unless the machine has one that is not stopping. Returns whether it did. */
+  #start(machine: number): boolean {
+    const program = this.#programs[machine] as DurableProgram
+    if (program.isRunning) return false
+    program.ended(true)
+    this.#programs[machine] = new DurableProgram(this.#context, machine, this.#sim.restart(machine))
+    return true
+  }
+
+  #injectFault(fault: Extract<Fault, { ms: number }>, { life: { machine }, queue }: DurableProgram): void {
+    const sim = this.#sim
+    const { op, ms } = fault
+    const key = op === 'cut' ? op : `${op === 'away' ? 'fail' : op} ${machine}`
+    if (this.#activeFaults.has(key)) return
+    const { latencyMs } = this.#plan.world
+    const setFaults = (faults: QueueFaults): void => queue.setFaults({ latencyMs, ...faults })
+    let end = (): void => setFaults({})
+    if (fault.op === 'fail') setFaults({ failures: fault.failures })
+    else if (fault.op === 'jump') {
+      sim.skewClock(machine, fault.byMs)
+      end = () => sim.skewClock(machine, -fault.byMs)
+    } else if (op === 'away') setFaults({ isAway: true })
+    else if (op === 'cut') {
+      sim.partition([machine])
+      end = () => sim.heal()
+    } else {
+      sim.pause(machine, ms)
+      end = () => undefined
+    }
+    this.#context.history.faults.push({ op, machine, from: sim.now(), to: sim.now() + ms })
+    this.#activeFaults.add(key, ms, end)
+  }
+
+  #pollOutcome(job: number, token: string): void {
+    void this.#observer.peek(token).then((outcome) => {
+      if (outcome === undefined) return
+      const { value } = outcome
+      const error = outcome.error as TelepathineError | undefined
+      const seen = JSON.stringify([value, error?.code, error?.message])
+      if (this.#lastSeen.get(job) === seen) return
+      this.#lastSeen.set(job, seen)
+      this.#context.history.outcomes.push({ at: this.#sim.now(), job, code: error?.code, value })
+    })
+  }
+}

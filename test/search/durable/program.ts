@@ -1,0 +1,219 @@
+import type { Clock } from '../../../lib/common/time/clock.js'
+import { TelepathineError } from '../../../lib/common/errors.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
+import type { Telepathine } from '../../../lib/telepathine.js'
+import { Dispatcher, type Call as JobCall, type LockHold, type MemoryQueue } from '../../../lib/work/index.js'
+import type { CommandCall, DurableHistory, ProcessLifetime, Execution } from './history.js'
+import { scheduleIds, type Command, type JobStep, type ScheduleStep, type World } from './plan.js'
+import { runStop, type StopStep } from '../shutdown.js'
+
+/** Errors that a command may get while the queue fails, or its process stops. */
+const expectedCodes = new Set(['ERR_QUEUE', 'ERR_STOPPED', 'ERR_BUSY', 'ERR_ABORTED'])
+
+/** What the programs of a run have in common. */
+export interface DurableContext {
+  readonly world: World
+  readonly queue: MemoryQueue
+  readonly history: DurableHistory
+  /** Of the jobs whose `enqueue` has resolved, by number. */
+  readonly tokens: Map<number, string>
+  now(): number
+  onEnqueued(job: number, token: string): void
+  /** Kills a process, and starts another soon. */
+  crash(machine: number): void
+}
+
+/** One process. It serves all names, runs commands, and writes both into the history. */
+export class DurableProgram {
+  readonly life: ProcessLifetime
+  readonly queue: MemoryQueue
+  readonly #context: DurableContext
+  readonly #peer: Telepathine
+  readonly #work: Dispatcher
+  /** Its timers outlast a stop of the peer. */
+  readonly #clock: Clock
+
+  constructor(context: DurableContext, machine: number, peer: Telepathine) {
+    const { world, history, queue } = context
+    this.life = { machine, from: context.now(), to: Infinity, leavesAt: Infinity, wasKilled: false }
+    history.processes.push(this.life)
+    this.#context = context
+    this.#peer = peer
+    this.#clock = getPeerPort(peer).clock.simulated?.clock as Clock
+    this.queue = queue.of(peer)
+    this.#work = new Dispatcher(peer, { queue })
+    peer.on('error', (error: unknown) => this.#recordUnexpectedError(error))
+    for (const [name, concurrency] of Object.entries(world.names)) {
+      this.#work.serve(name, (step: JobStep, call) => this.#handle(step, call), { durable: true, concurrency })
+    }
+    for (const id of scheduleIds) {
+      this.#work.serve(
+        `${id} job`,
+        async ({ takesMs }: ScheduleStep, call) => {
+          await this.#simulateWork(history.handlers, call.key as string, call.attempt, call.signal, takesMs, true)
+        },
+        { durable: true },
+      )
+    }
+    if (world.leads) this.#work.lead('leader', (hold) => this.#hold('leader', hold, 20_000))
+  }
+
+  get isRunning(): boolean {
+    return this.life.leavesAt === Infinity
+  }
+
+  run(command: Command): void {
+    const { history, tokens } = this.#context
+    if (command.op !== 'enqueue' && 'job' in command && !tokens.has(command.job)) return
+    // the history has only the predecessors that the job really names
+    const given = command.op === 'enqueue' ? { ...command, after: command.after.filter((n) => tokens.has(n)) } : command
+    const call: CommandCall = { command: given, by: this.life, from: this.#context.now(), to: Infinity }
+    history.calls.push(call)
+    this.#perform(given).then(
+      (value) => {
+        if (!this.#isAlive) return
+        call.to = this.#context.now()
+        call.response = { value }
+        if (given.op === 'enqueue') this.#context.onEnqueued(given.job, value as string)
+      },
+      (error: unknown) => {
+        if (this.#isAlive) call.to = this.#context.now()
+        if (!(error instanceof TelepathineError && expectedCodes.has(error.code))) this.#recordUnexpectedError(error)
+      },
+    )
+  }
+
+  async #perform(command: Command): Promise<unknown> {
+    const work = this.#work
+    switch (command.op) {
+      case 'enqueue':
+        return this.#enqueue(command)
+      case 'cancel':
+      case 'retry':
+      case 'discard':
+        return work[command.op](this.#context.tokens.get(command.job) as string)
+      case 'pause':
+      case 'resume':
+        return work[command.op](command.name)
+      case 'limit':
+        return work.limit(command.name, command.perSecond || Infinity)
+      case 'lock':
+        return this.queue.lock(command.name, (hold) => this.#hold(command.name, hold, command.takesMs), {
+          wait: command.wait,
+        })
+      default: {
+        const { id, everyMs, missed, overlap } = command
+        return work.schedule(`${id} job`, everyMs, command, { id, missed, overlap, attempts: 1_000, backoff: 10 })
+      }
+    }
+  }
+
+  async #enqueue(step: JobStep): Promise<string> {
+    const { job, name, delay, attempts, priority, isKeyed, expiresInMs } = step
+    const options = {
+      delay,
+      attempts,
+      priority,
+      backoff: 100,
+      ...(isKeyed && { key: `job ${job}` }),
+      ...(step.dedupe && { dedupe: step.dedupe.id, replace: step.dedupe.replace }),
+      ...(step.after.length > 0 && { after: step.after.map((each) => this.#context.tokens.get(each) as string) }),
+      ...(expiresInMs !== undefined && { expiresAt: this.#clock.wall() + expiresInMs }),
+    }
+    const add = (): Promise<string> => this.#work.enqueue(name, step, options)
+    return isKeyed ? add().catch(add) : add()
+  }
+
+  async #handle({ job, takesMs, throws, heeds, killsInMs }: JobStep, { attempt, signal }: JobCall): Promise<number> {
+    const spent = this.#simulateWork(this.#context.history.handlers, job, attempt, signal, takesMs, heeds)
+    if (killsInMs === 0) this.#kill(job)
+    else if (killsInMs !== undefined) this.#clock.after(killsInMs, () => this.#kill(job))
+    const work = await spent
+    if (heeds) signal.throwIfAborted()
+    if (attempt > throws) return job
+    if (work.end === 'returned') work.end = 'threw'
+    throw new Error('as planned')
+  }
+
+  #kill(job: number): void {
+    if (!this.#isAlive) return
+    this.life.killedByJob = job
+    this.ended(true)
+    this.#context.crash(this.life.machine)
+  }
+
+  async #hold(name: string, { token, signal }: LockHold, takesMs: number): Promise<void> {
+    await this.#simulateWork(this.#context.history.holds, name, token, signal, takesMs, true)
+  }
+
+  /** Takes some time, and records that. `heeds`: it ends early when the signal aborts. */
+  #simulateWork(
+    list: Execution[],
+    subject: Execution['subject'],
+    count: number,
+    signal: AbortSignal,
+    ms: number,
+    heeds: boolean,
+  ): Promise<Execution> {
+    const work: Execution = { by: this.life, subject, count, from: this.#context.now(), to: Infinity }
+    if (this.#isAlive) list.push(work)
+    const end = (how: 'returned' | 'aborted'): void => {
+      if (work.end !== undefined || !this.#isAlive) return
+      work.end = how
+      work.to = this.#context.now()
+    }
+    return new Promise((resolve) => {
+      const aborted = (): void => {
+        if (work.end === undefined && String(signal.reason).endsWith('was withdrawn')) work.wasWithdrawn = true
+        end('aborted')
+        if (heeds) resolve({ ...work })
+      }
+      const returned = (): void => {
+        end('returned')
+        resolve(work)
+      }
+      if (signal.aborted) aborted()
+      signal.addEventListener('abort', aborted)
+      if (ms === 0) returned()
+      else this.#clock.after(ms, returned)
+    })
+  }
+
+  /** Stops, and then exits. */
+  async stop(step: StopStep): Promise<void> {
+    const { life } = this
+    const { now } = this.#context
+    life.leavesAt = now()
+    const called = (drainMs: number, graceMs: number): void => {
+      life.drainEndsAt = Math.min(life.drainEndsAt ?? Infinity, now() + drainMs)
+      life.graceEndsAt = Math.min(life.graceEndsAt ?? Infinity, now() + drainMs + graceMs)
+    }
+    try {
+      await runStop(step, { peer: this.#peer, work: this.#work, clock: this.#clock, called })
+      await this.queue.close()
+      await this.#peer.stop()
+    } catch (error) {
+      if (!(error instanceof TelepathineError && expectedCodes.has(error.code))) this.#recordUnexpectedError(error)
+    }
+    this.ended(false)
+  }
+
+  ended(wasKilled: boolean): void {
+    if (!this.#isAlive) return
+    const { life } = this
+    const { handlers, holds } = this.#context.history
+    life.to = this.#context.now()
+    life.leavesAt = Math.min(life.leavesAt, life.to)
+    life.wasKilled = wasKilled
+    for (const work of [...handlers, ...holds]) if (work.by === life) work.to = Math.min(work.to, life.to)
+  }
+
+  /** Promises of a killed process can still settle. */
+  get #isAlive(): boolean {
+    return this.life.to === Infinity
+  }
+
+  #recordUnexpectedError(error: unknown): void {
+    if (this.#isAlive) this.#context.history.errors.push({ at: this.#context.now(), message: String(error) })
+  }
+}

@@ -1,0 +1,135 @@
+import t from 'tap'
+import { thresholds } from '../../lib/common/pure/thresholds.js'
+import { generatePlan } from './generate-plan.js'
+import { features, type Plan, type Step } from './plan.js'
+import { commandsIn } from './rewrite.js'
+import { applySwitches, switchesFor } from './switches.js'
+import { loweredPersistenceThresholds } from './thresholds.js'
+
+const plans = Array.from({ length: 300 }, (_, seed) => applySwitches(generatePlan(seed), switchesFor(false)).plan)
+const sorted = (items: Iterable<string>) => [...new Set(items)].sort()
+
+t.test('a seed gives the same plan each time, and that survives JSON', async (t) => {
+  for (const seed of [1, 125, 250]) t.strictSame(JSON.parse(JSON.stringify(generatePlan(seed))), generatePlan(seed))
+})
+
+t.test('the switches leave plans with every feature, step, command and threshold', async (t) => {
+  const steps = plans.flatMap((plan) => plan.steps)
+  t.strictSame(sorted(plans.flatMap(({ world }) => world.features)), sorted(features))
+  t.strictSame(
+    sorted(plans.flatMap(({ world }) => Object.keys(world.thresholds))),
+    sorted(Object.keys(thresholds).filter((name) => !(name in loweredPersistenceThresholds))),
+  )
+  t.strictSame(sorted(steps.map((step) => (step.op === 'end' ? step.how : step.op))), [
+    'catchUp',
+    'clog',
+    'cycle',
+    'deafen',
+    'drain',
+    'heal',
+    'inspect',
+    'kill',
+    'link',
+    'lookups',
+    'narrow',
+    'partition',
+    'ready',
+    'reject',
+    'run',
+    'settle',
+    'skew',
+    'stall',
+    'start',
+    'stop',
+    'suspend',
+    'throttle',
+    'vanish',
+    'visit',
+    'wait',
+    'weather',
+  ])
+  t.strictSame(sorted(commandsIn(steps).map(({ op }) => op)), [
+    'add',
+    'call',
+    'default',
+    'delete',
+    'say',
+    'set',
+    'stop',
+    'throw',
+    'track',
+    'untrack',
+  ])
+})
+
+t.test('plans range from one peer to over sixty, to millions of writes and to 60 days', async (t) => {
+  const sizes = plans.map(
+    ({ steps }) => new Set(steps.flatMap((step) => (step.op === 'start' ? step.machine : []))).size,
+  )
+  t.ok(sizes.includes(1) && sizes.some((size) => size > 60))
+  const writes = commandsIn(plans[250]!.steps).reduce(
+    (sum, command) => sum + ('count' in command ? command.count : 0),
+    0,
+  )
+  t.ok(writes > 1_600_000, `${writes} writes`)
+  t.strictSame(plans[250]!.world.thresholds, {})
+  t.ok(plans[125]!.steps.some((step) => step.op === 'wait' && step.ms === 60 * 86_400_000))
+})
+
+t.test('the 60 days pass with at most two dials of a missing seed each second, and often after faults', async (t) => {
+  const runs = Array.from({ length: 100 }, (_, index) => {
+    const up = new Map<number, readonly number[]>()
+    let hasEnded = false
+    for (const step of generatePlan(125 + 250 * index).steps) {
+      if (step.op === 'wait' && step.ms === 60 * 86_400_000) break
+      if (step.op === 'start') up.set(step.machine, step.seeds === 'name' ? [] : step.seeds)
+      if (step.op === 'end' && up.delete(step.machine)) hasEnded = true
+    }
+    return { hasEnded, dials: [...up.values()].flat().filter((seed) => !up.has(seed)).length }
+  })
+  t.equal(Math.max(...runs.map(({ dials }) => dials)), 2)
+  t.ok(runs.filter(({ hasEnded }) => hasEnded).length >= 10)
+})
+
+t.test('the switches for releases spare only the peers of a release from the faults that last', async (t) => {
+  const start = { op: 'start', seeds: 'name', profile: 0, listens: true } as const
+  const starts: Step[] = [
+    { ...start, machine: 0, release: 0 },
+    { ...start, machine: 1 },
+  ]
+  const switched = (step: Step): Plan['steps'] =>
+    applySwitches(
+      { world: generatePlan(1).world, steps: [...starts, step] },
+      switchesFor(true, false),
+    ).plan.steps.slice(2)
+  t.strictSame(switched({ op: 'deafen', machine: 1 }), [{ op: 'deafen', machine: 1 }])
+  t.match(switched({ op: 'deafen', machine: 0 }), [{ op: 'link', from: 1, to: 0 }])
+  t.strictSame(switched({ op: 'narrow', mtu: 1_280 }), [{ op: 'narrow', mtu: 1_280, spared: [0] }])
+  t.match(switched({ op: 'visit', first: 2, count: 200, seed: 0 }), [{ op: 'visit' }])
+})
+
+t.test('narrow links meet overloads and healed partitions, with keys, maps and events', async (t) => {
+  const kinds = plans.flatMap(({ steps }) => {
+    const before = steps.slice(0, steps.findIndex(({ op }) => op === 'catchUp') + 1)
+    const round = before.slice(before.findLastIndex(({ op }) => op === 'settle'))
+    return commandsIn(round).map(
+      (command) => `${'pace' in command ? 'overload' : 'partition'} ${'space' in command ? command.space : 'events'}`,
+    )
+  })
+  const expected = ['overload', 'partition'].flatMap((story) => ['events', 'keys', 'maps'].map((x) => `${story} ${x}`))
+  t.strictSame(sorted(kinds), expected)
+})
+
+t.test('counterHandoff is on for none, some or all of the processes that count', async (t) => {
+  const kinds = plans.flatMap(({ world, steps }) => {
+    const options = steps.flatMap((step) => (step.op === 'start' ? String(step.counterHandoff === true) : []))
+    return world.features.includes('counters') && options.length > 10 ? sorted(options).join() : []
+  })
+  t.strictSame(sorted(kinds), ['false', 'false,true', 'true'])
+})
+
+t.test('maxPeers leaves room for a cluster that grows from one peer to ten', async (t) => {
+  const { world, steps } = generatePlan(1_798_708_032)
+  t.equal(steps.filter(({ op }) => op === 'start').length, 10)
+  t.equal(Math.min(...world.profiles.map(({ maxPeers }) => maxPeers)), 10)
+})

@@ -1,0 +1,130 @@
+/**
+ * Draws a plan from a seed. Each seed first draws which features, faults and moves it has at all (swarm testing):
+ * a run with few kinds of step goes deeper into each than one with all of them.
+ */
+import { randomChance, pick, seededRandom, shuffle, type Random } from '../../lib/common/pure/random.js'
+import type { Threshold } from '../../lib/common/pure/thresholds.js'
+import { generateCallLimits } from './calls/generate-plan.js'
+import { CounterHandoffGenerator } from './counter-handoffs.js'
+import { GapRoundGenerator } from './gaps.js'
+import { SustainedFaultGenerator } from './sustained-faults.js'
+import { LowBandwidthGenerator } from './low-bandwidth.js'
+import { defaultLimits, features, type Limits, type Plan, type Step, type World } from './plan.js'
+import { peakProcessCount } from './rewrite.js'
+import { StepGenerator, type RunSize } from './step-generator.js'
+import { loweredThresholds } from './thresholds.js'
+
+/** Two seeds in so many give a run of another size. */
+const rareSizePeriod = 250
+/** The share of the usual seeds that end with faults that last. */
+const sustainedFaultChance = 0.4
+/** The share of the usual seeds that end on narrow links, if they have data and a cluster of a fitting size. */
+const lowBandwidthChance = 0.3
+/** The share of the usual seeds that end with the rounds of `gaps.ts`, if they have keys or events. */
+const gapRoundsChance = 0.5
+
+export function runSizeForSeed(seed: number): RunSize {
+  return seed % rareSizePeriod === 0 ? 'huge' : seed % rareSizePeriod === rareSizePeriod / 2 ? 'long' : 'usual'
+}
+
+/** @param releases how many earlier releases run beside this one */
+export function generatePlan(seed: number, size = runSizeForSeed(seed), releases = 0): Plan {
+  const random = seededRandom(seed)
+  const world = generateWorld(seed, size, random.fork('world'))
+  const peers = pickPeerCount(size, random.fork('peers'))
+  const script = new StepGenerator({ world, size, peers, releases }, random.fork('steps'))
+  const steps = script.generate()
+  const lasting = seededRandom(seed).fork('lasting')
+  if (size === 'usual' && randomChance(lasting, sustainedFaultChance))
+    steps.push(...new SustainedFaultGenerator({ world, steps }, lasting).generate())
+  const narrow = seededRandom(seed).fork('narrow links')
+  const last =
+    size === 'usual' && randomChance(narrow, lowBandwidthChance)
+      ? new LowBandwidthGenerator({ world, steps }, narrow).generate()
+      : []
+  steps.push(...last)
+  const gaps = seededRandom(seed).fork('gaps')
+  const gapRounds =
+    size === 'usual' && randomChance(gaps, gapRoundsChance)
+      ? new GapRoundGenerator({ world, steps }, releases, gaps).generate()
+      : []
+  steps.push(...gapRounds)
+  // A join waits only 10 s for rewritten keys, so that round has a time limit too.
+  const hasTimeLimit = last.length > 0 || (gapRounds.length > 0 && world.features.includes('keys'))
+  const maxPeers = Math.max(2 * peers + 4, peakProcessCount(steps))
+  const profiles = world.profiles.map(limitPeers(maxPeers, random))
+  const plan = { world: { ...(hasTimeLimit ? withRealUpdateMarks(world) : world), profiles }, steps }
+  return withCounterHandoff(plan, size, releases, seededRandom(seed).fork('counter handoff'))
+}
+
+/** Turns the option on for none, some or all of the processes. If any can have it, adds rounds that exercise it. */
+function withCounterHandoff(plan: Plan, size: RunSize, releases: number, random: Random): Plan {
+  const share = pick(random, [0, 0.6, 1, 1]) as number
+  if (share === 0) return plan
+  const rounds = new CounterHandoffGenerator(
+    plan,
+    { releases, hasNetworkFaults: size !== 'real' },
+    random.fork('rounds'),
+  )
+  const steps = [...plan.steps, ...(size === 'usual' || size === 'real' ? rounds.generate() : [])]
+  const withOption = (step: Step): Step =>
+    step.op === 'start' && randomChance(random, share) ? { ...step, counterHandoff: true } : step
+  return { ...plan, steps: steps.map(withOption) }
+}
+
+/** The same plan with certificates, which turn UDP off. Visitors are left out, because each would verify all others. */
+export function withSignedLogs(plan: Plan): Plan {
+  const steps = plan.steps.filter(({ op }) => op !== 'visit')
+  return { world: { ...plan.world, signed: true, udp: false }, steps }
+}
+
+/** With few marks, a writer cannot see how far its readers lag. It then queues too much for any time limit. */
+function withRealUpdateMarks(world: World): World {
+  const { maxUpdateMarks: _, ...thresholds } = world.thresholds
+  return { ...world, thresholds }
+}
+
+function generateWorld(seed: number, size: RunSize, random: Random): World {
+  const oneOf = <T>(...items: T[]): T => pick(random, items) as T
+  const usualPace = oneOf('lan', 'lan', 'lan', 'local', 'wan' as const)
+  const pace = size === 'long' ? 'slow' : size === 'real' ? 'local' : usualPace
+  const chosen = shuffle(random, [...features]).slice(0, oneOf(1, 1, 1, 1, 2, 2, 3, features.length))
+  const limits = (): Limits => ({
+    ...defaultLimits,
+    maxKeyBytes: oneOf(1_024, 1_024, 64),
+    maxValueBytes: oneOf(8 << 20, 8 << 20, 100_000, 2_000),
+    // a believer without room reports an error, and cannot agree with the others
+    maxStateBytes: chosen.includes('beliefs') ? 64 << 20 : oneOf(64 << 20, 1 << 20, 1 << 16),
+    maxEventBytes: oneOf(64 << 20, 64 << 20, 1 << 20, 1 << 16),
+    ...(!chosen.includes('beliefs') && randomChance(random, 0.15) && { maxSharedBytes: oneOf(1 << 20, 1 << 18) }),
+    forgetAfterMS: pace === 'slow' ? oneOf(900_000, 86_400_000) : oneOf(900_000, 120_000, 30_000, 10_000),
+  })
+  const thresholds: Partial<Record<Threshold, number>> = {}
+  const share = size === 'huge' ? 0 : oneOf(0, 0.3, 0.7, 1)
+  for (const [name, values] of Object.entries(loweredThresholds)) {
+    if (randomChance(random, share)) thresholds[name as Threshold] = oneOf(...values)
+  }
+  return {
+    seed,
+    features: size === 'huge' ? ['keys', 'events', 'maps'] : features.filter((name) => chosen.includes(name)),
+    pace,
+    udp: randomChance(random, 0.8),
+    latencyMs: pace === 'wan' ? [20, 60] : oneOf([0.5, 1.5], [0.05, 0.1], [1, 8]),
+    profiles: size === 'huge' ? [defaultLimits] : Array.from({ length: oneOf(1, 1, 2, 3) }, limits),
+    deletionMS: pace === 'slow' ? 86_400_000 : oneOf(86_400_000, 86_400_000, 600_000, 60_000),
+    calls: generateCallLimits(random),
+    thresholds,
+  }
+}
+
+function pickPeerCount(size: RunSize, random: Random): number {
+  if (size !== 'usual') return 2 + random.below(size === 'real' ? 3 : 2)
+  // Small clusters find most for their CPU time.
+  const chance = random.unit()
+  return chance < 0.85 ? 1 + random.below(5) : chance < 0.98 ? 6 + random.below(9) : 15 + random.below(56)
+}
+
+/** At times leaves room for the live peers only, so that newcomers replace the dead. */
+function limitPeers(maxPeers: number, random: Random): (limits: Limits) => Limits {
+  return (limits) => (randomChance(random, 0.1) ? { ...limits, maxPeers } : limits)
+}

@@ -1,0 +1,91 @@
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import t from 'tap'
+import { present, loadRelease } from '../../simulation/release.js'
+import { formatPlan, readPlan, type SavedPlan } from './plan-file.js'
+import { discoveryBugs, bugsThroughV15, silentGapBugs } from './fixed-bugs.js'
+import { hasDiscoveryBugs, hasBugsThroughV15, hasSilentGaps, lacksPulls } from './switches.js'
+import { besideReleases, releasedPackage, releases } from '../fixtures/release.js'
+import { search } from './fixtures/search.js'
+
+/** Writes a kept plan to a file, with an earlier release for each start. */
+async function writeReleased(name: string, file: string): Promise<SavedPlan> {
+  const plan = await readPlan(`test/search/kept/${name}.json`)
+  const steps = plan.steps.map((step) => (step.op === 'start' ? { ...step, release: 0 } : step))
+  await writeFile(file, formatPlan({ ...plan, steps }))
+  return plan
+}
+
+t.test('fixed seeds of entities break no rule', async (t) => {
+  const { code, output } = await search(t, '--entities', '--seed', '11', '--count', '10')
+  t.equal(code, 0, output)
+  t.match(output, /^faults: .*\bstop [1-9].*\btwo:refuse [1-9].*\nchecks: .*\bgap [1-9].*\blinearizable [1-9]/m)
+  t.match(output, /^checks: .*\brecovers [1-9]/m)
+})
+
+t.test('a seed of entities that meets the known fault of listeners counts it, and passes', async (t) => {
+  const { code, output } = await search(t, '--entities', '--seed', '1798770368')
+  t.equal(code, 0, output)
+  t.match(output, /^faults: .*\bgap:refuse 1\b/m)
+})
+
+for (const { version, commit } of besideReleases) {
+  t.test(`fixed seeds break no rule beside ${version}`, async (t) => {
+    const { code, output } = await search(t, '--seed', '1', '--count', '10', '--beside', await releasedPackage(commit))
+    t.equal(code, 0, output)
+  })
+}
+
+t.test('fixed seeds break no rule with signed logs', async (t) => {
+  const { code, output } = await search(t, '--signed', '--seed', '1', '--count', '4')
+  t.equal(code, 0, output)
+})
+
+const lastAffected = [
+  ...Object.keys(bugsThroughV15).map((name) => ({ name, version: '1.5.0', commit: '8a3ce06' })),
+  ...Object.keys(silentGapBugs).map((name) => ({ name, version: '1.7.0', commit: '84d611b' })),
+  ...Object.keys(discoveryBugs).map((name) => ({ name, version: '1.8.0', commit: '882367a' })),
+]
+
+for (const { name, version, commit } of lastAffected) {
+  t.test(`the plan ${name} breaks its rule with peers of ${version}, unless its switch applies`, async (t) => {
+    const file = join(t.testdir(), 'plan.json')
+    const plan = await writeReleased(name, file)
+    const args = ['--plan', file, '--beside', await releasedPackage(commit)]
+    t.match(await search(t, ...args, '--allow', name), { code: 1, output: new RegExp(`^violated: .* ${plan.rule} `) })
+    t.match(await search(t, ...args), { code: 0 })
+  })
+}
+
+t.test('the switches for 1.5.0, 1.7.0 and 1.8.0 hide no fault of a later release', async (t) => {
+  t.notOk(hasBugsThroughV15(await loadRelease(await releasedPackage('4c08375'))))
+  t.notOk(hasBugsThroughV15(present))
+  t.notOk(hasSilentGaps(present))
+  for (const release of [present, { ...present, version: '1.10.0' }]) t.notOk(hasDiscoveryBugs(release))
+})
+
+t.test('only releases up to 1.6.0 are excused on low-bandwidth links', async (t) => {
+  for (const { version, commit } of releases.filter((each) => ['1.6.0', '1.7.0'].includes(each.version))) {
+    t.equal(lacksPulls(await loadRelease(await releasedPackage(commit))), version === '1.6.0')
+  }
+  t.notOk(lacksPulls(present))
+})
+
+t.test('a finding ends with 1 and a command that repeats it, and shrinks to a plan that has it too', async (t) => {
+  const allowed = ['--beside', await releasedPackage('031fd48'), '--allow', 'counter-peers-disagree']
+  const file = join(t.testdir(), 'plan.json')
+  const kept = join(t.testdirName, 'released.json')
+  await writeReleased('counter-peers-disagree', kept)
+  const { code, output } = await search(t, '--plan', kept, ...allowed, '--shrink', file)
+  t.equal(code, 1)
+  t.match(output, `again: npm run search -- --plan ${kept} ${allowed.join(' ')}\n`)
+  t.match(await search(t, '--plan', file, ...allowed), { code: 1, output: /^violated: .* sharedAgrees /m })
+})
+
+t.test('an unknown switch is refused with the names of the known ones', async (t) => {
+  t.match(await search(t, '--allow', 'nothing'), { code: 1, output: /a list of .*counter-peers-disagree/ })
+})
+
+t.test('a plan that cannot be read is refused with its name', async (t) => {
+  t.match(await search(t, '--plan', 'absent.json'), { code: 1, output: /^error: --plan must .* got absent\.json/ })
+})

@@ -1,0 +1,228 @@
+/** `npm run search`: runs plans, and prints each finding with the command that repeats it. */
+import { writeFile } from 'node:fs/promises'
+import { inspect } from 'node:util'
+import { Command, InvalidArgumentError, Option } from 'commander'
+import { loadRelease } from '../../simulation/release.js'
+import { generatePlan, runSizeForSeed, withSignedLogs } from './generate-plan.js'
+import { generatePlan as drawDurable } from './durable/generate-plan.js'
+import { rules as durableRules } from './durable/rules.js'
+import { run as runDurable } from './durable/run.js'
+import { generatePlan as drawEntities } from './entities/generate-plan.js'
+import { rules as entityRules } from './entities/rules.js'
+import { run as runEntities } from './entities/run.js'
+import type { Fact } from './facts.js'
+import { rules } from './model/rules.js'
+import { generatePlan as drawPersistence } from './persistence/generate-plan.js'
+import { rules as persistenceRules } from './persistence/rules.js'
+import { run as runPersistence } from './persistence/run.js'
+import type { Plan } from './plan.js'
+import { formatPlan, readPlan } from './plan-file.js'
+import { run } from './run.js'
+import { shrink, withFewerSteps } from './shrink.js'
+import {
+  applySwitches,
+  hasDiscoveryBugs,
+  hasBugsThroughV15,
+  hasSilentGaps,
+  isEarlyRelease,
+  hasBugsThroughV12,
+  switchesFor,
+} from './switches.js'
+import { Tally } from './tally.js'
+
+interface SearchOptions {
+  readonly seed: number
+  readonly count?: number
+  readonly seconds?: number
+  readonly plan?: string
+  readonly beside: string[]
+  readonly real?: boolean
+  readonly signed?: boolean
+  readonly durable?: boolean
+  readonly entities?: boolean
+  readonly persistence?: boolean
+  readonly allow: string[]
+  readonly shrink?: string
+  readonly trace?: boolean
+}
+
+const command = new Command('npm run search --')
+  .description('drive whole peers at random, and compare them with a model of the guarantees')
+  .option('--seed <n>', 'first seed', parseWholeNumber, 1)
+  .option('--count <n>', 'number of seeds (default: 1, or as many as fit into --seconds)', parseWholeNumber)
+  .option('--seconds <n>', 'begin no further seed after this time', parseWholeNumber)
+  .option('--plan <file>', 'run a kept plan instead of a seed')
+  .option('--beside <folder>', 'built package of an earlier release; can be repeated', collect, [])
+  .option('--real', 'run each peer as a process with real sockets')
+  .addOption(
+    new Option('--signed', 'give the peers certificates, so that they sign their logs').conflicts([
+      'real',
+      'durable',
+      'entities',
+      'persistence',
+    ]),
+  )
+  .option('--durable', 'search jobs, schedules and locks, on a queue in memory')
+  .addOption(new Option('--entities', 'search entities, with a queue in memory and without').conflicts('durable'))
+  .addOption(
+    new Option('--persistence', 'search restarts of whole clusters with persistShared').conflicts([
+      'durable',
+      'entities',
+    ]),
+  )
+  .option('--allow <switches>', 'allow the triggers of these known faults, or of "all"', parseSwitchNames, [])
+  .option('--shrink <file>', 'write the smallest plan with the first finding to a file, and end')
+  .option('--trace', 'print all that the programs do and see')
+const options = command.parse().opts<SearchOptions>()
+const isReal = options.real === true
+if (isReal && options.beside.length > 0) command.error('error: --real runs these sources only; leave out --beside')
+const releases = await Promise.all(options.beside.map(loadRelease))
+const avoidable = switchesFor(
+  releases.some(hasBugsThroughV15),
+  releases.some(hasBugsThroughV12),
+  releases.some(isEarlyRelease),
+  releases.some(hasSilentGaps),
+  releases.some(hasDiscoveryBugs),
+)
+const active = avoidable.filter((name) => !options.allow.includes(name))
+
+const subject = (['durable', 'entities', 'persistence'] as const).find((name) => options[name] === true)
+if (subject !== undefined && (isReal || options.beside.length > 0)) {
+  command.error(`error: --${subject} runs these sources on virtual time; leave out --real and --beside`)
+}
+
+interface AnyPlan {
+  readonly world: { readonly seed: number }
+  readonly steps: readonly object[]
+}
+
+/** A kind of search: how it draws, runs and shrinks its plans. */
+interface SearchMode<P extends AnyPlan> {
+  readonly rules: Readonly<Record<string, string>>
+  generatePlan(seed: number): P
+  run(
+    plan: P,
+    isTraced: boolean,
+  ): Promise<{
+    readonly findings: readonly { readonly rule: string; readonly at: number; readonly message: string }[]
+    readonly tally: Tally
+  }>
+  shrink(plan: P, fails: (smaller: P) => Promise<boolean>): Promise<P>
+}
+
+if (subject === 'durable') {
+  await searchHistories(durableRules, drawDurable, runDurable)
+} else if (subject === 'entities') {
+  await searchHistories(entityRules, drawEntities, runEntities)
+} else if (subject === 'persistence') {
+  await searchHistories(persistenceRules, drawPersistence, runPersistence)
+} else {
+  await search<Plan>({
+    rules,
+    generatePlan: (seed) => generatePlan(seed, isReal ? 'real' : runSizeForSeed(seed), releases.length),
+    run: (plan, isTraced) => {
+      const { plan: allowed, unchecked } = applySwitches(options.signed === true ? withSignedLogs(plan) : plan, active)
+      return run(allowed, { releases, isReal, unchecked, trace: isTraced ? printFact : undefined })
+    },
+    shrink,
+  })
+}
+
+/** Searches with runs that are judged by their whole history. */
+function searchHistories<P extends AnyPlan>(
+  ruleTexts: SearchMode<P>['rules'],
+  generate: SearchMode<P>['generatePlan'],
+  runPlan: (plan: P) => Promise<Awaited<ReturnType<SearchMode<P>['run']>> & { history: { lines(): Iterable<string> } }>,
+): Promise<void> {
+  // runs provoke warnings, such as that of a wrong clock
+  process.removeAllListeners('warning')
+  return search<P>({
+    rules: ruleTexts,
+    generatePlan: generate,
+    run: async (plan, isTraced) => {
+      const outcome = await runPlan(plan)
+      if (isTraced) for (const line of outcome.history.lines()) console.log(line)
+      return outcome
+    },
+    shrink: withFewerSteps,
+  })
+}
+
+async function search<P extends AnyPlan>(kind: SearchMode<P>): Promise<void> {
+  const tally = new Tally()
+  for (const rule of Object.keys(kind.rules)) tally.addAll('checks', { [rule]: 0 })
+  const { count = options.seconds === undefined ? 1 : Infinity, seconds = Infinity } = options
+  const until = performance.now() + seconds * 1_000
+  let [runs, failed] = [0, 0]
+  for (; runs < count && performance.now() < until && !(failed > 0 && options.shrink !== undefined); runs++) {
+    const seed = options.seed + runs
+    const plan =
+      options.plan === undefined ? kind.generatePlan(seed) : await readPlan<P>(options.plan).catch(exitWithPlanError)
+    const outcome = await kind.run(plan, options.trace === true)
+    tally.merge(outcome.tally)
+    const [first] = outcome.findings
+    if (first === undefined) continue
+    failed++
+    for (const { rule, at, message } of outcome.findings) {
+      const what = `${rule} (${kind.rules[rule]}): ${message}`
+      console.log(`violated: seed ${plan.world.seed} at ${Math.round(at)} ms: ${what}`)
+    }
+    console.log(`  again: ${formatReplayCommand(seed)}`)
+    if (options.shrink !== undefined) await shrinkAndSave(kind, plan, first.rule, options.shrink)
+  }
+  if (failed === 0 && options.shrink !== undefined) console.log(`no finding, so ${options.shrink} was not written`)
+  console.log(`${String(tally)}\n${runs} runs, ${failed} with findings`)
+  process.exitCode = failed > 0 ? 1 : 0
+}
+
+async function shrinkAndSave<P extends AnyPlan>(
+  kind: SearchMode<P>,
+  plan: P,
+  rule: string,
+  file: string,
+): Promise<void> {
+  const firstFinding = async (smaller: P) => (await kind.run(smaller, false)).findings[0]
+  const smallest = await kind.shrink(plan, async (smaller) => (await firstFinding(smaller))?.rule === rule)
+  await writeFile(file, formatPlan({ rule, ...smallest }))
+  console.log(`  shrunk to ${smallest.steps.length} steps in ${file}: ${(await firstFinding(smallest))?.message}`)
+}
+
+function exitWithPlanError(error: unknown): never {
+  return command.error(
+    `error: --plan must name a file that --shrink has written, got ${options.plan}: ${String(error)}`,
+  )
+}
+
+function formatReplayCommand(seed: number): string {
+  const allowed = switchesFor(true).every((name) => options.allow.includes(name)) ? 'all' : options.allow.join(',')
+  return [
+    'npm run search --',
+    options.plan === undefined ? `--seed ${seed}` : `--plan ${options.plan}`,
+    ...options.beside.map((dir) => `--beside ${dir}`),
+    ...(isReal ? ['--real'] : []),
+    ...(options.signed === true ? ['--signed'] : []),
+    ...(subject === undefined ? [] : [`--${subject}`]),
+    ...(options.allow.length > 0 ? [`--allow ${allowed}`] : []),
+  ].join(' ')
+}
+
+function printFact({ at, by, is, ...rest }: Fact): void {
+  const details = inspect(rest, { breakLength: Infinity, compact: true, depth: 4, maxArrayLength: 8 })
+  if (is !== 'summed' && is !== 'crossed') console.log(`${at.toFixed(1).padStart(12)} ${by} ${is} ${details}`)
+}
+
+function collect(text: string, before: string[]): string[] {
+  return [...before, text]
+}
+
+function parseWholeNumber(text: string): number {
+  if (/^\d{1,15}$/.test(text)) return Number(text)
+  throw new InvalidArgumentError('It must be an integer from 0.')
+}
+
+function parseSwitchNames(text: string): string[] {
+  const known = switchesFor(true)
+  const names = text === 'all' ? known : text.split(',')
+  if (names.every((name) => known.includes(name))) return names
+  throw new InvalidArgumentError(`It must be "all", or a list of ${known.join(', ')}.`)
+}

@@ -1,0 +1,96 @@
+import t from 'tap'
+import type { Fact } from '../facts.js'
+import { SearchModel } from './model.js'
+import type { Step, World } from '../plan.js'
+import { run } from '../run.js'
+import { plainWorld } from '../fixtures/world.js'
+
+const world = plainWorld([])
+const gaveUp = [{ rule: 'founding', message: /^process 3 .* has given up without a fault/ }]
+
+const start = (machine: number, seeds: number[]): Step => ({ op: 'start', machine, seeds, profile: 0, listens: false })
+const wait = (ms: number): Step => ({ op: 'wait', ms })
+
+/** The findings if the run had ended with a different result of one `joined()`. */
+function findingsIf(changes: object, joined: Fact | undefined, facts: readonly Fact[], ofWorld = world) {
+  const model = new SearchModel(ofWorld, true)
+  for (const fact of facts.slice(0, facts.indexOf(joined!))) model.onFact(fact)
+  model.onFact({ ...joined, ...changes } as Fact)
+  return model.findings
+}
+
+/** Process 1 rejects process 2 and stops. After `ms`, process 3 starts, by default with process 2 as its seed. */
+async function joinAfterRejection(ms: number, seeds = [1], ...later: Step[]) {
+  const steps: Step[] = [
+    { op: 'reject', machines: [0] },
+    start(0, []),
+    start(1, [0]),
+    wait(100),
+    { op: 'end', machine: 0, how: 'stop' },
+    { op: 'heal' },
+    wait(ms),
+    start(2, seeds),
+    ...later,
+  ]
+  const facts: Fact[] = []
+  const { findings } = await run({ world, steps }, { trace: (fact) => facts.push(fact) })
+  return { facts, findings, joined: facts.find(({ is, by }) => is === 'joined' && by === 3) }
+}
+
+t.test('a peer may give up on a seed whose rejection is still in effect', async (t) => {
+  const { findings, joined } = await joinAfterRejection(20_000)
+  t.match(joined, { isComplete: false })
+  t.strictSame(findings, [])
+})
+
+t.test('a peer must not give up on a seed whose rejection has expired', async (t) => {
+  const { facts, findings, joined } = await joinAfterRejection(31_000)
+  t.match(joined, { isComplete: true })
+  t.strictSame(findings, [])
+  t.match(findingsIf({ isComplete: false }, joined, facts), gaveUp)
+})
+
+t.test('a peer must not give up on a seed whose rejection expired well before its timeout', async (t) => {
+  const { facts, findings, joined } = await joinAfterRejection(28_000, [1], wait(3_000))
+  t.strictSame(findings, [])
+  t.match(findingsIf({ isComplete: false, at: joined!.at + 5_000 }, joined, facts), gaveUp)
+})
+
+t.test('no time of a join relative to the end of a rejection raises a false alarm', async (t) => {
+  for (let ms = 21_000; ms <= 25_000; ms += 250)
+    t.strictSame((await joinAfterRejection(ms, [1], wait(10_000))).findings, [], `${ms} ms`)
+})
+
+t.test("a peer may give up on its seed's rejected seed", async (t) => {
+  const { facts, findings } = await joinAfterRejection(15_000, [1], start(3, [2]), wait(10_000))
+  t.match(
+    facts.find(({ is, by }) => is === 'joined' && by === 4),
+    { isComplete: false },
+  )
+  t.strictSame(findings, [])
+})
+
+t.test('a peer must not give up because of a rejected peer that its seeds do not lead to', async (t) => {
+  const { facts, joined } = await joinAfterRejection(20_000, [], wait(3_000))
+  t.match(findingsIf({ isComplete: false }, joined, facts), gaveUp)
+})
+
+t.test('small link buffers extend the time for a join only by the data that it must copy', async (t) => {
+  const narrow: World = { ...plainWorld(['keys']), latencyMs: [20, 60], thresholds: { highWaterMarkBytes: 2_048 } }
+  const set = (size: number): Step => ({
+    op: 'run',
+    machine: 0,
+    command: { op: 'set', space: 'keys', key: 'a', shape: 'bytes', size, count: 1, heedsDrain: false },
+  })
+  /** The broken rules if a join after these writes had taken `ms`. */
+  const broken = async (ms: number, ...writes: Step[]): Promise<string[]> => {
+    const facts: Fact[] = []
+    const steps: Step[] = [start(0, []), ...writes, { op: 'settle' }, start(1, [0])]
+    await run({ world: narrow, steps }, { trace: (fact) => facts.push(fact) })
+    const [started, joined] = ['started', 'joined'].map((kind) => facts.find(({ is, by }) => is === kind && by === 2))
+    return findingsIf({ at: started!.at + ms }, joined, facts, narrow).map(({ rule }) => rule)
+  }
+  t.strictSame(await broken(15_000, set(1 << 20)), [])
+  t.strictSame(await broken(20_000, set(1 << 20)), ['joinTime'])
+  t.strictSame(await broken(15_000, set(1 << 20), set(10)), ['joinTime'], 'the value was overwritten')
+})

@@ -1,0 +1,186 @@
+import { kernelBufferBytes } from '../../../simulation/world/link.js'
+import type { Fact, FactOf, PeerSnapshot } from '../facts.js'
+import type { RuleChecker } from './rules.js'
+import type { SubModel, ProcessState, RunGroundTruth } from './truth.js'
+
+/** Longest time for `joined()` in a calm cluster, and if seeds or donors come and go. */
+const maxJoinMs = 7_000
+const maxJoinWithFaultsMs = 16_000
+/** A founder waits at most so long for peers that dial it, and so long for seeds that do not answer. */
+const founderGraceMs = 1_500
+const seedTimeoutMs = 5_000
+/** With a host name as its seed, a founder waits so much longer for peers that dial it. */
+const dnsGraceMs = 3_800
+/** Longest stop of the last peer. */
+const maxLoneStopMs = 1_100
+/** How long a rejection stays in effect. Until it expires, new peers wait for the rejected peer instead of founding. */
+const rejectionMs = 30_000
+
+interface Write {
+  readonly bytes: number
+  until: number
+}
+
+/** The results of `joined()`, and the `stop()` of a lone peer. `holders.ts` knows what a peer must hold then. */
+export class JoinModel implements SubModel {
+  readonly #truth: RunGroundTruth
+  readonly #check: RuleChecker
+  /** Processes that have written anything, and those that have set a value since their start. */
+  readonly #writers = new Set<ProcessState>()
+  readonly #setters = new Set<ProcessState>()
+  readonly #warned = new Set<ProcessState>()
+  /** When a seed last rejected each process. */
+  readonly #rejectedAt = new Map<ProcessState, number>()
+  /** The values and events that were written, and when each was replaced or expires. Only kept with small buffers. */
+  readonly #writes: Write[] = []
+  /** The latest write of each process to each key. */
+  readonly #latest = new Map<string, Write>()
+
+  constructor(truth: RunGroundTruth, check: RuleChecker) {
+    this.#truth = truth
+    this.#check = check
+  }
+
+  onFact(fact: Fact, process: ProcessState): void {
+    if (/^(set|deleted|added|said|saw)$/.test(fact.is)) this.#writers.add(process)
+    if (this.#truth.world.thresholds.highWaterMarkBytes !== undefined) this.#recordWrite(fact)
+    if (fact.is === 'set' || fact.is === 'added') this.#setters.add(process)
+    else if (fact.is === 'started') for (const set of [this.#setters, this.#warned]) set.delete(process)
+    else if (fact.is === 'unshared') this.#warned.add(process)
+    else if (fact.is === 'turned away') this.#rejectedAt.set(process, fact.at)
+    else if (fact.is === 'stopped' && !process.isPastRelease) this.#checkStop(process)
+    else if (fact.is === 'joined') {
+      this.#checkTime(process)
+      if (!process.isPastRelease) this.#checkResult(process, fact)
+    }
+  }
+
+  #recordWrite(fact: Fact): void {
+    if (fact.is === 'said') this.#writes.push({ bytes: fact.bytes, until: fact.at + fact.durationMs })
+    if (fact.is !== 'set' && fact.is !== 'deleted') return
+    const id = `${fact.by} ${fact.space} ${fact.key}`
+    const replaced = this.#latest.get(id)
+    if (replaced !== undefined) replaced.until = Math.min(replaced.until, fact.at)
+    if (fact.is === 'deleted') return
+    const write = { bytes: fact.bytes, until: fact.at + fact.ttlMs }
+    this.#writes.push(write)
+    this.#latest.set(id, write)
+  }
+
+  #checkTime(process: ProcessState): void {
+    const truth = this.#truth
+    if (!truth.hasExactTiming || (process.isPastRelease && !truth.isFaultFree)) return this.#check.excuse('joinTime')
+    const ms = truth.now - process.startedAt
+    const delayMs = truth.delaySince(process.startedAt) + this.#transferMs(process)
+    const limit = (truth.isFaultFree ? maxJoinMs : maxJoinWithFaultsMs) + delayMs
+    this.#check('joinTime', ms <= limit, () => `${process.label} took ${ms} ms`)
+  }
+
+  /**
+   * A lowered `highWaterMarkBytes` also shrinks the simulated kernel's buffers. A link then delivers one bufferful per
+   * one-way latency, which limits how fast a process can copy the data that was current during its join.
+   */
+  #transferMs({ startedAt }: ProcessState): number {
+    const { thresholds, latencyMs } = this.#truth.world
+    const bytes = this.#writes.reduce((sum, write) => sum + (write.until > startedAt ? write.bytes : 0), 0)
+    return (bytes / kernelBufferBytes(thresholds.highWaterMarkBytes ?? Infinity)) * latencyMs[1]
+  }
+
+  /** Whether a process's seeds lead to a peer that a rejection kept from completing until just now. */
+  #awaitsRejected(process: ProcessState, others: readonly ProcessState[]): boolean {
+    const truth = this.#truth
+    // After its rejection expires, a peer still has to query the members, found the cluster and respond.
+    const recoveryMs = founderGraceMs + (truth.hasExactTiming ? 20 * truth.world.latencyMs[1] : seedTimeoutMs)
+    const since = Math.max(process.startedAt, truth.now - recoveryMs) - rejectionMs
+    const reached = new Set([process])
+    for (const each of reached) for (const other of others) if (each.hasSeed(other)) reached.add(other)
+    reached.delete(process)
+    return [...reached].some((seed) => (this.#rejectedAt.get(seed) ?? -Infinity) >= since)
+  }
+
+  #checkResult(process: ProcessState, { isComplete, isFounder }: FactOf<'joined'>): void {
+    const truth = this.#truth
+    const { label, startedAt } = process
+    const others = truth.processes.filter((other) => other !== process && other.goneAt >= startedAt)
+    const rejectedAt = this.#rejectedAt.get(process) ?? -Infinity
+    if (process.discoveredAt.size === 0 && rejectedAt >= Math.max(startedAt, truth.now - founderGraceMs)) {
+      this.#check('rejected', !isComplete, () => `${label} is complete, although its seeds reject it`)
+    }
+    if (!isComplete) {
+      const hadFault = !truth.reach.isFaultless(startedAt) || others.some(({ exitCount }) => exitCount > 0)
+      const hadTrouble = hadFault || this.#awaitsRejected(process, others)
+      return this.#check('founding', hadTrouble, () => `${label} has given up without a fault`)
+    }
+    if (isFounder === true || process.discoveredAt.size === 0) this.#checkFounding(process, others)
+    if (isFounder === true) return
+    const donors = others.filter((other) => other.hasEverJoined || other.isPastRelease || !other.isRunning)
+    if (truth.hasExactTiming)
+      this.#check('founding', donors.length > 0, () => `${label} is no founder, and had no donor`)
+    // a peer that stops reports no further peers, and a full or slow one is not waited for to the end
+    const isWatched = others.every((other) => other.lastStopAt < startedAt && (other.isRunning || other.end !== 'stop'))
+    if (!isWatched || !truth.hasExactTiming || truth.now - startedAt >= seedTimeoutMs)
+      return this.#check.excuse('donorKnows')
+    const isKnown = donors.some(({ discoveredAt }) => (discoveredAt.get(process.name) ?? -Infinity) >= startedAt)
+    // the copy is whole even if its donors die before they have heard of the newcomer
+    const met = donors.filter(({ name }) => process.discoveredAt.has(name))
+    const areGone = met.length > 0 && met.every(({ isRunning }) => !isRunning)
+    if (!isKnown && areGone) return this.#check.excuse('donorKnows')
+    this.#check('donorKnows', isKnown, () => `${label} has joined, and no complete peer knows it`)
+  }
+
+  #checkFounding(process: ProcessState, others: readonly ProcessState[]): void {
+    const truth = this.#truth
+    const { label, startedAt } = process
+    // `addPeer` makes a lone peer join again
+    const insider = truth.addedSeedAt < startedAt ? truth.holders.findReachableInsider(process) : undefined
+    this.#check('founding', insider === undefined, () => `${label} has founded a cluster beside ${insider?.label}`)
+    const ms = truth.now - startedAt
+    const founded = (): string => `${label} has founded a cluster after ${ms} ms`
+    const isClosed = (address: string): boolean => !others.some(({ name }) => name === address)
+    const { lookupsFailUntil } = truth.reach
+    const hasUnresponsiveSeed = process.usesDNSSeed
+      ? process.startedWithoutLookups && lookupsFailUntil === Infinity
+      : process.seedAddresses.some(isClosed)
+    if (hasUnresponsiveSeed || process.usesDNSSeed)
+      this.#check('patience', truth.now >= startedAt + seedTimeoutMs, founded)
+    if (hasUnresponsiveSeed) return
+    const hasNoSeed = process.usesDNSSeed
+      ? others.length === 0 && lookupsFailUntil < startedAt
+      : process.seedAddresses.length === 0
+    const isUndisturbed = truth.reach.isFaultless(startedAt) && truth.addedSeedAt < startedAt
+    if (!hasNoSeed || process.exitCount > 0) return
+    if (!truth.hasExactTiming || !isUndisturbed || process.discoveredAt.size > 0) return this.#check.excuse('founding')
+    const limitMs = founderGraceMs + (process.usesDNSSeed ? dnsGraceMs : 0)
+    this.#check('founding', ms <= limitMs + truth.delaySince(startedAt), founded)
+  }
+
+  #checkStop(process: ProcessState): void {
+    const truth = this.#truth
+    const { label, startedAt, endedAt } = process
+    const hasWarned = this.#warned.has(process)
+    if (hasWarned)
+      this.#check('lastStop', this.#writers.has(process), () => `${label} warns of writes that it never made`)
+    const ranSince = (at: number): boolean => truth.processes.some((other) => other !== process && other.goneAt >= at)
+    if (
+      this.#setters.has(process) &&
+      !process.usesDNSSeed &&
+      process.seedAddresses.length > 0 &&
+      !ranSince(startedAt)
+    ) {
+      this.#check('lastStop', hasWarned, () => `the writes of ${label} reached no peer, and stop() did not warn`)
+    }
+    if (ranSince(endedAt) || process.lastLive.length > 0) return
+    // a peer that still joins waits for its seeds, and a dispatcher for its calls
+    if (!truth.hasExactTiming || process.joinedAt === Infinity || process.features.includes('calls')) {
+      return this.#check.excuse('lastStop')
+    }
+    const ms = truth.now - endedAt
+    this.#check('lastStop', ms <= maxLoneStopMs + truth.delaySince(endedAt), () => `stop() of ${label} took ${ms} ms`)
+  }
+
+  onSettled(views: ReadonlyMap<ProcessState, PeerSnapshot>): void {
+    for (const process of views.keys()) {
+      this.#check('joinTime', process.joinedAt !== Infinity, () => `joined() of ${process.label} has not resolved`)
+    }
+  }
+}

@@ -1,0 +1,93 @@
+import { CallModel } from '../calls/model.js'
+import type { Fact, PeerSnapshot } from '../facts.js'
+import type { World } from '../plan.js'
+import { CatchUpModel } from './catch-up.js'
+import { CounterModel } from './counters.js'
+import { EventModel } from './events.js'
+import { LimitsAndErrorsModel } from './health.js'
+import { JoinModel } from './joining.js'
+import { KeyModel } from './keys.js'
+import { SustainedFaultModel } from './sustained-faults.js'
+import { MembershipModel } from './membership.js'
+import { MissedEventModel } from './missed-events.js'
+import { PresenceModel } from './presence.js'
+import { RegisterModel } from './registers.js'
+import type { RuleChecker, Finding, Rule } from './rules.js'
+import { RunGroundTruth, type SubModel, type ProcessState } from './truth.js'
+
+/** Compares the facts of a run with the promises. It shares no code with the library. */
+export class SearchModel {
+  /** The first finding of each rule, in the order of time. */
+  readonly findings: Finding[] = []
+  /** How often each rule had something to check. */
+  readonly checks: Partial<Record<Rule, number>> = {}
+  /** How often each rule met a case in which it promises nothing. */
+  readonly excused: Partial<Record<Rule, number>> = {}
+  readonly #truth: RunGroundTruth
+  readonly #calls: CallModel
+  readonly #catchUp: CatchUpModel
+  readonly #parts: readonly SubModel[]
+  readonly #unchecked: readonly Rule[]
+  #views = new Map<ProcessState, PeerSnapshot>()
+
+  constructor(world: World, hasExactTiming: boolean, unchecked: readonly Rule[] = []) {
+    this.#unchecked = unchecked
+    const truth = (this.#truth = new RunGroundTruth(world, hasExactTiming))
+    this.#calls = new CallModel(truth, this.#check)
+    this.#catchUp = new CatchUpModel(truth, this.#check)
+    this.#parts = [
+      ...[
+        MembershipModel,
+        JoinModel,
+        LimitsAndErrorsModel,
+        KeyModel,
+        EventModel,
+        MissedEventModel,
+        PresenceModel,
+        CounterModel,
+        SustainedFaultModel,
+      ].map((Kind) => new Kind(truth, this.#check)),
+      this.#calls,
+      this.#catchUp,
+      new RegisterModel(truth, this.#check, 'maps'),
+      new RegisterModel(truth, this.#check, 'beliefs'),
+    ]
+  }
+
+  /** Whether the step `catchUp` must poll again. */
+  get isCatchingUp(): boolean {
+    return this.#catchUp.isPending
+  }
+
+  /** Takes the next fact in the order of time. */
+  onFact(fact: Fact): void {
+    const truth = this.#truth
+    truth.now = fact.at
+    const process = truth.processes[fact.by - 1]
+    if (fact.is === 'broke') this.#check(fact.how, false, () => fact.message)
+    if (fact.is === 'disturbed') this.#calls.onNetworkFault()
+    if (fact.is === 'compared') this.#catchUp.compare()
+    if (process !== undefined) {
+      for (const part of this.#parts) part.onFact(fact, process)
+      if (fact.is === 'viewed') this.#views.set(process, fact.view)
+    }
+    if (fact.is === 'settled') {
+      for (const part of this.#parts) part.onSettled(this.#views)
+      this.#views = new Map()
+    }
+    truth.onFact(fact)
+  }
+
+  readonly #check: RuleChecker = Object.assign(this.#checkRule.bind(this), { excuse: this.#excuse.bind(this) })
+
+  #checkRule(rule: Rule, holds: boolean, message: () => string): void {
+    if (this.#unchecked.includes(rule)) return this.#excuse(rule)
+    this.checks[rule] = (this.checks[rule] ?? 0) + 1
+    if (holds || this.findings.some((finding) => finding.rule === rule)) return
+    this.findings.push({ rule, at: this.#truth.now, message: message() })
+  }
+
+  #excuse(rule: Rule): void {
+    this.excused[rule] = (this.excused[rule] ?? 0) + 1
+  }
+}

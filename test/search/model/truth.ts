@@ -1,0 +1,226 @@
+import type { Fact, FactOf, PeerSnapshot } from '../facts.js'
+import { maxHarmlessStallMs } from '../operator.js'
+import { timingPresets, type World } from '../plan.js'
+import { idsPerProcess } from '../values.js'
+import { DataHolders } from './holders.js'
+import { ProcessState } from './process.js'
+import { Reachability } from './reachability.js'
+import type { Rule } from './rules.js'
+
+export type { ProcessState }
+
+/** How long a faulty network can hold a message back: a stream breaks before, and clogs are shorter. */
+const maxFaultDelayMs = 30_000
+/** How long a message can wait on a narrow link: no round with such links lasts longer. */
+const maxThrottleDelayMs = 600_000
+
+/** One part of the model. */
+export interface SubModel {
+  /** Called with each fact of a process, before {@link Truth} takes it. */
+  onFact(fact: Fact, process: ProcessState): void
+  onSettled(views: ReadonlyMap<ProcessState, PeerSnapshot>): void
+}
+
+/**
+ * What really happened in a run: which processes ran, and which faults there were. A **round** lasts from one settled
+ * state to the next. It is **calm** until its first fault. After that, `reach` and `holders` show what still must hold.
+ */
+export class RunGroundTruth {
+  readonly world: World
+  /** Whether times are exact; see `Stage.isExact`. */
+  readonly hasExactTiming: boolean
+  readonly slowness: number
+  readonly processes: ProcessState[] = []
+  readonly reach: Reachability
+  readonly holders = new DataHolders(this)
+  now = 0
+  /** When the operator last called `addPeer`. */
+  addedSeedAt = -Infinity
+  settledAt = -Infinity
+  isFaultFree = false
+  /** Whether it is calm, and no process has started or ended in this round. */
+  isMembershipStable = false
+  /** Whether at some time in this round no insider ran. Believed keys are not handed over, so they may be lost. */
+  hadNoInsider = false
+  hasClockSkew = false
+  /** When a peer was first cut off or away in this round. */
+  #separatedAt = Infinity
+  readonly #delays: { until: number; readonly ms: number }[] = []
+
+  constructor(world: World, hasExactTiming: boolean) {
+    this.world = world
+    this.hasExactTiming = hasExactTiming
+    this.slowness = timingPresets[world.pace].slowness
+    this.reach = new Reachability(this.slowness)
+  }
+
+  get findsSilentSeeds(): boolean {
+    return this.world.udp && this.slowness === 1
+  }
+
+  /** Whether a peer may have been taken for dead for so long that others no longer pass on its log. */
+  mayBeForgotten(process: ProcessState): boolean {
+    const forgetMs = Math.min(...this.world.profiles.map(({ forgetAfterMS }) => forgetAfterMS))
+    const isBounded = this.world.profiles.some(({ maxPeers }) => maxPeers < this.processes.length)
+    const isSafe = process.isRunning && this.reach.isFaultless(this.settledAt)
+    return !this.isFaultFree && !isSafe && (isBounded || this.now - this.settledAt >= forgetMs / 2)
+  }
+
+  /** The longest time for which a peer may have been cut off in this round. */
+  get separatedMs(): number {
+    return Math.max(0, this.now - this.#separatedAt)
+  }
+
+  /** Whether a process runs a release that is known to break a rule. */
+  isExcused(rule: Rule, { isPastRelease }: ProcessState): boolean {
+    return isPastRelease && this.world.excusedInReleases?.includes(rule) === true
+  }
+
+  running(): ProcessState[] {
+    return this.processes.filter(({ isRunning }) => isRunning)
+  }
+
+  /** The process that has this name, or had it last. */
+  findByName(name: string): ProcessState | undefined {
+    return this.processes.findLast((process) => process.name === name)
+  }
+
+  /** For how long stalls and the network can have held back messages since a time, all together. */
+  delaySince(at: number): number {
+    const usualMs = this.hasExactTiming ? 20 * this.world.latencyMs[1] : 5_000
+    return this.#delays.reduce((sum, { until, ms }) => sum + (until >= at ? ms : 0), usualMs)
+  }
+
+  /** Whether a process has been running since before this round. */
+  startedBeforeRound(process: ProcessState): boolean {
+    return process.startedAt < this.settledAt
+  }
+
+  onFact(fact: Fact): void {
+    const process = this.processes[fact.by - 1] as ProcessState
+    if (process !== undefined) this.holders.onFact(fact, process)
+    switch (fact.is) {
+      case 'launched':
+        return void this.processes.push(new ProcessState(fact))
+      case 'started':
+        return this.#onStarted(process, fact)
+      case 'joined':
+        process.joinedAt = fact.at
+        process.hasEverJoined = true
+        return
+      case 'peer:new':
+        return void process.discoveredAt.set(fact.peer, fact.at)
+      case 'seeded':
+        return void (this.addedSeedAt = fact.at)
+      case 'peer:rejected': {
+        const [, by, limit] = /^(\S+) leaves out entries .* its (\w+) is/.exec(fact.reason) ?? []
+        if (limit !== undefined) process.omissions[by === process.name ? 'own' : 'others'].add(limit)
+        if (fact.reason.endsWith('the peer that passed them on')) process.omissions.own.add('source')
+        return
+      }
+      case 'stopping':
+        process.lastLive = fact.view.live
+        return this.#onEnded(process, 'stop')
+      case 'stopped':
+        return void (process.goneAt = process.lastStopAt = fact.at)
+      case 'killed':
+        process.goneAt = fact.at
+        return this.#onEnded(process, fact.silently ? 'vanish' : 'kill')
+      case 'stalled':
+        this.#delays.push({ until: fact.at + fact.ms, ms: fact.ms })
+        if (fact.ms <= maxHarmlessStallMs) return
+        this.reach.onStalled(process, fact.at + fact.ms)
+        return this.#onFault()
+      case 'disturbed':
+        if (fact.how !== 'lookups') this.#delays.push({ until: Infinity, ms: maxFaultDelayMs })
+        this.reach.onNetworkFault(fact)
+        return this.#onFault()
+      case 'throttled':
+        this.#delays.push({ until: Infinity, ms: maxThrottleDelayMs })
+        return this.reach.onThrottled(fact)
+      case 'healed':
+        return this.reach.onHealed(fact.from)
+      case 'unconfirmed':
+        process.isConfirmed = false
+        return this.#onFault()
+      case 'skewed':
+        this.hasClockSkew = true
+        return
+      case 'settled':
+        return this.#onSettled()
+      default:
+    }
+  }
+
+  #onStarted(process: ProcessState, { seeds, looksUp, wasSilent }: FactOf<'started'>): void {
+    if (process.end !== undefined) this.#separatedAt = Math.min(this.#separatedAt, process.endedAt)
+    process.seeds = this.running().filter(({ name }) => seeds.includes(name))
+    process.startedAt = this.now
+    process.seedAddresses = seeds.filter((address) => address !== process.name)
+    process.usesDNSSeed = looksUp
+    process.startedWithoutLookups = this.reach.lookupsFailUntil === Infinity
+    process.wasSilent = wasSilent
+    process.isConfirmed = true
+    process.discoveredAt.clear()
+    process.joinedAt = process.endedAt = process.goneAt = Infinity
+    process.end = undefined
+    this.isMembershipStable = false
+    // the first release sends a newcomer no list of what it must wait for
+    if (process.seeds.length === 0 || this.running().some(({ isFirstRelease }) => isFirstRelease)) this.#onFault()
+  }
+
+  #onEnded(process: ProcessState, end: ProcessState['end']): void {
+    const hadJoined = process.joinedAt !== Infinity
+    process.end = end
+    process.endedAt = this.now
+    process.exitCount++
+    this.isMembershipStable = false
+    const running = this.running()
+    const joining = running.filter(({ joinedAt }) => joinedAt === Infinity)
+    if (joining.some(({ seeds }) => end !== 'stop' || seeds.includes(process))) this.#onFault()
+    if (!running.some((each) => this.holders.isInsider(each) && this.#supportsAllFeatures(each))) {
+      this.hadNoInsider = true
+      this.#onFault()
+    }
+    if (end === 'stop') process.hasHandedOff = this.isFaultFree && hadJoined
+    else this.#invalidateHandoffs()
+  }
+
+  #supportsAllFeatures({ features }: ProcessState): boolean {
+    return features.length === this.world.features.length
+  }
+
+  #onFault(): void {
+    this.isFaultFree = this.isMembershipStable = false
+    this.#separatedAt = Math.min(this.#separatedAt, this.now)
+    this.#invalidateHandoffs()
+  }
+
+  #invalidateHandoffs(): void {
+    for (const process of this.processes) process.hasHandedOff = false
+  }
+
+  #onSettled(): void {
+    const running = this.running()
+    this.reach.onSettled()
+    this.holders.onSettled()
+    for (const delay of this.#delays) delay.until = Math.min(delay.until, this.now)
+    this.#invalidateHandoffs()
+    this.settledAt = this.now
+    this.isFaultFree = this.isMembershipStable = running.length > 0
+    this.hadNoInsider = !running.some((each) => this.#supportsAllFeatures(each))
+    this.#separatedAt = Infinity
+  }
+}
+
+/** The process that made the value with this number. */
+export function writerOf(truth: RunGroundTruth, id: number): ProcessState | undefined {
+  return truth.processes[Math.floor(id / idsPerProcess) - 1]
+}
+
+/** The entry of a map, which is made if it is missing. */
+export function getOrCreate<K, V>(map: Map<K, V>, key: K, create: () => NoInfer<V>): V {
+  let value = map.get(key)
+  if (value === undefined) map.set(key, (value = create()))
+  return value
+}

@@ -1,0 +1,265 @@
+import type { Random } from '../../../lib/common/pure/random.js'
+import { errorCodeOf, errorReason } from '../../../lib/common/thrown.js'
+import type { Table } from '../../../lib/gossip/tables/table.js'
+import type { SharedMap } from '../../../lib/maps/map.js'
+import { SharedRegistry } from '../../../lib/maps/shared.js'
+import { getPeerPort } from '../../../lib/peer/port.js'
+import { Telepathine } from '../../../lib/telepathine.js'
+import type { VirtualClock } from '../../../simulation/world/clock.js'
+import type { Machine } from '../../../simulation/world/machine.js'
+import type { Network } from '../../../simulation/world/network.js'
+import { VirtualTransport } from '../../../simulation/world/transport.js'
+import type { FindingCollector } from '../findings.js'
+import type { WriterIdLedger } from '../id-ledger.js'
+import { WriterIdWatcher, type WriterIdEvent } from '../writer-ids.js'
+import type { DiskHost } from './host.js'
+import { MinimumState, type PersistenceModel, type PersistenceView } from './model.js'
+import { dayMs, deletionMsByMap, type Command, type MapCommand, type MapName } from './plan.js'
+import type { Rule } from './rules.js'
+
+/** A running peer merges the file of a dead process within this time. */
+const adoptionMs = 300_000
+/** A call can share the outcome of a save that was already failing. */
+const sharedFailureMs = 100
+
+export interface PersistenceSetup {
+  readonly label: string
+  readonly machine: Machine
+  readonly network: Network
+  readonly seeds: readonly string[]
+  readonly host: DiskHost
+  readonly persists: boolean
+  readonly counterHandoff: boolean
+  readonly ids: WriterIdLedger
+  readonly random: Random
+  readonly model: PersistenceModel
+  readonly findings: FindingCollector<Rule>
+  readonly log: (text: string) => void
+}
+
+/** One process, with one peer object. */
+export class PersistenceProgram {
+  /** The names of the calls that haven't settled. */
+  readonly pending: string[] = []
+  readonly #setup: PersistenceSetup
+  readonly #clock: VirtualClock
+  readonly #peer: Telepathine
+  readonly #writerIds: WriterIdWatcher
+  readonly #maps: Record<MapName, SharedMap<string>>
+  /** What the peer must hold: its own writes, and whatever was confirmed on its disk before it started. */
+  readonly #minimumState = new MinimumState()
+  readonly #confirmed = new MinimumState()
+  #state: 'new' | 'starting' | 'ready' | 'stopped' | 'dead' = 'new'
+  #readyAt = Infinity
+  #stops = 0
+  /** The number of the latest stop that confirmed its data. */
+  #savedStop = 0
+  #writes = 0
+
+  constructor(setup: PersistenceSetup) {
+    const { machine, network, seeds, persists, counterHandoff, random, log, label } = setup
+    this.#setup = setup
+    this.#clock = machine.boot()
+    this.#peer = new Telepathine(machine.port, seeds, {
+      address: machine.host,
+      clock: this.#clock,
+      random,
+      transport: new VirtualTransport(machine, network),
+      persistShared: persists && './data',
+      counterHandoff,
+    })
+    this.#writerIds = new WriterIdWatcher(this.#peer, (event) => this.#reportId(event))
+    this.#peer.on('error', (error) => this.#checkError('the peer', error, errorCodeOf(error) === 'ENOSPC'))
+    const open = (name: MapName) => this.#peer.map<string>(name, { deletionMS: deletionMsByMap[name] })
+    this.#maps = { plain: open('plain'), brief: open('brief') }
+    log(`${label} is the process of peer ${machine.index}`)
+  }
+
+  get isReady(): boolean {
+    return this.#state === 'ready'
+  }
+
+  /** Whether the peer has finished stopping, and has saved everything. */
+  get isCleanlyStopped(): boolean {
+    return this.#state === 'stopped' && this.#savedStop === this.#stops
+  }
+
+  execute(command: Command): void {
+    if (command.op === 'start') return this.#start()
+    if (command.op === 'flush') return this.#flush()
+    if (this.#state === 'stopped') return
+    try {
+      if ('map' in command) this.#write(command)
+      else if (command.op === 'add') this.#add()
+      else this.#stop()
+    } catch (error) {
+      // A start waits for the previous stop to finish.
+      this.#checkError(command.op, error, errorCodeOf(error) === 'ERR_STOPPED' && this.pending.includes('stop()'))
+    }
+  }
+
+  onKilled(): void {
+    this.#state = 'dead'
+    this.#setup.host.orphans.push({ diedAt: this.#clock.now(), confirmed: this.#confirmed })
+  }
+
+  /** Checks what the peer reads now. `expected` is what it must have received from others. */
+  inspect(expected = new MinimumState()): void {
+    const { host, model, label, persists } = this.#setup
+    const now = this.#clock.now()
+    for (const { diedAt, confirmed } of persists && !host.wasFullSince(now - adoptionMs) ? host.orphans : []) {
+      if (Math.max(diedAt, this.#readyAt) + adoptionMs <= now) this.#minimumState.merge(confirmed)
+    }
+    model.checkView(label, this.#view(), this.#minimumState.merge(expected), now)
+  }
+
+  /** Everything that the peer holds now, including what it has received. */
+  currentState(): MinimumState {
+    const { model } = this.#setup
+    const floor = new MinimumState().merge(this.#minimumState)
+    for (const [name, count] of this.#view().counts) floor.counts.set(name, count)
+    for (const map of Object.keys(this.#maps)) {
+      const table = this.#table(map)
+      if (table === undefined) continue
+      for (const row of table.rows()) {
+        const write = model.writesOf(`${map}/${table.keyAt(row)}`).find(({ stamp }) => stamp === table.timestampAt(row))
+        if (write !== undefined) floor.add(write)
+      }
+    }
+    return floor
+  }
+
+  #view(): PersistenceView {
+    const values = new Map<string, string>()
+    for (const map of Object.values(this.#maps)) for (const [key, value] of map) values.set(`${map.name}/${key}`, value)
+    const names = [...this.#setup.model.added.keys()]
+    return { values, counts: new Map(names.map((name) => [name, this.#peer.counter(name).value])) }
+  }
+
+  /** The public API shows neither timestamps nor tombstones. */
+  #table(map: string): Table | undefined {
+    return (getPeerPort(this.#peer).getInstance(SharedRegistry) as SharedRegistry).tables.peer.gossip.tables.known(
+      'M',
+      map,
+    )
+  }
+
+  #write(command: MapCommand): void {
+    const { model, label, persists } = this.#setup
+    const [map, key, at] = [this.#maps[command.map], `${command.map}/${command.key}`, this.#clock.now()]
+    const replaced = model.sourceOf(key, map.get(command.key))
+    const isDeletion = command.op === 'delete'
+    const value = isDeletion ? undefined : `${label}#${++this.#writes}`.padEnd(command.bytes)
+    const ttlMs = isDeletion ? 0 : (command.ttlMs ?? Infinity)
+    if (value === undefined) map.delete(command.key)
+    else if (command.op === 'set') map.set(command.key, value, this.#clock.wall() + ttlMs)
+    else map.setDefault(command.key, value)
+    if (command.op === 'default' && replaced !== undefined) return
+    const table = this.#table(command.map) as Table
+    const write = {
+      key,
+      value,
+      stamp: table.timestampAt(table.find(command.key)),
+      at,
+      endsAt: at + ttlMs,
+      tombstoneMs: deletionMsByMap[command.map] ?? (isDeletion && persists ? 30 * dayMs : dayMs),
+      agesInDowntime: !isDeletion && replaced?.endsAt !== Infinity,
+    }
+    model.record(write)
+    this.#minimumState.add(write)
+  }
+
+  /** In the common counter, a lost addition could hide a doubled one. So each process also has a counter to itself. */
+  #add(): void {
+    const { model, label } = this.#setup
+    for (const name of ['total', `count of ${label}`]) {
+      this.#peer.counter(name).add()
+      model.added.set(name, (model.added.get(name) ?? 0) + 1)
+      this.#minimumState.counts.set(name, (this.#minimumState.counts.get(name) ?? 0) + 1)
+    }
+    this.#writerIds.recordIncrement(1)
+  }
+
+  #reportId(event: WriterIdEvent): void {
+    const { ids, findings, log, label } = this.#setup
+    if (this.#state === 'dead') return
+    log(`${label}: ${JSON.stringify(event)}`)
+    findings.tally.addWriterIdEvent(event)
+    ids.record(event, label)
+  }
+
+  #start(): void {
+    if (this.#state !== 'new' && this.#state !== 'stopped') return
+    const { host, persists } = this.#setup
+    const saved = persists ? new MinimumState().merge(host.confirmed) : undefined
+    const stops = this.#stops
+    this.#state = 'starting'
+    this.#track('ready()', this.#peer.start().ready(), () => {
+      if (this.#stops !== stops) return
+      this.#state = 'ready'
+      this.#readyAt = this.#clock.now()
+      this.inspect(saved)
+    })
+  }
+
+  #flush(): void {
+    if (!this.#setup.persists || this.#state === 'new') return
+    const floor = this.isReady ? this.currentState() : new MinimumState().merge(this.#minimumState)
+    this.#track('flushShared()', this.#peer.flushShared(), () => this.#confirm(floor))
+  }
+
+  #stop(): void {
+    const { host, persists, findings, label } = this.#setup
+    const floor = persists && this.isReady ? this.currentState() : undefined
+    const at = this.#clock.now()
+    const stops = ++this.#stops
+    this.#state = 'stopped'
+    this.#track('stop()', this.#peer.stop(), () => {
+      if (floor !== undefined && !host.wasFullSince(at)) {
+        this.#confirm(floor)
+        this.#savedStop = stops
+      }
+      if (this.#state !== 'stopped' || this.#stops !== stops) return
+      const timers = this.#clock.pending
+      findings.check('finishes', timers === 0, this.#clock.now(), () => `${label} has ${timers} timers after stop()`)
+    })
+  }
+
+  #confirm(floor: MinimumState): void {
+    this.#confirmed.merge(floor)
+    this.#setup.host.confirmed.merge(floor)
+  }
+
+  #track(call: string, promise: Promise<unknown>, resolved: () => void): void {
+    const { host, log, label } = this.#setup
+    const [at, stops, wasStopped] = [this.#clock.now(), this.#stops, this.#state === 'stopped']
+    const settled = (): boolean => {
+      this.pending.splice(this.pending.indexOf(call), 1)
+      // The simulator resolves the `stop()` of a process that it kills.
+      return this.#state !== 'dead'
+    }
+    const isExpected = (code: unknown): boolean =>
+      code === 'ENOSPC'
+        ? call === 'flushShared()' && (wasStopped || host.wasFullSince(at - sharedFailureMs))
+        : code === 'ERR_STOPPED' && call !== 'stop()' && (wasStopped || this.#stops > stops)
+    this.pending.push(call)
+    promise.then(
+      () => {
+        if (!settled()) return
+        log(`${label}: ${call} resolves`)
+        resolved()
+      },
+      (error: unknown) => settled() && this.#checkError(call, error, isExpected(errorCodeOf(error))),
+    )
+  }
+
+  #checkError(what: string, error: unknown, isExpected: boolean): void {
+    const { findings, log, label } = this.#setup
+    // Promises of a killed process still settle, so its start can continue and fail to bind.
+    if (this.#state === 'dead') return
+    const message = `${label}: ${what} fails: ${errorReason(error)}`
+    log(message)
+    findings.tally.addAll('faults', { [String(errorCodeOf(error))]: 1 })
+    findings.check('errors', isExpected, this.#clock.now(), () => message)
+  }
+}

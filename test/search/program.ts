@@ -1,0 +1,404 @@
+import type { TelepathineOptions } from '../../lib/peer/options.js'
+import type { SharedMap } from '../../lib/maps/map.js'
+import type { Telepathine } from '../../lib/telepathine.js'
+import type { Release } from '../../simulation/release.js'
+import { CallProgram } from './calls/program.js'
+import type { ReleaseCapabilities, FactData, PeerSnapshot } from './facts.js'
+import {
+  timingPresets,
+  stopTimeoutMs,
+  type Command,
+  type Feature,
+  type HandlerKind,
+  type Limits,
+  type WriteRate,
+  type World,
+} from './plan.js'
+import { hasWarnedOfWrites } from './prepare.js'
+import {
+  maxEncodedBytes,
+  idOf,
+  idsPerProcess,
+  isNested,
+  createValue,
+  overwriteBuffers,
+  type Payload,
+} from './values.js'
+import { beliefPrefix, readView, viewChecksum } from './view.js'
+import { WriterIdWatcher } from './writer-ids.js'
+
+/** What a process is started with. */
+export interface ProcessSetup extends ReleaseCapabilities {
+  /** Number of the process in its run, from 1. */
+  readonly number: number
+  readonly world: World
+  readonly limits: Limits
+  readonly listens: boolean
+  readonly counterHandoff: boolean
+  readonly seeds: readonly string[]
+}
+
+/** What differs between a simulated and a real process. */
+export interface ProcessEnvironment {
+  readonly release: Pick<Release, 'Telepathine' | 'Dispatcher'>
+  readonly port: number
+  readonly options: TelepathineOptions
+  wall(): number
+  after(ms: number, run: () => void): void
+  /** Keeps the process from running anything else, as a long computation does. */
+  block(ms: number): void
+  report(data: FactData): void
+}
+
+/** A command of the plan, or one that the operator needs for its own steps. */
+export type OperatorCommand =
+  | Command
+  | { readonly op: 'start' | 'drain' | 'disarm' | 'view' | 'inspect' | 'poll' | 'sum' }
+  | { readonly op: 'addPeer'; readonly address: string }
+  | { readonly op: 'probe'; readonly targets: readonly string[]; readonly timeout: number }
+
+const maxRetainedValues = 2_000
+
+/** What a handler throws on purpose. */
+class IntentionalError extends Error {}
+
+/** A user's program. It acts only through the public API, carries out orders, and reports all that it does and sees. */
+export class SearchProgram {
+  readonly #setup: ProcessSetup
+  readonly #env: ProcessEnvironment
+  readonly #peer: Telepathine
+  readonly #maps: readonly SharedMap[] = []
+  readonly #calls: CallProgram | undefined
+  readonly #writerIds: WriterIdWatcher | undefined
+  #lastId: number
+  /** Rises with each stop, which ends the loops that wait for `drain`. */
+  #stops = 0
+  /** Rises with each order `disarm`, which ends the paced writes. */
+  #disarms = 0
+  #isRunning = false
+  readonly #reactions = new Map<HandlerKind, Command>()
+  readonly #retained: (readonly [value: unknown, id: number])[] = []
+  readonly #tracked: (readonly [end: () => void, id: number])[] = []
+
+  constructor(setup: ProcessSetup, env: ProcessEnvironment) {
+    this.#setup = setup
+    this.#env = env
+    this.#lastId = setup.number * idsPerProcess
+    const { world, seeds } = setup
+    const { maxSharedBytes: _, ...released } = setup.limits
+    const limits = setup.isEarlyRelease ? released : setup.limits
+    const handoff = setup.counterHandoff && !setup.isReleased && { counterHandoff: true }
+    const options = { ...timingPresets[world.pace].options, udp: world.udp, ...limits, ...handoff, ...env.options }
+    const peer = (this.#peer = new env.release.Telepathine(env.port, seeds, options))
+    if (this.#has('maps')) this.#maps = ['even', 'odd'].map((name) => peer.map(name, { deletionMS: world.deletionMS }))
+    if (this.#has('counters') && !setup.isReleased) this.#writerIds = new WriterIdWatcher(peer, env.report)
+    this.#watchPeers()
+    this.#watchData()
+    if (this.#has('calls')) this.#calls = this.#serve()
+  }
+
+  execute(order: OperatorCommand): void {
+    const peer = this.#peer
+    const { report } = this.#env
+    if (order.op === 'start') return this.#start()
+    if (!this.#isRunning) return
+    switch (order.op) {
+      case 'set':
+        return this.#has(order.space) ? this.#repeat(order, (key) => this.#set(order, key)) : undefined
+      case 'default':
+        return this.#maps[0]?.setDefault === undefined
+          ? undefined
+          : this.#repeat(order, (key) => this.#setDefault(order, key))
+      case 'delete':
+        return this.#has(order.space) ? this.#repeat(order, (key) => this.#delete(order, key)) : undefined
+      case 'say':
+        return this.#has('events') ? this.#repeat(order, () => this.#say(order)) : undefined
+      case 'call':
+        return this.#calls?.call(order)
+      case 'track':
+        return this.#has('presence') ? this.#repeat(order, () => this.#track(order.name)) : undefined
+      case 'untrack':
+        return this.#repeat(order, () => this.#untrack())
+      case 'add':
+        return this.#has('counters') ? this.#repeat(order, () => this.#add(order.amount)) : undefined
+      case 'probe':
+        return this.#calls?.probe(order.targets, order.timeout)
+      case 'react':
+        return void this.#reactions.set(order.on, order.command)
+      case 'disarm':
+        this.#disarms++
+        this.#reactions.clear()
+        this.#calls?.disarm()
+        return report({ is: 'summed', sum: 0 })
+      case 'throw':
+        report({ is: 'threw' })
+        throw new IntentionalError('thrown on purpose')
+      case 'stop':
+      case 'drain':
+        return void this.#stop(order.op === 'drain')
+      case 'addPeer':
+        return void peer.addPeer(order.address)
+      case 'view':
+        this.#calls?.onSettled()
+        return report({ is: 'viewed', view: this.#view() })
+      case 'inspect':
+        return report({ is: 'inspected', view: this.#view() })
+      case 'poll':
+        return report({ is: 'polled', view: this.#view() })
+      case 'sum':
+        return report({ is: 'summed', sum: viewChecksum(this.#view()) + (this.#calls?.activityCount() ?? 0) })
+    }
+  }
+
+  #has(feature: Feature): boolean {
+    return this.#setup.features.includes(feature)
+  }
+
+  #start(): void {
+    this.#isRunning = true
+    const peer = this.#peer.start()
+    const joined = this.#setup.isFirstRelease ? peer.ready() : peer.joined()
+    const { report } = this.#env
+    joined.then(
+      () =>
+        this.#isRunning &&
+        report({
+          is: 'joined',
+          view: this.#view(),
+          isComplete: peer.isComplete,
+          isFounder: (peer as { isFounder?: boolean }).isFounder,
+        }),
+      (error: unknown) => {
+        if (codeOf(error) !== 'ERR_STOPPED')
+          report({ is: 'broke', how: 'crash', message: `joined(): ${String(error)}` })
+      },
+    )
+  }
+
+  async #stop(drains: boolean): Promise<void> {
+    this.#isRunning = false
+    this.#stops++
+    this.#reactions.clear()
+    this.#env.report({ is: 'stopping', view: this.#view() })
+    if (drains) await this.#calls?.stop()
+    await this.#peer
+      .stop({ timeoutMS: stopTimeoutMs * timingPresets[this.#setup.world.pace].slowness })
+      .catch((error: unknown) => {
+        if (codeOf(error) !== 'ERR_TIMEOUT') throw error
+        this.#env.report({ is: 'unconfirmed', message: String(error) })
+      })
+    if (await hasWarnedOfWrites(this.#peer.name)) this.#env.report({ is: 'unshared' })
+    this.#env.report({ is: 'stopped', view: this.#view() })
+  }
+
+  // ---- handlers
+
+  #watchPeers(): void {
+    const peer = this.#peer
+    const { report } = this.#env
+    peer.on('start', () => report({ is: 'listening' }))
+    peer.on('peer:new', ({ name }) => report({ is: 'peer:new', peer: name }))
+    peer.on('peer:start', (name) => this.#handle('peer:start', { is: 'peer:start', peer: name }))
+    peer.on('peer:stop', (name, reason) => this.#handle('peer:stop', { is: 'peer:stop', peer: name, reason }))
+    peer.on('peer:forgotten', (name) => report({ is: 'peer:forgotten', peer: name }))
+    peer.on('peer:rejected', ({ reason }) => report({ is: 'peer:rejected', reason }))
+    peer.on('drain', () => report({ is: 'drained' }))
+    peer.on('error', (error) =>
+      report({ is: 'error', message: String(error), isOwn: error instanceof IntentionalError }),
+    )
+  }
+
+  #watchData(): void {
+    const peer = this.#peer
+    const { report } = this.#env
+    peer.hear('event', (data, from) => this.#handle('hear', { is: 'heard', peer: from, id: this.#retain(data) }))
+    peer.on('events:missed', (from, count) => report({ is: 'missed', peer: from, count }))
+    if (this.#has('beliefs')) {
+      peer.believe(`${beliefPrefix}*`, (from, value, key) => {
+        report({
+          is: 'saw',
+          space: 'beliefs',
+          peer: from,
+          key: key.slice(beliefPrefix.length),
+          id: this.#retain(value),
+        })
+      })
+    }
+    if (this.#has('presence')) {
+      const online = peer.presence('online')
+      online.on('join', (_, entry) => {
+        this.#handle('join', { is: 'entered', peer: entry.peer, id: this.#retain(entry.meta) })
+      })
+      online.on('leave', (_, entry) => report({ is: 'left', peer: entry.peer, id: idOf(entry.meta) }))
+    }
+    if (!this.#setup.listens) return
+    peer.know('*', (from, value, key) => {
+      this.#handle('know', { is: 'saw', space: 'keys', peer: from, key, id: this.#retain(value) })
+    })
+    const gone = (from: string, key: string): void => {
+      if (!key.startsWith(beliefPrefix)) report({ is: 'saw', space: 'keys', peer: from, key, id: undefined })
+    }
+    peer.on('delete', gone).on('key:expired', gone)
+    for (const map of this.#maps) {
+      map.on('change', (key, value, by) => {
+        const id = value === undefined ? undefined : this.#retain(value)
+        this.#handle('change', { is: 'saw', space: 'maps', peer: by, key, id })
+      })
+    }
+  }
+
+  #serve(): CallProgram {
+    return new CallProgram(this.#peer, this.#setup.world.calls, {
+      ...this.#env,
+      nextId: () => ++this.#lastId,
+      keep: (value) => this.#retain(value),
+      handle: (data) => this.#handle('serve', data),
+    })
+  }
+
+  #handle(handler: HandlerKind, data: FactData): void {
+    this.#env.report(data)
+    const command = this.#reactions.get(handler)
+    if (command === undefined) return
+    this.#reactions.delete(handler)
+    // the error of a service goes to its caller, not to `error`
+    if (handler === 'serve' && command.op === 'throw') throw new IntentionalError('failed on purpose')
+    this.execute(command)
+  }
+
+  /** Holds on to a value, to see later whether the peer has changed it. Returns its number. */
+  #retain(value: unknown): number {
+    const id = idOf(value)
+    if (typeof value === 'object' && this.#retained.length < maxRetainedValues) this.#retained.push([value, id])
+    return id
+  }
+
+  // ---- commands
+
+  /** Repeats a write until it is refused. `write` returns false as `set` does. */
+  #repeat(order: RepeatableCommand, write: (key: string) => boolean, first = 0): void {
+    const { op, key = '', count = 1, heedsDrain = false, shape = 'number', size = 0, pace } = order
+    const { report } = this.#env
+    const [stops, disarms] = [this.#stops, this.#disarms]
+    const resumeAt = (next: number) => (): void => {
+      const hasEnded = stops !== this.#stops || (pace !== undefined && disarms !== this.#disarms)
+      if (!hasEnded) this.#repeat(order, write, next)
+    }
+    let isAwaitingDrain = false
+    for (let i = first; i < count && stops === this.#stops; i++) {
+      const numbered = count === 1 ? key : `${key}${(i * (pace?.stride ?? 1)) % (pace?.keys ?? count)}`
+      let hasRoom: boolean
+      try {
+        hasRoom = write(numbered)
+      } catch (error) {
+        const sizes = { keyBytes: Buffer.byteLength(numbered), bytes: maxEncodedBytes({ shape, size }) }
+        const facts = { op, code: codeOf(error), message: String(error), isNested: isNested({ shape, size }) }
+        return report({ is: 'refused', isShared: op === 'add' || order.space === 'maps', ...facts, ...sizes })
+      }
+      if (!hasRoom && !isAwaitingDrain) report({ is: 'held' })
+      isAwaitingDrain ||= !hasRoom
+      if (!hasRoom && heedsDrain) return void this.#peer.once('drain', resumeAt(i + 1))
+      if (pace !== undefined) return this.#env.after(pace.everyMs, resumeAt(i + 1))
+    }
+  }
+
+  #set(order: Extract<Command, { op: 'set' }>, key: string): boolean {
+    const { space, ttlMs = Infinity } = order
+    const id = ++this.#lastId
+    const value = createValue(id, order)
+    const { store, name } = this.#resolveStore(space, key)
+    const over = space === 'keys' ? undefined : readId(store.get(name))
+    const hasRoom = store.set(name, value, ttlMs === Infinity ? undefined : this.#env.wall() + ttlMs)
+    overwriteBuffers(value)
+    this.#env.report({ is: 'set', space, key, id, bytes: maxEncodedBytes(order), ttlMs, over })
+    return hasRoom
+  }
+
+  #setDefault(order: Extract<Command, { op: 'default' }>, key: string): boolean {
+    const { report } = this.#env
+    const id = ++this.#lastId
+    const value = createValue(id, order)
+    const map = this.#mapOf(key)
+    const [over, defaultAt] = [readId(map.get(key)), this.#env.wall()]
+    const hasRoom = map.setDefault(key, value)
+    overwriteBuffers(value)
+    const read = readId(map.get(key))
+    if (read === id)
+      report({ is: 'set', space: 'maps', key, id, bytes: maxEncodedBytes(order), ttlMs: Infinity, over, defaultAt })
+    report({ is: 'defaulted', key, id, over, read })
+    return hasRoom
+  }
+
+  #delete({ space, ifPresent }: Extract<Command, { op: 'delete' }>, key: string): boolean {
+    const { store, name } = this.#resolveStore(space, key)
+    const over = readId(store.get(name))
+    // only a map promises something for the deletion of a key that has not arrived
+    if (over === undefined && (ifPresent === true || space !== 'maps')) return true
+    store.delete(name)
+    this.#env.report({ is: 'deleted', space, key, over })
+    return true
+  }
+
+  #resolveStore(space: string, key: string): { store: Pick<SharedMap, 'get' | 'set' | 'delete'>; name: string } {
+    if (space === 'maps') return { store: this.#mapOf(key), name: key }
+    return { store: this.#peer, name: space === 'beliefs' ? beliefPrefix + key : key }
+  }
+
+  #mapOf(key: string): SharedMap {
+    return this.#maps[key.charCodeAt(0) & 1] as SharedMap
+  }
+
+  #say(order: Extract<Command, { op: 'say' }>): boolean {
+    const { durationMS, buffer } = order
+    const newcomers = order.newcomers || this.#setup.isFirstRelease
+    const id = ++this.#lastId
+    const data = createValue(id, order)
+    const hasRoom = newcomers
+      ? this.#peer.say('event', data, durationMS, buffer)
+      : this.#peer.say('event', data, { durationMS, buffer, newcomers })
+    overwriteBuffers(data)
+    this.#env.report({ is: 'said', id, bytes: maxEncodedBytes(order), durationMs: durationMS, newcomers })
+    return hasRoom
+  }
+
+  #track(name: string): boolean {
+    const id = ++this.#lastId
+    const meta = createValue(id, { shape: 'record', size: 0 })
+    this.#tracked.push([this.#peer.presence('online').track(name, meta), id])
+    overwriteBuffers(meta)
+    this.#env.report({ is: 'tracked', id })
+    return true
+  }
+
+  #untrack(): boolean {
+    const [end, id] = this.#tracked.shift() ?? []
+    end?.()
+    if (id !== undefined) this.#env.report({ is: 'untracked', id })
+    return true
+  }
+
+  #add(amount: number): boolean {
+    const hasRoom = this.#peer.counter('total').add(amount)
+    this.#env.report({ is: 'added', amount })
+    this.#writerIds?.recordIncrement(amount)
+    return hasRoom
+  }
+
+  #view(): PeerSnapshot {
+    return readView(this.#peer, this.#maps, this.#setup.features, this.#retained)
+  }
+}
+
+type RepeatableCommand = Partial<
+  Payload & { key: string; space: string; count: number; heedsDrain: boolean; pace: WriteRate }
+> & {
+  readonly op: string
+}
+
+function readId(value: unknown): number | undefined {
+  return value === undefined ? undefined : idOf(value)
+}
+
+function codeOf(error: unknown): string {
+  return String((error as { code?: unknown }).code)
+}

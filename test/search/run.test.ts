@@ -1,0 +1,103 @@
+import t from 'tap'
+import { thresholds } from '../../lib/common/pure/thresholds.js'
+import type { TelepathineOptions } from '../../lib/peer/options.js'
+import { present, type Release } from '../../simulation/release.js'
+import { generatePlan, withSignedLogs } from './generate-plan.js'
+import type { Fact } from './facts.js'
+import type { Plan, Step } from './plan.js'
+import { run } from './run.js'
+import { applySwitches, switchesFor } from './switches.js'
+import { plainWorld } from './fixtures/world.js'
+
+const burst = { op: 'set', space: 'keys', key: 'a', shape: 'text', size: 30, count: 200, heedsDrain: true } as const
+const plan: Plan = {
+  world: { ...generatePlan(1).world, features: ['keys'], pace: 'lan', thresholds: { pageBits: 2 } },
+  steps: [
+    { op: 'start', machine: 0, seeds: [], profile: 0, listens: true, release: 0 },
+    { op: 'start', machine: 1, seeds: [0], profile: 0, listens: true },
+    { op: 'weather', changes: { loss: 0.2 } },
+    { op: 'wait', ms: 100 },
+    { op: 'run', machine: 0, command: burst },
+  ],
+}
+
+const { unchecked } = applySwitches(plan, switchesFor(false))
+
+/** These sources, with another `set`. */
+function withSet(set: (peer: InstanceType<Release['Telepathine']>, key: string, write: () => boolean) => boolean) {
+  class Faulty extends present.Telepathine {
+    override set(key: string, value: unknown): boolean {
+      return set(this, key, () => super.set(key, value))
+    }
+  }
+  return { unchecked, releases: [{ ...present, Telepathine: Faulty }] }
+}
+
+t.test('a plan gives the same facts each time, and leaves the thresholds as they were', async (t) => {
+  const before = { ...thresholds }
+  const [first, second]: [Fact[], Fact[]] = [[], []]
+  const { findings, tally } = await run(plan, { unchecked, trace: (fact) => first.push(fact) })
+  await run(plan, { unchecked, trace: (fact) => second.push(fact) })
+  t.strictSame(findings, [])
+  t.strictSame(second, first)
+  t.strictSame(thresholds, before)
+  t.ok(tally.count('thresholds', 'pageBits') > 0)
+  t.equal(tally.count('checks', 'keyOrder'), burst.count)
+  t.equal(tally.count('steps', 'weather'), 1)
+})
+
+t.test('a plan with certificates signs its logs, and gives the same facts each time', async (t) => {
+  const signed = withSignedLogs({ ...plan, world: { ...plan.world, thresholds: { maxSignedBatch: 16 } } })
+  const [first, second]: [Fact[], Fact[]] = [[], []]
+  const { findings, tally } = await run(signed, { unchecked, trace: (fact) => first.push(fact) })
+  await run(signed, { unchecked, trace: (fact) => second.push(fact) })
+  t.strictSame(findings, [])
+  t.strictSame(second, first)
+  t.ok(tally.count('thresholds', 'maxSignedBatch') > 0)
+})
+
+t.test('a successor continues a writer ID, unless it runs an earlier release', async (t) => {
+  const start = { op: 'start', seeds: [0], profile: 0, listens: true, counterHandoff: true, release: 0 } as const
+  const steps = [1, 2].flatMap((machine): Step[] => [
+    { ...start, machine },
+    { op: 'ready' },
+    { op: 'run', machine, command: { op: 'add', amount: 1 } },
+    { op: 'end', machine, how: 'stop' },
+  ])
+  const deploy: Plan = {
+    world: plainWorld(['counters']),
+    steps: [{ ...start, machine: 0 }, { op: 'settle' }, ...steps],
+  }
+  const { findings, tally } = await run(deploy, { unchecked })
+  t.strictSame(findings, [])
+  t.match(String(tally), /^writerIds: continued 1, created 1, received 3$/m)
+
+  class Earlier extends present.Telepathine {
+    constructor(port: number, seeds: readonly string[], options: TelepathineOptions) {
+      if ('counterHandoff' in options) throw new Error('unknown option')
+      super(port, seeds, options)
+    }
+  }
+  const releases = [{ ...present, Telepathine: Earlier as Release['Telepathine'] }]
+  t.strictSame((await run(deploy, { unchecked, releases })).findings, [])
+})
+
+t.test('finds a write that the library drops', async (t) => {
+  const { findings } = await run(
+    plan,
+    withSet((_, key, write) => key === 'a77' || write()),
+  )
+  t.match(findings, [{ rule: 'ownKeys', message: /reads a77 of process 1 .* as undefined/ }])
+})
+
+t.test('finds a drain that never comes', async (t) => {
+  t.match(
+    (
+      await run(
+        plan,
+        withSet((_, __, write) => write() && false),
+      )
+    ).findings,
+    [{ rule: 'hang' }],
+  )
+})

@@ -1,0 +1,97 @@
+import { inspect } from 'node:util'
+import { present, type Release } from '../../simulation/release.js'
+import type { ReleaseCapabilities, Fact } from './facts.js'
+import { SearchModel } from './model/model.js'
+import type { Finding, Rule } from './model/rules.js'
+import { SearchOperator } from './operator.js'
+import type { Plan, Step, World } from './plan.js'
+import { applyGlobalSettings, takeThresholdCounts } from './prepare.js'
+import { freePort, RealStage } from './real-stage.js'
+import { SimulatedStage } from './simulated-stage.js'
+import { isEarlyRelease, lacksPulls } from './switches.js'
+import { Tally } from './tally.js'
+
+const maxRealRounds = 5
+
+export interface RunOptions {
+  /** Earlier releases, for the steps that name one. */
+  readonly releases?: readonly Release[]
+  /** Whether each peer is a real process. */
+  readonly isReal?: boolean
+  /** Rules that are left out. */
+  readonly unchecked?: readonly Rule[]
+  /** Called with each fact. */
+  readonly trace?: ((fact: Fact) => void) | undefined
+}
+
+export interface SearchOutcome {
+  /** Those of the first round that had any: what follows a fault is no longer of interest. */
+  readonly findings: readonly Finding[]
+  readonly tally: Tally
+}
+
+/** Carries out a plan and lets the cluster settle. One process can run one plan at a time. */
+export async function run({ world, steps }: Plan, options: RunOptions = {}): Promise<SearchOutcome> {
+  const { releases = [], isReal = false, unchecked = [], trace } = options
+  const tally = new Tally()
+  let facts: Fact[] = []
+  const record = (fact: Fact): void => {
+    facts.push(fact)
+    operator.onFact(fact)
+  }
+  const stage = isReal ? new RealStage(await freePort(), record) : new SimulatedStage(world, releases, record)
+  const getCapabilities = (index: number | undefined): ReleaseCapabilities =>
+    detectCapabilities(world, releases[index ?? -1] ?? present)
+  const operator = new SearchOperator(stage, world, getCapabilities, record, () => {
+    checkFacts()
+    return model.isCatchingUp
+  })
+  const model = new SearchModel(world, stage.hasExactTiming, unchecked)
+  const checkFacts = (): void => {
+    // facts of real processes arrive in any order
+    for (const fact of facts.sort((a, b) => a.at - b.at)) {
+      trace?.(fact)
+      tally.addFact(fact)
+      model.onFact(fact)
+    }
+    facts = []
+  }
+  const crashed = (error: unknown): void => {
+    record({ at: stage.now(), by: 0, is: 'broke', how: 'crash', message: inspect(error).split('\n', 6).join('\n') })
+  }
+  const restore = applyGlobalSettings(world, crashed)
+  try {
+    for (const step of [...(isReal ? firstRounds(steps) : steps), { op: 'settle' } as const]) {
+      tally.addStep(step)
+      const performing = operator.perform(step)
+      if (performing !== undefined) await performing
+      if (step.op === 'settle' || (step.op === 'inspect' && !isReal)) checkFacts()
+      if (model.findings.length > 0) break
+    }
+  } catch (error) {
+    crashed(error)
+  } finally {
+    await stage.close()
+    restore()
+  }
+  checkFacts()
+  tally.addAll('thresholds', takeThresholdCounts())
+  tally.addAll('checks', model.checks)
+  tally.addAll('excused', model.excused)
+  return { findings: model.findings, tally }
+}
+
+/** A real cluster takes up to 20 s to settle, so it runs only the first rounds of a plan. */
+function firstRounds(steps: readonly Step[]): readonly Step[] {
+  const ends = steps.flatMap(({ op }, index) => (op === 'settle' ? index : []))
+  return steps.slice(0, ends[maxRealRounds - 1])
+}
+
+function detectCapabilities(world: World, release: Release): ReleaseCapabilities {
+  const isReleased = release.Telepathine !== present.Telepathine
+  const age = { isReleased, isEarlyRelease: isEarlyRelease(release), lacksPulls: lacksPulls(release) }
+  if ('joined' in release.Telepathine.prototype) return { ...age, isFirstRelease: false, features: world.features }
+  // It has no shared data, and does not pass on the deletion of a believed key.
+  const features = world.features.filter((name) => /keys|events|calls/.test(name))
+  return { ...age, isFirstRelease: true, features }
+}

@@ -1,0 +1,32 @@
+import { readdirSync } from 'node:fs'
+import { join } from 'node:path'
+import t from 'tap'
+import { knownIssues } from './known-issues.js'
+import { readPlan } from './plan-file.js'
+import { run } from './run.js'
+import { applySwitches, switchesFor } from './switches.js'
+
+const folder = join(import.meta.dirname, 'kept')
+const kept = readdirSync(folder).map((file) => file.replace(/\.json$/, ''))
+
+async function broken(name: string, switches: readonly string[]): Promise<string[]> {
+  const { plan, unchecked } = applySwitches(await readPlan(join(folder, `${name}.json`)), switches)
+  return (await run(plan, { unchecked })).findings.map(({ rule }) => rule)
+}
+
+t.test('each open fault has a kept plan', async (t) => {
+  t.strictSame(
+    Object.keys(knownIssues).filter((name) => !kept.includes(name)),
+    [],
+  )
+})
+
+for (const name of kept) {
+  t.test(`${name} ${name in knownIssues ? 'is still there, and its switch avoids it' : 'stays mended'}`, async (t) => {
+    t.strictSame(await broken(name, switchesFor(false)), [])
+    if (!(name in knownIssues)) return
+    const { rule } = await readPlan(join(folder, `${name}.json`))
+    const others = switchesFor(false).filter((other) => other !== name)
+    t.ok((await broken(name, others)).includes(rule), 'if it is mended, move its switch to releasedfaults.ts')
+  })
+}

@@ -1,0 +1,72 @@
+import type { Release } from '../../simulation/release.js'
+import type { Rule } from './model/rules.js'
+import { knownIssues } from './known-issues.js'
+import type { Plan } from './plan.js'
+import { discoveryBugs, bugsThroughV11, bugsThroughV15, bugsThroughV12, silentGapBugs } from './fixed-bugs.js'
+import type { Switch } from './rewrite.js'
+
+const switches = {
+  ...bugsThroughV11,
+  ...bugsThroughV12,
+  ...bugsThroughV15,
+  ...silentGapBugs,
+  ...discoveryBugs,
+  ...knownIssues,
+}
+
+/** Whether a release is 1.0.0 or 1.1.0. */
+export function isEarlyRelease({ Telepathine }: Release): boolean {
+  return !('isComplete' in Telepathine.prototype)
+}
+
+/** Whether a release is 1.2.0 or earlier, and so has the `releasedFaults`. */
+export function hasBugsThroughV12({ Telepathine }: Release): boolean {
+  return !('isFounder' in Telepathine.prototype)
+}
+
+/** Whether a release is 1.5.0 or earlier, and so has the `recentFaults`. */
+export function hasBugsThroughV15({ Gossip }: Release): boolean {
+  return !('flushAtExit' in Gossip.prototype)
+}
+
+/** Whether a release is 1.6.0 or earlier, and so repeats its transfers on low-bandwidth links. */
+export function lacksPulls({ defaultConfig }: Release): boolean {
+  return defaultConfig.capabilities?.additions.has('pulls') !== true
+}
+
+/** Whether a release is 1.7.0 or earlier, and so has the `silentGaps`. */
+export function hasSilentGaps({ Telepathine }: Release): boolean {
+  return !('flushShared' in Telepathine.prototype)
+}
+
+/** Whether a release is 1.8.0 or earlier, and so has the `discoveryFaults`. No part of the API shows that. */
+export function hasDiscoveryBugs({ version = '' }: Release): boolean {
+  return /^1\.[0-8]\./.test(version)
+}
+
+/** The names of the faults that a run must avoid. */
+export function switchesFor(
+  includeThroughV15: boolean,
+  includeThroughV12 = includeThroughV15,
+  includeThroughV11 = includeThroughV12,
+  includeSilentGaps = includeThroughV15,
+  includeDiscoveryBugs = includeSilentGaps,
+): string[] {
+  return Object.keys({
+    ...(includeThroughV11 && bugsThroughV11),
+    ...(includeThroughV12 && bugsThroughV12),
+    ...(includeThroughV15 && bugsThroughV15),
+    ...(includeSilentGaps && silentGapBugs),
+    ...(includeDiscoveryBugs && discoveryBugs),
+    ...knownIssues,
+  })
+}
+
+/** The plan without the triggers of these faults, and the rules that cannot be checked. */
+export function applySwitches(plan: Plan, names: readonly string[]): { plan: Plan; unchecked: Rule[] } {
+  const chosen = names.map((name) => switches[name] as Switch)
+  return {
+    plan: chosen.reduce((result, each) => (typeof each === 'string' ? result : each(result)), plan),
+    unchecked: chosen.filter((each) => typeof each === 'string'),
+  }
+}

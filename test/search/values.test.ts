@@ -1,0 +1,23 @@
+import t from 'tap'
+import { decodeValue, encodeValue } from '../../lib/common/codec/values.js'
+import { maxEncodedBytes, corruptId, flatShapes, idOf, createValue, nestedShapes, overwriteBuffers } from './values.js'
+
+const id = 7_000_000_042
+
+t.test('a value keeps its number through the encoder, within the size that is assumed for it', async (t) => {
+  for (const shape of [...flatShapes, ...nestedShapes]) {
+    for (const size of [0, 1, 30]) {
+      const bytes = encodeValue(createValue(id, { shape, size }), Infinity).slice()
+      t.ok(idOf(decodeValue(bytes)) === id && bytes.length <= maxEncodedBytes({ shape, size }), `${shape} of ${size}`)
+    }
+  }
+})
+
+t.test('a value that was cut or overwritten has no number', async (t) => {
+  const text = createValue(id, { shape: 'text', size: 50 }) as string
+  const bytes = createValue(id, { shape: 'bytes', size: 50 }) as Buffer
+  const record = createValue(id, { shape: 'record', size: 50 })
+  overwriteBuffers(record)
+  const values = [text.slice(0, -1), `${text.slice(0, -1)}y`, bytes.subarray(0, -1), Buffer.from(bytes).fill(1, 49)]
+  for (const value of [...values, record, undefined, {}]) t.equal(idOf(value), corruptId)
+})

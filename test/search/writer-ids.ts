@@ -1,0 +1,61 @@
+import type { Gossip } from '../../lib/gossip/gossip.js'
+import { SharedRegistry } from '../../lib/maps/shared.js'
+import { shareAt } from '../../lib/maps/counter-totals.js'
+import { getPeerPort } from '../../lib/peer/port.js'
+import type { Telepathine } from '../../lib/telepathine.js'
+
+/** A change to the writer IDs of a process. `share` is the ID's part of the counter `total` in that process. */
+export type WriterIdEvent =
+  | { readonly is: 'id:created' | 'id:released'; readonly id: string }
+  | { readonly is: 'id:received'; readonly id: string; readonly share: number }
+  | { readonly is: 'id:used'; readonly id: string; readonly amount: number; readonly isInherited: boolean }
+
+export function isWriterIdEvent(event: { readonly is: string }): event is WriterIdEvent {
+  return event.is.startsWith('id:')
+}
+
+/** Reports the writer IDs of a peer, which the public API doesn't show. Earlier releases don't have them. */
+export class WriterIdWatcher {
+  readonly #gossip: Gossip
+  readonly #report: (event: WriterIdEvent) => void
+  readonly #created = new Set<string>()
+  #held = new Set<string>()
+
+  constructor(peer: Telepathine, report: (event: WriterIdEvent) => void) {
+    this.#gossip = (getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry).tables.peer.gossip
+    this.#report = report
+    const ids = this.#gossip.writerIds
+    // Polling would miss an ID that a peer receives and forwards in one turn, so every method is wrapped.
+    for (const [name, { value }] of Object.entries(Object.getOwnPropertyDescriptors(Object.getPrototypeOf(ids)))) {
+      if (name === 'constructor' || typeof value !== 'function') continue
+      const watched = (...args: unknown[]): unknown => {
+        const result: unknown = Reflect.apply(value, ids, args)
+        this.#reportChanges(name === 'use')
+        return result
+      }
+      Object.assign(ids, { [name]: watched })
+    }
+  }
+
+  /** Call this after each addition to the counter `total`. */
+  recordIncrement(amount: number): void {
+    const id = this.#gossip.writerIds.use()
+    this.#report({ is: 'id:used', id, amount, isInherited: !this.#created.has(id) })
+  }
+
+  #reportChanges(areNew: boolean): void {
+    const before = this.#held
+    this.#held = new Set(this.#gossip.writerIds.all)
+    for (const id of before) if (!this.#held.has(id)) this.#report({ is: 'id:released', id })
+    for (const id of this.#held) {
+      if (before.has(id)) continue
+      if (areNew) this.#created.add(id)
+      this.#report(areNew ? { is: 'id:created', id } : { is: 'id:received', id, share: this.#shareOf(id) })
+    }
+  }
+
+  #shareOf(id: string): number {
+    const table = this.#gossip.tables.known('C', 'total')
+    return table === undefined ? 0 : shareAt(table, table.find(id))
+  }
+}

@@ -1,0 +1,36 @@
+import t from 'tap'
+import type { Telepathine } from '../../../lib/telepathine.js'
+import { DeathCounter } from '../../../simulation/scenarios/death-counter.js'
+import { Simulation } from '../../../simulation/simulation.js'
+
+/** Four peers, of which the first is the sick one. */
+async function counted(): Promise<{ sim: Simulation; drops: DeathCounter }> {
+  const sim = new Simulation({ peers: 4 })
+  await sim.run(2_000)
+  return { sim, drops: new DeathCounter(sim, sim.peers[0] as Telepathine) }
+}
+
+async function isolate(sim: Simulation, index: number): Promise<void> {
+  sim.partition([index])
+  await sim.run(10_000)
+  sim.heal()
+  await sim.run(10_000)
+}
+
+t.test('counts each return of the sick peer as a flap, and keeps the time of its first drop', async (t) => {
+  const { sim, drops } = await counted()
+  await isolate(sim, 0)
+  await isolate(sim, 0)
+  const { droppedMs, ...counts } = drops.sickPeerStats()
+  t.ok(Number(droppedMs) > 1_000 && Number(droppedMs) < 10_000, `dropped after ${droppedMs} ms`)
+  t.strictSame(counts, { droppedBy: 3, flaps: 2 })
+  t.strictSame(drops.healthyPeerStats(), { falseDeaths: 0, falseDeathsAtSick: 6 })
+})
+
+t.test('counts the deaths of a healthy peer apart for the sick observer', async (t) => {
+  const { sim, drops } = await counted()
+  sim.crash(1)
+  await sim.run(10_000)
+  t.strictSame(drops.sickPeerStats(), { droppedMs: null, droppedBy: 0, flaps: 0 })
+  t.strictSame(drops.healthyPeerStats(), { falseDeaths: 2, falseDeathsAtSick: 1 })
+})

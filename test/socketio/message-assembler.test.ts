@@ -1,0 +1,21 @@
+import t from 'tap'
+import { frameHeaderBytes, splitIntoParts } from '../../lib/socketio/frame.js'
+import { MessageAssembler } from '../../lib/socketio/message-assembler.js'
+import { encodeMessage, maxMessageBytes } from '../../lib/socketio/message.js'
+
+t.test('a message in countless empty parts is refused, and the next one arrives', (t) => {
+  const messages: Buffer[] = []
+  const inbox = new MessageAssembler(maxMessageBytes, (message) => void messages.push(message))
+  const count = 10_000
+  // heads without content: the first begins the stream, the last ends the message
+  const heads = Buffer.alloc(4 * count)
+  heads.writeUInt32BE(0x4000_0000)
+  heads.writeUInt32BE(0x8000_0000, heads.length - 4)
+  t.notOk(inbox.addFrame(1, Buffer.concat([Buffer.alloc(frameHeaderBytes), heads])))
+  t.equal(inbox.received, count)
+  t.ok(
+    inbox.addFrame(count + 1, Buffer.concat([Buffer.alloc(frameHeaderBytes), ...splitIntoParts(encodeMessage([1]))])),
+  )
+  t.equal(messages.length, 1)
+  t.end()
+})

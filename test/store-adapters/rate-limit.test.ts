@@ -1,0 +1,43 @@
+import { MemoryStore } from 'express-rate-limit'
+import t from 'tap'
+import { rateLimitStore } from '../../lib/store-adapters/index.js'
+import { openQueue } from '../../lib/work/index.js'
+import { warningsOf } from '../fixtures/warnings.js'
+
+t.test('the store answers as the MemoryStore does, for any key and a window of 30 days', async (t) => {
+  await using queue = await openQueue('memory:')
+  const [store, memory] = [rateLimitStore(queue.store('s')), new MemoryStore()]
+  t.teardown(() => memory.shutdown())
+  store.init({ windowMs: 30 * 86_400_000 })
+  memory.init({ windowMs: 86_400_000 } as never)
+  const steps = 'get increment increment decrement get decrement decrement increment resetKey get increment'
+  for (const key of ['127.0.0.1', '', '__proto__', 'x'.repeat(5_000), '\ud800', '\ud801', 42, undefined] as string[]) {
+    for (const step of steps.split(' ') as 'get'[]) {
+      t.equal((await store[step](key))?.totalHits, (await memory[step](key))?.totalHits, step)
+    }
+  }
+  await store.resetAll()
+  t.equal(await store.get('127.0.0.1'), undefined)
+})
+
+t.test('requests do not extend a window, and the next one begins at one', async (t) => {
+  await using queue = await openQueue('memory:')
+  const counts = queue.store('s')
+  const store = rateLimitStore(counts)
+  const resetTime = new Date(Date.now() + 3_600_000)
+  store.init({ windowMs: 7_200_000 })
+  await counts.set('anna', { totalHits: 5, resetTime })
+  t.strictSame(await store.increment('anna'), { totalHits: 6, resetTime })
+  await counts.set('anna', { totalHits: 5, resetTime: new Date() })
+  t.equal(await store.get('anna'), undefined)
+  t.equal((await store.increment('anna')).totalHits, 1)
+})
+
+t.test('a decrement warns in an outage, where an increment rejects', async (t) => {
+  await using queue = await openQueue('memory:')
+  const store = rateLimitStore(queue.store('s'))
+  queue.setFaults({ isAway: true })
+  t.match(await warningsOf(() => store.decrement('anna')), [/"s" could not refund a request/])
+  await t.rejects(store.increment('anna'), { code: 'ERR_QUEUE' })
+  queue.setFaults({})
+})

@@ -1,0 +1,194 @@
+import { once } from 'node:events'
+import { get as httpGet, type IncomingMessage } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { text } from 'node:stream/consumers'
+import { promisify } from 'node:util'
+import express, { type Request } from 'express'
+import session, { type SessionData } from 'express-session'
+import sinon from 'sinon'
+import t, { type Test } from 'tap'
+import { sessionStore } from '../../lib/store-adapters/index.js'
+import { openQueue } from '../../lib/work/index.js'
+
+async function setUp(t: Test) {
+  const queue = await openQueue('memory:')
+  t.teardown(() => queue.close())
+  const store = sessionStore(session, queue.store('s'), { lifetimeMS: 60_000 }) as Required<session.Store>
+  return {
+    queue,
+    store,
+    get: promisify(store.get.bind(store)),
+    set: promisify(store.set.bind(store)),
+    touch: promisify(store.touch.bind(store)),
+    destroy: promisify(store.destroy.bind(store)),
+    leftMs: async (id: string) => ((await queue.engine.stores?.get('s', id))?.expiresAt ?? 0) - Date.now(),
+  }
+}
+
+const dataOf = (user: string, expires?: Date) => ({ user, cookie: { expires } }) as unknown as SessionData
+
+t.test('a request that began before a logout does not bring the session back', async (t) => {
+  const { store, get, set, touch, destroy } = await setUp(t)
+  await set('id', dataOf('anna'))
+  const loaded = store.createSession({ sessionID: 'id' } as Request, (await get('id')) as SessionData)
+  await set('id', Object.assign(loaded, { user: 'ben' }))
+  t.match(await get('id'), { user: 'ben' })
+  await destroy('id')
+  await touch('id', loaded)
+  await set('id', loaded)
+  t.equal(await get('id'), null)
+})
+
+t.test('a session lasts as long as its cookie, and a renewal keeps its data', async (t) => {
+  const { get, set, touch, leftMs } = await setUp(t)
+  await set('id', dataOf('anna'))
+  t.equal(Math.ceil((await leftMs('id')) / 60_000), 1)
+  const expires = new Date(Date.now() + 3_600_000)
+  await touch('id', dataOf('outdated', expires))
+  t.strictSame(await get('id'), { user: 'anna', cookie: { expires: expires.toJSON() } })
+  t.ok((await leftMs('id')) > 3_000_000)
+  await set('id', dataOf('anna', new Date(0)))
+  t.equal(await get('id'), null)
+})
+
+t.test('a slow request does not shorten a lifetime that another one has extended', async (t) => {
+  const { store, get, set, touch, leftMs } = await setUp(t)
+  const load = async () => store.createSession({ sessionID: 'id' } as Request, (await get('id')) as SessionData)
+  await set('id', dataOf('anna', new Date(Date.now() + 60_000)))
+  const slow = await load()
+  await set('id', dataOf('anna', new Date(Date.now() + 3_600_000)))
+  await touch('id', slow)
+  t.ok((await leftMs('id')) > 60_000)
+  const shortening = await load()
+  shortening.cookie.maxAge = 60_000
+  await touch('id', shortening)
+  t.ok((await leftMs('id')) <= 60_000, 'a request may shorten it on purpose')
+})
+
+/** A stored session on a stopped clock. `costOf` counts the reads and the writes of the engine. */
+async function loggedIn(t: Test, maxAge: number | undefined) {
+  const clock = sinon.useFakeTimers({ now: Date.now(), toFake: ['Date'] })
+  t.teardown(() => clock.restore())
+  const parts = await setUp(t)
+  const { queue, store, get, set } = parts
+  await set('id', { cookie: Object.assign(new session.Cookie(), maxAge === undefined ? {} : { maxAge }) })
+  const spies = (['get', 'change'] as const).map((name) => sinon.spy(queue.engine.stores!, name))
+  return {
+    ...parts,
+    clock,
+    load: async () => {
+      const loaded = store.createSession({ sessionID: 'id' } as Request, (await get('id')) as SessionData)
+      loaded.touch()
+      return loaded
+    },
+    costOf: async (run: () => Promise<unknown>) => {
+      for (const spy of spies) spy.resetHistory()
+      await run()
+      return spies.map(({ callCount }) => callCount)
+    },
+  }
+}
+
+for (const [maxAge, skippedMs] of [
+  [undefined, 600],
+  [100_000, 1_000],
+  [86_400_000, 60_000],
+] as const) {
+  t.test(`a session with a maxAge of ${maxAge} is renewed after ${skippedMs} ms, and only read before`, async (t) => {
+    const { clock, load, touch, set, costOf, leftMs } = await loggedIn(t, maxAge)
+    const request = async () => touch('id', await load())
+    clock.tick(skippedMs - 1)
+    t.same(await costOf(request), [1, 0])
+    t.same(await costOf(async () => set('id', await load())), [2, 0], 'resave writes nothing either')
+    clock.tick(1)
+    const parallel = await load()
+    t.same(await costOf(request), [2, 1])
+    t.equal(await leftMs('id'), maxAge ?? 60_000)
+    clock.tick(1)
+    parallel.touch()
+    t.same(await costOf(() => touch('id', parallel)), [1, 0])
+  })
+}
+
+t.test('a request saves its session without a second read, and the later of two saves wins', async (t) => {
+  const { load, get, set, costOf } = await loggedIn(t, 100_000)
+  const [first, second] = [await load(), await load()]
+  t.same(await costOf(() => set('id', Object.assign(first, { user: 'anna' }))), [0, 1])
+  await set('id', Object.assign(second, { user: 'ben' }))
+  t.match(await get('id'), { user: 'ben' })
+})
+
+t.test('a renewal stores an earlier end or a changed cookie, however small the change', async (t) => {
+  const { load, get, touch, leftMs } = await loggedIn(t, 100_000)
+  const loaded = await load()
+  loaded.cookie.maxAge = 99_999
+  await touch('id', loaded)
+  t.equal(await leftMs('id'), 99_999)
+  loaded.cookie.sameSite = 'strict'
+  await touch('id', loaded)
+  t.match(await get('id'), { cookie: { sameSite: 'strict' } })
+  await touch('id', dataOf('anna', new Date(Date.now() + 5_000)))
+  t.equal(await leftMs('id'), 5_000)
+})
+
+t.test('a shortened lifetime holds against renewals before and after it', async (t) => {
+  const { clock, load, touch, leftMs } = await loggedIn(t, 100_000)
+  clock.tick(5_000)
+  const [before, shortening, after] = [await load(), await load(), await load()]
+  shortening.cookie.maxAge = 10_000
+  for (const loaded of [before, shortening, after]) await touch('id', loaded)
+  t.equal(await leftMs('id'), 10_000)
+})
+
+t.test('a renewal waits for a save that is under way', async (t) => {
+  const { queue, store, load, touch } = await loggedIn(t, 100_000)
+  const loaded = Object.assign(await load(), { user: 'ben' })
+  store.set('id', loaded)
+  await touch('id', loaded)
+  t.match(await queue.engine.stores?.get('s', 'id'), { revision: 2 })
+})
+
+t.test('a missing or impossible id means no session, and cannot be saved', async (t) => {
+  const { get, set, touch, destroy } = await setUp(t)
+  for (const id of [undefined, null, false, '', 5, '\ud800', 'x'.repeat(513)] as string[]) {
+    t.strictSame([await get(id), await touch(id, dataOf('anna')), await destroy(id)], [null, undefined, undefined])
+    await t.rejects(set(id, dataOf('anna')), { code: 'ERR_KEY' })
+  }
+})
+
+t.test('the headers of a redirect leave only when the login is stored', async (t) => {
+  const { store, queue } = await setUp(t)
+  queue.setFaults({ latencyMs: [100, 100] })
+  const app = express().use(session({ store, secret: 's', resave: false, saveUninitialized: false }))
+  let id = ''
+  app.get('/', (request, response) => {
+    id = Object.assign(request.session, { user: 'anna' }).id
+    response.redirect('/me')
+  })
+  const server = app.listen(0, '127.0.0.1')
+  t.teardown(() => server.close())
+  await once(server, 'listening')
+  const options = { host: '127.0.0.1', port: (server.address() as AddressInfo).port, agent: false }
+  const [response] = (await once(httpGet(options), 'response')) as [IncomingMessage]
+  queue.setFaults({})
+  t.match(await queue.engine.stores?.get('s', id), { revision: 1 })
+  t.match(await text(response), /Redirecting to \/me$/)
+})
+
+t.test('the store lists, counts and clears its sessions', async (t) => {
+  const { store, set } = await setUp(t)
+  for (const user of ['anna', 'ben']) await set(user, dataOf(user))
+  t.match(await promisify(store.all.bind(store))(), { anna: { user: 'anna' }, ben: { user: 'ben' } })
+  t.equal(await promisify(store.length.bind(store))(), 2)
+  await promisify(store.clear.bind(store))()
+  t.equal(await promisify(store.length.bind(store))(), 0)
+})
+
+t.test('the adapter refuses a missing package and bad options', async (t) => {
+  await using queue = await openQueue('memory:')
+  const store = queue.store('s')
+  t.throws(() => sessionStore(store as never, store), { code: 'ERR_OPTION', message: /express-session/ })
+  for (const lifetimeMS of [0, -1, '1d']) {
+    t.throws(() => sessionStore(session, store, { lifetimeMS } as never), { code: 'ERR_OPTION' })
+  }
+})

@@ -1,0 +1,144 @@
+import t from 'tap'
+import type { Clock } from '../../../lib/common/time/clock.js'
+import { MessageKind } from '../../../lib/work/wire/frame.js'
+import { FragmentReceiver, FragmentSender } from '../../../lib/work/wire/fragments.js'
+
+const { inputFragment, outputFragment } = MessageKind
+
+interface Sent {
+  kind: number
+  serial: number
+  offset: number
+  isLast: boolean
+  bytes: Uint8Array
+}
+
+function recordingSender(now = () => 0) {
+  const sent: Sent[] = []
+  const sender = new FragmentSender({ now }, (kind, serial, offset, isLast, bytes) => {
+    sent.push({ kind, serial, offset, isLast, bytes })
+  })
+  return { sender, sent }
+}
+
+const value = (bytes: number): Uint8Array => new Uint8Array(bytes).map((_, i) => i)
+/** Runs at once what is to run soon. */
+const clock = {
+  soon: (run: () => void) => {
+    run()
+    return () => undefined
+  },
+} as unknown as Clock
+
+t.test('a large value is sent in pieces and assembled again', async (t) => {
+  const { sender, sent } = recordingSender()
+  const receiver = new FragmentReceiver()
+  let isSent = false
+  const large = value(500_000)
+  sender.add(inputFragment, 1, large, () => (isSent = true))
+  for (const { offset, isLast, bytes } of sent) {
+    t.ok(receiver.append(offset, isLast, bytes))
+    sender.acked(inputFragment, 1, receiver.ack())
+  }
+  t.notOk(isSent, 'the last bytes are acknowledged once the value is assembled')
+  let whole: Uint8Array | undefined
+  receiver.assemble(clock, (bytes) => (whole = bytes))
+  t.ok(whole !== undefined && Buffer.compare(whole, large) === 0)
+  sender.acked(inputFragment, 1, receiver.lastAck())
+  t.ok(isSent)
+})
+
+t.test('the sender keeps to its window and takes turns between values', async (t) => {
+  const { sender, sent } = recordingSender()
+  sender.add(inputFragment, 1, value(3_000_000), () => undefined)
+  const atFirst = sent.length
+  const waiting = sent.reduce((sum, { bytes }) => sum + bytes.length, 0)
+  t.ok(waiting >= 256 << 10 && waiting < 320 << 10)
+  sender.add(outputFragment, 2, value(3_000_000), () => undefined)
+  t.equal(sent.length, atFirst, 'the window is full')
+  sender.acked(inputFragment, 1, 200_000)
+  const serials = sent.slice(atFirst).map(({ serial }) => serial)
+  t.ok(serials.includes(1) && serials.includes(2))
+  sender.acked(inputFragment, 1, 1e9)
+  sender.acked(outputFragment, 99, 5)
+  t.ok(sent.length < 70, 'a receiver that acknowledges more than was sent gains nothing')
+})
+
+/** Sends a value over a connection with this round trip and rate. Returns the most bytes that were on their way. */
+function mostUnacked(roundTripMs: number, bytesPerMs: number): number {
+  let now = 0
+  const { sender, sent } = recordingSender(() => now)
+  const receiver = new FragmentReceiver()
+  sender.add(inputFragment, 1, new Uint8Array(20_000_000), () => undefined)
+  const acks: { at: number; bytes: number }[] = []
+  let [unacked, most, arrivedAt, taken] = [0, 0, 0, 0]
+  while (!receiver.isComplete) {
+    for (; taken < sent.length; taken++) {
+      const { offset, isLast, bytes } = sent[taken] as Sent
+      unacked += bytes.length
+      arrivedAt = Math.max(arrivedAt, now + roundTripMs / 2) + bytes.length / bytesPerMs
+      receiver.append(offset, isLast, bytes)
+      const acked = receiver.ack()
+      if (acked > 0) acks.push({ at: arrivedAt + roundTripMs / 2, bytes: acked })
+    }
+    most = Math.max(most, unacked)
+    const ack = acks.shift()
+    if (ack === undefined) break
+    now = ack.at
+    unacked -= ack.bytes
+    sender.acked(inputFragment, 1, ack.bytes)
+  }
+  return most
+}
+
+t.test('the window grows with the round trip, not with what waits in buffers', async (t) => {
+  const near = mostUnacked(0.1, 100_000)
+  t.ok(near < 500_000, `nearby, ${near} bytes are on their way`)
+  const far = mostUnacked(50, 100_000)
+  t.ok(far >= 1 << 20, `far away, ${far} bytes are on their way`)
+  const slow = mostUnacked(1, 1_000)
+  t.ok(slow < 500_000, `over a slow connection, ${slow} bytes are on their way`)
+})
+
+for (const [release, ackBytes] of [
+  ['this release', 96 << 10],
+  ['earlier releases', 192 << 10],
+] as const) {
+  t.test(`many values at once all arrive at a receiver of ${release}`, async (t) => {
+    const { sender, sent } = recordingSender()
+    const large = new Uint8Array(300_000)
+    let arrived = 0
+    for (let serial = 1; serial <= 50; serial++) sender.add(inputFragment, serial, large, () => arrived++)
+    const unacked = new Map<number, number>()
+    let most = 0
+    for (const [at, { serial, isLast, bytes }] of sent.entries()) {
+      most = Math.max(most, sent.length - at)
+      const count = (unacked.get(serial) ?? 0) + bytes.length
+      const isAcked = isLast || count >= ackBytes
+      unacked.set(serial, isAcked ? 0 : count)
+      if (isAcked) sender.acked(inputFragment, serial, count)
+    }
+    t.equal(arrived, 50)
+    t.ok(most < 30, `${most} pieces of 48 KiB were on their way`)
+  })
+}
+
+t.test('a cancelled value makes room in the window', async (t) => {
+  const { sender, sent } = recordingSender()
+  sender.add(inputFragment, 1, value(3_000_000), () => t.fail('was not sent'))
+  sender.add(outputFragment, 2, value(100_000), () => undefined)
+  sender.cancel(inputFragment, 1)
+  t.equal(sent.at(-1)?.serial, 2)
+  t.ok(sent.at(-1)?.isLast)
+  t.strictSame(sender.cancelAll(inputFragment), [])
+  t.strictSame(sender.cancelAll(outputFragment), [2])
+})
+
+t.test('the receiver refuses a piece after a gap or after the last', async (t) => {
+  const receiver = new FragmentReceiver()
+  t.ok(receiver.append(0, false, value(10)))
+  t.notOk(receiver.append(11, false, value(10)))
+  t.notOk(receiver.append(0, false, value(10)))
+  t.ok(receiver.append(10, true, value(5)))
+  t.notOk(receiver.append(15, false, value(5)))
+})
