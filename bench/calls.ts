@@ -1,8 +1,10 @@
 /**
- * Measures throughput and latency of calls between two processes. NATS and Redis are a third process, and only BullMQ
- * stores its calls. The other parts have a slow worker, a killed worker, a large payload, and many pending calls.
+ * Measures the throughput and latency of calls between two processes. NATS and Redis run as a third process, and only
+ * BullMQ persists its calls. Other parts cover a slow worker, a killed worker, a large payload, and many pending calls.
  *
- *     node --import tsx bench/calls.ts [--rivals] [speed slow killed large memory]
+ * ```
+ * node --import tsx bench/calls.ts [--rivals] [speed slow killed large memory]
+ * ```
  */
 import type { BrokerCallsCommands } from './children/broker-calls.js'
 import type { CallsCommands } from './children/calls.js'
@@ -24,7 +26,7 @@ interface Caller {
   call(command: 'flood', inflight: number, ms: number): Promise<LoadResult>
   end(): Promise<void>
 }
-/** Calls per second with 1, 64 and 256 calls at a time, and latencies in milliseconds with one at a time. */
+/** Calls per second at a concurrency of 1, 64 and 256, and latency in milliseconds at a concurrency of 1. */
 type Metric = 'at1' | 'at64' | 'at256' | 'p50' | 'p99'
 
 function contender(caller: Caller, ...others: Pick<Caller, 'end'>[]): Contender<Metric> {
@@ -42,7 +44,7 @@ async function measure(caller: Caller): Promise<RoundResults<Metric>> {
   return { at1, at64, at256, p50: quantile(latencies, 0.5), p99: quantile(latencies, 0.99) }
 }
 
-/** Starts a caller, and a worker for each mean service time. Each has its own process. */
+/** Starts a caller, plus one worker for each mean service time in `serviceMs`. Each runs in its own process. */
 async function startCluster(serviceMs: readonly number[], concurrency = 1): Promise<Child<CallsCommands>[]> {
   const children: Child<CallsCommands>[] = []
   for (let i = 0; i <= serviceMs.length; i++) children.push(await spawnChild<CallsCommands>('calls'))
@@ -85,7 +87,7 @@ const starters: Starters<Metric> = {
   bullmq: () => startBroker('bullmq'),
 }
 
-/** Measures the 99th percentile at 70 % load with four workers, of which one is five times slower. */
+/** Measures p99 latency at 70% load with four workers, one of which is five times slower than the others. */
 async function measureSlow(select: 'p2c' | 'random'): Promise<number[]> {
   const p99: number[] = []
   for (let i = 0; i < Math.min(3, repetitions); i++) {
@@ -98,7 +100,10 @@ async function measureSlow(select: 'p2c' | 'random'): Promise<number[]> {
   return p99
 }
 
-/** Kills one of four workers at 1,000 calls a second. Returns the number of failures and the slowest call. */
+/**
+ * Kills one of four workers at 1,000 calls per second. Returns the number of failures and the highest latency in each
+ * run.
+ */
 async function measureKill(): Promise<{ failures: number[]; slowest: number[] }> {
   const [failures, slowest]: [number[], number[]] = [[], []]
   for (let i = 0; i < Math.min(3, repetitions); i++) {

@@ -1,9 +1,11 @@
 /**
- * Measures the throughput of messages of 100 bytes between agents on two channels of a channel server, in three
- * processes. No message may be lost or out of order. Also measures how fast agents reconnect after their server is
+ * Measures the throughput of 100-byte messages between agents on two channels of a channel server, using three
+ * processes. No message may be lost or reordered. Also measures how quickly agents reconnect after their server is
  * killed.
  *
- *     node --import tsx bench/channels.ts [--quick] [--json] [--repetitions 5]
+ * ```
+ * node --import tsx bench/channels.ts [--quick] [--json] [--repetitions 5]
+ * ```
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -21,7 +23,9 @@ const dir = mkdtempSync(join(tmpdir(), 'bench-'))
 
 type Process = Child<ChannelsCommands>
 
-/** Messages per second, microseconds of server CPU per message, and the total number of faults. */
+/**
+ * Messages per second, server CPU time per message in microseconds, and the total number of lost or reordered messages.
+ */
 interface ThroughputResult {
   rates: number[]
   serverCpuUs: number[]

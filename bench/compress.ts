@@ -3,11 +3,13 @@
  * its values are verified afterward. The parts with a 10 Mbit/s link need root and iproute2.
  *
  * - `link`: 5 MB of package manifests over the link, always compared with a raw TCP stream, with and without Brotli.
- *   The aims are at most 0.55 times the plain stream's time, and 1.15 times the compressed stream's
- * - `loopback`, `loopback-50`: the CPU cost for 5 MB and 50 MB of manifests
- * - `random-link`, `random-loopback`: 5 MB of random bytes. The aim is at most 1.05 times as long with the option
+ *   The targets are at most 0.55 times the plain stream's time, and 1.15 times the compressed stream's.
+ * - `loopback`, `loopback-50`: the CPU cost for 5 MB and 50 MB of manifests.
+ * - `random-link`, `random-loopback`: 5 MB of random bytes. The target is at most 1.05 times as long with the option.
  *
- *     node --import tsx bench/compress.ts [--quick] [link loopback loopback-50 random-link random-loopback]
+ * ```
+ * node --import tsx bench/compress.ts [--quick] [link loopback loopback-50 random-link random-loopback]
+ * ```
  */
 import type { CompressCommands } from './children/compress.js'
 import type { JsonStreamCommands } from './children/json-stream.js'

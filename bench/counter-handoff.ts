@@ -1,14 +1,16 @@
 /**
  * Measures `stop()` and the successor's `joined()` in a rolling restart of three peers with 100,000 counters, with and
- * without the `counterHandoff` option. The aim is to take at most 1.2 times as long with it.
+ * without the `counterHandoff` option. The target is to take at most 1.2 times as long with the option.
  *
- * - `idle`: no counter changes during the restart
- * - `traffic`: each running peer adds to 1,000 random counters per second
+ * - `idle`: no counter changes during the restart.
+ * - `traffic`: each running peer adds to 1,000 random counters per second.
  *
  * Without the option, each restart adds shares, which would slow down the next one. Every restart therefore gets a new
  * cluster, in which each counter has exactly one share per peer.
  *
- *     node --import tsx bench/counter-handoff.ts [--quick] [idle traffic]
+ * ```
+ * node --import tsx bench/counter-handoff.ts [--quick] [idle traffic]
+ * ```
  */
 import type { CounterHandoffCommands } from './children/counter-handoff.js'
 import { endAll, spawnChild, spawnChildren, type Child } from './lib/child.js'
@@ -18,7 +20,7 @@ import { sleep, until } from './lib/time.js'
 
 type Process = Child<CounterHandoffCommands>
 
-/** The additions per second by each peer. */
+/** The number of additions per second that each peer makes in each part. */
 const parts = { idle: 0, traffic: 1_000 }
 const args = readArguments(Object.keys(parts))
 const peerCount = 3
@@ -26,7 +28,7 @@ const counterCount = args.quick ? 2_000 : 100_000
 const shareCount = peerCount * counterCount
 /** The number of counters that the successor adds to, which shows whether it has inherited a writer ID. */
 const probeCount = 1_000
-/** Time after which the logs have dropped their copies of the initial writes. */
+/** How long to wait for the logs to drop their copies of the initial writes. */
 const settleMs = args.quick ? 500 : 5_000
 const timeoutMs = 60_000
 

@@ -1,8 +1,11 @@
 /**
- * Measures the memory of each of many counters, on a peer that gets their shares from other processes. The part
- * `one` has a single writer, and is compared with Redis. The part `writers` adds further writers and the deletion.
+ * Measures the memory per counter on a peer that receives the shares of many counters from other processes. The `one`
+ * part has a single writer and is compared with Redis. The `writers` part also measures additional writers and
+ * deletion.
  *
- *     node --import tsx bench/counters.ts [--rivals] [one writers]
+ * ```
+ * node --import tsx bench/counters.ts [--rivals] [one writers]
+ * ```
  */
 import type { CountersCommands } from './children/counters.js'
 import { endAll, spawnChild } from './lib/child.js'
@@ -12,14 +15,16 @@ import { startRedis } from './lib/servers.js'
 import { sleep } from './lib/time.js'
 
 const args = readArguments(['one', 'writers'])
-/** The first writer also costs about 1.5 MB that no counter needs, so `one` alone spreads that over more counters. */
+/**
+ * The first writer has a fixed cost of about 1.5 MB, so when only `one` runs, it uses more counters to amortize that.
+ */
 const count = args.quick ? 2_000 : args.runsPart('writers') ? 20_000 : 100_000
-/** Tables grow by doubling, so the cost of one further writer is an average. */
+/** Tables grow by doubling, so the cost of an additional writer is averaged over several. */
 const extraWriters = args.quick ? 2 : 20
-/** Time after which the logs have dropped their copies of the latest writes. */
+/** How long to wait for the logs to drop their copies of the latest writes. */
 const settleMs = 5_000
 
-/** Adds 1 to each counter in a new process, which then leaves. */
+/** Starts a process that adds 1 to each counter and then leaves the cluster. */
 async function addOnce(seed: string): Promise<void> {
   const writer = await spawnChild<CountersCommands>('counters')
   await writer.call('start', [seed])

@@ -1,8 +1,11 @@
 /**
- * Compares the sources with a release in CPU time: that of two real processes together, with the kernel and all
- * threads. The workloads are those of `npm run cost`. The sides take turns, with new processes in each round.
+ * Compares the CPU time of the current source with a baseline release. It measures two real processes together,
+ * including kernel time and all threads. The workloads match those of `npm run cost`. The two versions run alternately,
+ * with new processes in each round.
  *
- *     node --import tsx bench/cpu.ts [--quick] [--repetitions 7] [events sets map newcomer listing calls]
+ * ```
+ * node --import tsx bench/cpu.ts [--quick] [--repetitions 7] [events sets map newcomer listing calls]
+ * ```
  */
 import type { CpuCommands, WriteKind } from './children/cpu.js'
 import { buildAll } from './cost/build.js'
@@ -13,7 +16,9 @@ import { log, readArguments, report, type Figure } from './lib/report.js'
 import { summarize } from './lib/sample.js'
 
 type Process = Child<CpuCommands>
-/** Prepares two processes. The result does the measured work, and returns the number of operations. */
+/**
+ * Prepares two processes. Resolves with a function that runs the measured work and returns the number of operations.
+ */
 type Prepare = (first: Process, second: Process) => Promise<() => Promise<number>>
 
 const workloads = {
@@ -37,7 +42,9 @@ function writes(write: WriteKind, usualCount: number): Prepare {
   }
 }
 
-/** Has no warm-up, because a newcomer runs its code for the first time. */
+/**
+ * Measures an initial sync. There is no warm-up, because a real joining peer also runs this code for the first time.
+ */
 async function newcomer(owner: Process, second: Process): ReturnType<Prepare> {
   const [count, name] = [scaled(100_000), await owner.call('start', [])]
   await owner.call('fill', count)
@@ -62,13 +69,13 @@ async function calls(worker: Process, caller: Process): ReturnType<Prepare> {
   return withWarmUp(scaled(100_000), (count) => caller.call('callEcho', count))
 }
 
-/** Does half of the work in advance, so that V8 has compiled the code. */
+/** Warms up the JIT with half of the workload, and returns a function that runs the full workload. */
 async function withWarmUp(count: number, work: (count: number) => Promise<void>): ReturnType<Prepare> {
   await work(count / 2)
   return () => work(count).then(() => count)
 }
 
-/** Microseconds of CPU time for one operation of the package in a folder. */
+/** Returns the CPU time per operation, in microseconds, for the package in the given directory. */
 async function measure(prepare: Prepare, dir: string): Promise<number> {
   const pair = (await spawnChildren<CpuCommands>(2, 'cpu')) as [Process, Process]
   await Promise.all(

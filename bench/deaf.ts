@@ -1,8 +1,11 @@
 /**
- * Measures how long all others take to drop a member that can send, but receives nothing. Each round has a new
- * cluster, in which each member has sent to all. Needs root and nftables.
+ * Measures how long it takes for all other members to detect a one-way failure, in which a member can send but receives
+ * nothing. Each round uses a new cluster, in which every member has already sent to all the others. Requires root and
+ * nftables.
  *
- *     node --import tsx bench/deaf.ts [--rivals] [deaf-8]
+ * ```
+ * node --import tsx bench/deaf.ts [--rivals] [deaf-8]
+ * ```
  */
 import { measureOneFailure } from './lib/failure-clusters.js'
 import { startFirewall } from './lib/firewall.js'

@@ -1,9 +1,11 @@
 /**
- * Measures how long all survivors take to detect that a member's process was killed, or stopped with SIGSTOP. Each
- * round has a new cluster, in which each member has sent to all. The part `return` measures how long a stopped
- * peer takes to recover.
+ * Measures how long it takes for all survivors to detect that a member's process was killed, or frozen with SIGSTOP.
+ * Each round uses a new cluster, in which every member has already sent to all the others. The `return` part measures
+ * how long a frozen peer takes to recover.
  *
- *     node --import tsx bench/death.ts [--rivals] [kill-8 kill-32 stop-8 return]
+ * ```
+ * node --import tsx bench/death.ts [--rivals] [kill-8 kill-32 stop-8 return]
+ * ```
  */
 import { ProcessCluster, type Member } from './lib/cluster.js'
 import { measureOneFailure, settleMs } from './lib/failure-clusters.js'
@@ -14,12 +16,14 @@ import { now, sleep, until } from './lib/time.js'
 
 const args = readArguments(['kill-8', 'kill-32', 'stop-8', 'return'])
 
-/** Collects the events about the victim from all survivors. Stops of other peers are false alarms. */
+/** Collects the survivors' membership events about the victim. A `peer:stop` for any other peer is a false positive. */
 class DetectionTracker {
   readonly times = new Map<string, number>()
   falseStops = 0
 
-  /** Reads new events from all survivors. True: each has reported a stop (or start) of the victim. */
+  /**
+   * Reads new events from all survivors. Returns whether every one of them has reported the victim's stop (or start).
+   */
   async poll(cluster: ProcessCluster, victim: string, change: 'stops' | 'starts'): Promise<boolean> {
     await cluster.all(async (child, index) => {
       const changes = await child.call('changes')
@@ -43,7 +47,10 @@ interface RecoveryTimes {
   converged: number[]
 }
 
-/** Stops random members for a while. Measures the return, and the exchange of missed changes. */
+/**
+ * Repeatedly freezes a random member. Measures how long it takes to rejoin, and to catch up on the changes that it
+ * missed.
+ */
 async function measureRecovery(count: number, times: number): Promise<RecoveryTimes> {
   const cluster = await ProcessCluster.start('ours', count)
   const result: RecoveryTimes = { back: [], converged: [] }

@@ -1,8 +1,10 @@
 /**
- * Measures entities with a queue in a folder and on a private PostgreSQL. Both sync each commit to disk. One process
- * calls, and each host has a process of its own.
+ * Measures entities with an embedded queue and with a private PostgreSQL server. Both sync every commit to disk. One
+ * process makes the calls, and each host runs in its own process.
  *
- *     node --import tsx bench/entities.ts [--quick] [--json] [--profile folder]
+ * ```
+ * node --import tsx bench/entities.ts [--quick] [--json] [--profile dir]
+ * ```
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -20,16 +22,19 @@ const args = readArguments()
 const repetitions = args.repetitions ?? 5
 const roundMs = args.quick ? 300 : 1_000
 const inflight = 256
-/** Entities that the floods call in turn. */
+/** Number of entities that the throughput runs call, round-robin. */
 const busyKeys = 1_000
-/** A cluster grows to this size, and then loses a host in each round. */
+/** A cluster grows to this many hosts, and then loses one in each round. */
 const maxHosts = repetitions + 3
 const spreadKeys = 4_000
 const victimKeys = 100
 const idleKeys = args.quick ? 10_000 : 100_000
 const idleWindowMs = args.quick ? 1_000 : 6_000
 const joinMs = 2_000
-/** A peer advertises the statistics of its calls for some seconds after the last one. */
+/**
+ * A peer keeps advertising call statistics for several seconds after its last call, so wait this long before measuring
+ * it idle.
+ */
 const cooldownMs = 11_000
 
 const engines = ['folder', 'PostgreSQL'] as const
@@ -66,7 +71,7 @@ interface Peer {
 interface Cluster {
   readonly engine: Engine
   readonly url: string
-  /** A number that rises by one with each commit. */
+  /** Returns a number that increases by one with each commit. */
   readonly commits: () => Promise<number>
   readonly caller: Peer
   readonly hosts: Peer[]
@@ -81,7 +86,7 @@ async function createQueue(engine: Engine): Promise<Pick<Cluster, 'url' | 'commi
     }
   }
   const path = mkdtempSync(join(dir, 'queue-'))
-  // before the hosts: LMDB must not be opened while another process commits
+  // Open the database before starting the hosts, because LMDB must not be opened while another process is committing.
   const database = open({ path, noSubdir: false, overlappingSync: false })
   return { url: `file:${path}`, commits: async () => (database.getStats() as { lastTxnId: number }).lastTxnId }
 }
@@ -112,13 +117,13 @@ async function waitForHosts({ caller, hosts }: Cluster): Promise<void> {
 
 const end = ({ caller, hosts }: Cluster): Promise<void> => endAll([caller, ...hosts].map(({ child }) => child))
 
-/** Returns the items in turn, beginning with another one in each round. */
+/** Rotates the items, so that each round starts with a different one. */
 function rotated<T>(items: readonly T[], round: number): T[] {
   const first = round % items.length
   return [...items.slice(first), ...items.slice(0, first)]
 }
 
-/** The totals of all processes so far. */
+/** Returns the running totals across all processes. */
 async function readTotals({
   commits,
   caller,
@@ -191,7 +196,7 @@ async function measureIdle(engine: Engine): Promise<void> {
 const clusters: Cluster[] = []
 for (const engine of engines) clusters.push(await startCluster(engine))
 for (const { caller } of clusters) await caller.child.call('create', spreadKeys)
-// the first round warms up
+// The first round is a warm-up.
 for (let round = 0; round <= repetitions; round++) {
   for (const cluster of rotated(clusters, round)) await measureCalls(cluster, round)
   if (round === 0) results.clear()
@@ -202,12 +207,12 @@ await Promise.all(clusters.map(end))
 for (const engine of engines) await measureIdle(engine)
 await server.end()
 
-/** One figure of the rounds of both engines. */
+/** Builds a single figure from the rounds of both engines. */
 function combinedFigure(quantity: Metric, figure: Figure): Figure {
   return { ...figure, ours: summarize(engines.flatMap((engine) => results.get(`${engine} ${quantity}`) ?? [])) }
 }
 
-/** A figure for each engine. */
+/** Builds a separate figure for each engine. */
 function figurePerEngine(quantity: Metric, { name, note: text, ...figure }: Figure): Figure[] {
   return engines.map((engine, i) => ({
     ...figure,

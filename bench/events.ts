@@ -1,8 +1,10 @@
 /**
- * Measures the throughput of events of 100 bytes from one process to one and to four subscribers. A side fails if an
- * event is lost or out of order. The other parts are this library with a network key, and without a listener.
+ * Measures the throughput of 100-byte events from one process to one subscriber and to four. A system fails if any
+ * event is lost or reordered. The other parts measure this library with a network key, and without a listener.
  *
- *     node --import tsx bench/events.ts [--rivals] [one four sealed unheard]
+ * ```
+ * node --import tsx bench/events.ts [--rivals] [one four sealed unheard]
+ * ```
  */
 import type { BrokerEventsCommands } from './children/broker-events.js'
 import type { EventsCommands, ReceiveStats } from './children/events.js'
@@ -21,22 +23,25 @@ const count = args.quick ? 20_000 : 200_000
 /** Number of events for systems without backpressure. */
 const smallCount = 10_000
 
-/** Events a second at the slowest subscriber; microseconds of CPU at the sender, and at the busiest subscriber. */
+/**
+ * `rate` is events per second at the slowest subscriber. `saying` and `hearing` are microseconds of CPU time per event
+ * at the publisher and at the busiest subscriber.
+ */
 type Metric = 'rate' | 'saying' | 'hearing'
 
-/** Commands that all kinds of processes have. */
+/** The commands that every kind of child process supports. */
 interface Process {
   call(command: 'received'): Promise<ReceiveStats>
   call(command: 'clear'): Promise<void>
   end(): Promise<void>
 }
 
-/** A connected sender with its subscribers. */
+/** A publisher and its subscribers, already connected. */
 interface Setup {
   all: [Process, ...Process[]]
   say(): Promise<{ startedAt: number }>
   events: number
-  /** How many of the events have a listener; by default all. */
+  /** How many of the events have a listener. Defaults to all of them. */
   heard?: number
   server?: Server | undefined
 }
@@ -51,7 +56,7 @@ async function measure({ all, say, events, heard = events }: Setup): Promise<Rou
   const readStats = (): Promise<ReceiveStats[]> => Promise.all(all.map((each) => each.call('received')))
   const before = await readStats()
   const { startedAt } = await say()
-  // polls rarely, because the subscribers need the cores
+  // Poll infrequently, because the subscribers need the CPU.
   await until(
     'all events arrive',
     async () => (await readStats()).slice(1).every((at) => at.count >= heard),
@@ -65,7 +70,7 @@ async function measure({ all, say, events, heard = events }: Setup): Promise<Rou
   return { rate: (events / (lastAt - startedAt)) * 1_000, saying, hearing: Math.max(...hearing) }
 }
 
-/** Starts the sender, and then the subscribers. */
+/** Starts the publisher, followed by the subscribers. */
 const spawnAll = async <C extends Commands>(subscribers: number, script: string) =>
   (await spawnChildren<C>(subscribers + 1, script)) as [Child<C>, ...Child<C>[]]
 
@@ -84,7 +89,7 @@ async function startPeers(kind: PeerKind, subscribers: number): Promise<Setup> {
   return { all, say: () => all[0].call(kind === 'original' ? 'sayBuffered' : 'say', events), events }
 }
 
-/** Events without a listener, and then one with a listener, which shows that all have arrived. */
+/** Sets up a run of events that have no listener, followed by one that does, which shows that all have arrived. */
 async function startWithoutListener(): Promise<Setup> {
   const setup = await startPeers('ours', 1)
   const sender = setup.all[0] as Child<EventsCommands>
@@ -116,7 +121,7 @@ async function startMoleculer(subscribers: number, server?: Server): Promise<Set
     60_000,
     100,
   )
-  await sleep(3_000) // until each node knows the subscriptions of the others
+  await sleep(3_000) // Let the subscriptions propagate.
   return { all, say: () => all[0].call('say', smallCount), events: smallCount, server }
 }
 

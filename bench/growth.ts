@@ -1,8 +1,10 @@
 /**
- * Measures the CPU time of one step at a usual size and at ten times that. Each size has a process of its own, and a
- * new queue in a folder.
+ * Measures the CPU time of an operation at a typical size and at ten times that size. Each size gets its own process
+ * and a new embedded queue.
  *
- *     node --import tsx bench/growth.ts [--quick] [--json] [--repetitions 15]
+ * ```
+ * node --import tsx bench/growth.ts [--quick] [--json] [--repetitions 15]
+ * ```
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -15,7 +17,7 @@ import { type SampleStats, summarize } from './lib/sample.js'
 
 const args = readArguments()
 const repetitions = args.repetitions ?? 15
-/** A cost that grows with the size would be ten times as high. Below this factor it counts as independent. */
+/** A cost that scales linearly would grow tenfold. Up to this factor, the cost is treated as independent of size. */
 const maxGrowthFactor = 2
 
 const cases: readonly [command: keyof GrowthCommands, size: number, step: string, things: string][] = [
@@ -43,7 +45,7 @@ for (const [command, usual, step, things] of args.includesSystem('ours') ? cases
   const size = args.quick ? usual / 10 : usual
   const nameAt = (count: number): string => `${step}, with ${count.toLocaleString('en')} ${things}`
   const small = measure(command, size)
-  // idle processes do not disturb each other
+  // Only the idle cases run concurrently, because idle processes don't disturb each other.
   if (command !== 'idle') await small
   const [few, many] = await Promise.all([small, measure(command, 10 * size)])
   const atMost = Number((maxGrowthFactor * (few?.median ?? 0)).toPrecision(2))

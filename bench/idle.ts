@@ -1,11 +1,14 @@
 /**
- * Measures traffic, CPU time and memory of 32 idle peers in their own processes, with default options: for 15 s, after
- * a wait of 40 s. The system counts the bytes, on a loopback interface in its own network namespace. So the sides run
- * one after the other. The part `patient` measures what rarer heartbeats save, and how much later silence is noticed.
- * The part `aged` needs `--minutes`: ours and serf idle side by side for so long, and then their CPU time is measured.
+ * Measures the traffic, CPU time and memory of 32 idle peers, each in its own process with default options. It waits 40
+ * s and then measures for 15 s. Bytes are read from the loopback counters of a private network namespace, so the
+ * systems have to run one after another. The `patient` part measures how much less frequent heartbeats save, and how
+ * much they delay failure detection. The `aged` part requires `--minutes`: it lets this library and Serf idle side by
+ * side for that long, and then measures their CPU time.
  *
- *     node --import tsx bench/idle.ts [--rivals] [defaults patient]
- *     node --import tsx bench/idle.ts --rivals aged --minutes 20
+ * ```
+ * node --import tsx bench/idle.ts [--rivals] [defaults patient]
+ * node --import tsx bench/idle.ts --rivals aged --minutes 20
+ * ```
  */
 import { ProcessCluster } from './lib/cluster.js'
 import { toFailureCluster, failureClusters } from './lib/failure-clusters.js'
@@ -20,13 +23,19 @@ import { readProcessUsage } from './lib/usage.js'
 const args = readArguments(['defaults', 'patient', 'aged'])
 const hasOwnNetwork = await enterNetworkNamespace()
 const count = args.quick ? 8 : 32
-/** V8 shrinks its heap in the first half minute of a process. That takes as much CPU time as all else, but once. */
+/**
+ * How long to wait before measuring. V8 shrinks its heap in a process's first half minute, a one-time cost that takes
+ * as much CPU time as everything else.
+ */
 const settleMs = args.quick ? 3_000 : 40_000
 const windowMs = args.quick ? 5_000 : 15_000
-/** With heartbeats at this interval, ours notices silence about as late as serf. */
+/** With this heartbeat interval, this library detects a frozen process about as slowly as Serf does. */
 const slowHeartbeatMs = 1_500
 
-/** For each process: kB/s, percent of a core, and private MB. The cost of a server is divided among the processes. */
+/**
+ * Per-process traffic in kB/s, CPU usage in percent of a core, and private memory in MB. A server's cost is divided
+ * among the processes.
+ */
 type Metric = 'wire' | 'cpu' | 'memory'
 
 async function measure(pids: readonly number[], waitMs = settleMs): Promise<Record<Metric, number[]>> {
@@ -40,7 +49,7 @@ async function measure(pids: readonly number[], waitMs = settleMs): Promise<Reco
   const after = pids.map(readProcessUsage)
   const cpu = after.map(({ cpuMs }, i) => (cpuMs - (before[i]?.cpuMs ?? NaN)) / (seconds * 10))
   const memory = after.map(({ privateBytes }) => privateBytes / 1e6)
-  // processes after the first `count` are servers
+  // Any processes after the first `count` are servers.
   const share = (values: number[]): number[] => {
     const servers = values.slice(count).reduce((sum, value) => sum + value, 0)
     return values.slice(0, count).map((value) => value + servers / count)
@@ -50,7 +59,7 @@ async function measure(pids: readonly number[], waitMs = settleMs): Promise<Reco
 
 async function measureSide(side: keyof typeof failureClusters): Promise<RoundResults<Metric>> {
   const cluster = await failureClusters[side](count)
-  // serf has no V8, and only needs to finish its gossip about the joins
+  // Serf doesn't use V8, so it only needs time to finish gossiping about the joins.
   return measure(cluster.pids, side === 'serf' ? settleMs / 2 : settleMs).finally(() => cluster.end())
 }
 

@@ -1,7 +1,9 @@
 /**
- * Measures the package as users install it: its size with all dependencies, and the time to load it.
+ * Measures the package as users install it: its size including all dependencies, and its load time.
  *
- *     node --import tsx bench/install.ts [--quick] [--json] [--rivals] [--repetitions 25]
+ * ```
+ * node --import tsx bench/install.ts [--quick] [--json] [--rivals] [--repetitions 25]
+ * ```
  */
 import { execFileSync } from 'node:child_process'
 import { lstatSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
@@ -20,7 +22,7 @@ function run(program: string, argv: readonly string[], cwd = dir): string {
   return execFileSync(program, argv, { cwd, encoding: 'utf8', stdio: ['ignore', 'pipe', 'ignore'] })
 }
 
-/** Packs and installs this package in the empty folder. */
+/** Packs this package and installs it in the empty temporary directory. */
 function install(): void {
   run('npm', ['pack', '--pack-destination', dir], join(benchDir, '..'))
   const packed = readdirSync(dir).map((name) => join(dir, name))
@@ -28,20 +30,20 @@ function install(): void {
   run('npm', ['install', '--no-audit', '--no-fund', '--prefer-offline', ...packed])
 }
 
-/** Disk space of a file or folder, megabytes. */
+/** Returns the disk usage of a file or directory, in megabytes. */
 function diskUsageMB(path: string): number {
   const stats = lstatSync(path)
   const within = stats.isDirectory() ? readdirSync(path).map((name) => diskUsageMB(join(path, name))) : []
   return within.reduce((sum, each) => sum + each, (stats.blocks * 512) / 1e6)
 }
 
-/** How long a new process takes to import a package, milliseconds. */
+/** Returns how long a new process takes to import a package, in milliseconds. */
 function importMs(name: string, from: string): number {
   const script = `const begun = performance.now(); await import('${name}'); console.log(performance.now() - begun)`
   return Number(run(process.execPath, ['--input-type=module', '--eval', script], from))
 }
 
-/** How long a process takes from its start to its end, milliseconds. */
+/** Returns how long a Node.js process takes from start to exit, in milliseconds. */
 function processRunMs(...argv: readonly string[]): number {
   const startedAt = performance.now()
   run(process.execPath, argv)

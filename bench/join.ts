@@ -1,8 +1,11 @@
 /**
- * Measures how long a new peer takes to receive 100,000 keys of 100 bytes, without and with a listener for each. A
- * client of Redis reads them with one HGETALL. Each round has new processes, because compilation is part of that time.
+ * Measures how long a joining peer takes to receive 100,000 keys of 100 bytes, with and without a listener for each.
+ * The Redis client reads them with one HGETALL. Each round uses new processes, because JIT compilation is part of the
+ * real cost.
  *
- *     node --import tsx bench/join.ts [--rivals] [silent listening]
+ * ```
+ * node --import tsx bench/join.ts [--rivals] [silent listening]
+ * ```
  */
 import type { KeysCommands } from './children/keys.js'
 import { endAll, spawnChildren, type Child } from './lib/child.js'
@@ -50,7 +53,7 @@ for (const part of ['silent', 'listening']) {
     {
       ours: freshEachRound(() => peerJoin('ours', listening)),
       redis: freshEachRound(redisJoin),
-      // it has no `joined()`, so only a listener shows that the keys have arrived
+      // The original library has no `joined()`, so only a listener can show that the keys have arrived.
       ...(listening && { original: freshEachRound(() => peerJoin('original', listening)) }),
     },
     { rounds },

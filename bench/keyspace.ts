@@ -1,8 +1,10 @@
 /**
- * Measures how fast a peer sets a million keys of 100 bytes, their memory, and the memory of a peer that knows 31
- * others.
+ * Measures how fast a peer sets a million 100-byte keys, how much memory they use, and the memory of a peer that knows
+ * 31 others.
  *
- *     node --import tsx bench/keyspace.ts [--rivals] [keys peers]
+ * ```
+ * node --import tsx bench/keyspace.ts [--rivals] [keys peers]
+ * ```
  */
 import type { KeysCommands } from './children/keys.js'
 import type { PeerMemoryCommands } from './children/peer-memory.js'
@@ -30,12 +32,12 @@ async function fill(kind: 'ours' | 'original' | 'redis'): Promise<RoundResults<'
   return { rate: (count / elapsedMs) * 1_000, bytes: bytes / count, resident: residentBytes / count }
 }
 
-/** Measures the kilobytes of each peer of a cluster in one process. */
+/** Measures the memory per peer, in kilobytes, for a cluster that runs in one process. */
 async function measurePeerMemory(
   kind: 'ours' | 'original' | 'moleculerTcp',
 ): Promise<RoundResults<'together' | 'alone'>> {
   const child = await spawnChild<PeerMemoryCommands>('peer-memory', { execArgv })
-  // The first cluster loads and compiles the code, which all peers of a process share.
+  // Discard the first cluster, because it loads and compiles the code that all peers in a process share.
   await child.call('gather', kind, await freePorts(peersPerProcess))
   const together = (await child.call('gather', kind, await freePorts(peersPerProcess))) / 1_000
   const alone = kind === 'ours' ? [(await child.call('alone', await freePorts(peersPerProcess))) / 1_000] : []

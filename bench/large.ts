@@ -1,8 +1,10 @@
 /**
- * Measures how long a value and an event of one megabyte take from one process to another. Hashes verify them, and
- * larger ones must be refused.
+ * Measures how long a 1 MB value and a 1 MB event take to reach another process, and verifies them by hash. Also checks
+ * that values and events over the size limit are rejected.
  *
- *     node --import tsx bench/large.ts [--quick] [--json] [--repetitions 9]
+ * ```
+ * node --import tsx bench/large.ts [--quick] [--json] [--repetitions 9]
+ * ```
  */
 import type { EventsCommands } from './children/events.js'
 import { endAll, spawnChild, type Child } from './lib/child.js'
@@ -22,7 +24,7 @@ interface Sent {
   startedAt: number
 }
 
-/** Measures the time from sending until the receiver has the value and its hash. Throws if the hash is wrong. */
+/** Measures the time from sending a value until the receiver has it. Throws if no value with the right hash arrives. */
 async function measureTransferTimes(receiver: Child<EventsCommands>, send: () => Promise<Sent>): Promise<number[]> {
   const durations: number[] = []
   for (let i = 0; i < repetitions; i++) {

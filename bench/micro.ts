@@ -1,8 +1,10 @@
 /**
- * Measures single parts of the protocol. Each round of a part has a new process, because V8 optimises differently in
- * each. The arguments are the first words of the names in `lib/parts.ts`.
+ * Runs microbenchmarks of individual protocol components. Each round uses a new process, because V8 optimizes
+ * differently in each one. The arguments are the first words of the names in `lib/parts.ts`.
  *
- *     node --import tsx bench/micro.ts [codec value …]
+ * ```
+ * node --import tsx bench/micro.ts [codec value …]
+ * ```
  */
 import type { MicroCommands } from './children/micro.js'
 import { spawnChild } from './lib/child.js'
@@ -12,7 +14,7 @@ import { summarize } from './lib/sample.js'
 
 const groupOf = (name: string): string => name.split(/[: ]/)[0] ?? name
 const args = readArguments([...new Set(partNames.map(groupOf))])
-/** Short, so that some samples are undisturbed even on a busy machine. */
+/** Samples are short, so that some of them are undisturbed even on a busy machine. */
 const sampleMs = 3
 const samples = args.quick ? 10 : 60
 

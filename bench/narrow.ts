@@ -1,8 +1,11 @@
 /**
- * Measures how long a returning peer takes to get 5 MB of keys over a link of 10 Mbit/s. Five peers write them while
- * the link is cut. A bare TCP stream of the same keys and values always runs beside it. Needs root and iproute2.
+ * Measures how long a reconnecting peer takes to receive 5 MB of keys over a 10 Mbit/s link. Five peers write them
+ * while the link is down. It is always compared with a raw TCP stream of the same keys and values. Requires root and
+ * iproute2.
  *
- *     node --import tsx bench/narrow.ts [return]
+ * ```
+ * node --import tsx bench/narrow.ts [return]
+ * ```
  */
 import type { NarrowCommands } from './children/narrow.js'
 import type { Child } from './lib/child.js'
@@ -16,7 +19,7 @@ const args = readArguments(['return'])
 await startNetwork()
 
 const writers = 5
-/** Each value has 1,000 bytes. */
+/** Each value is 1,000 bytes. */
 const keysPerWriter = args.quick ? 100 : 1_000
 const [senderHost, receiverHost] = hosts
 
@@ -47,7 +50,7 @@ const sides = {
   ours: freshEachRound(() => overLink('narrow', catchUp)),
   tcp: freshEachRound(() => overLink('narrow', stream)),
 }
-// The stream needs no installation, and our time means little without it.
+// Always include the stream, because it needs no installation and this library's time means little without it.
 const columns = await runInterleaved<Metric>({ includesSystem: () => true }, sides, { rounds: args.repetitions ?? 5 })
 const name = `a link of 10 Mbit/s returns, until ${(writers * keysPerWriter) / 1_000} MB have arrived`
 report(

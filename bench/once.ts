@@ -1,9 +1,11 @@
 /**
- * Measures what four processes do once. They take turns with a lock, take it over from a killed holder, and do the jobs
- * of a schedule while one of them is killed again and again. Ours use a folder. The rivals are a lock in Redis
- * (`SET NX PX`), with and without a disk, and a job scheduler of BullMQ.
+ * Measures locks and schedules across four processes. They contend for a lock, take it over from a killed holder, and
+ * run a schedule's jobs while processes are repeatedly killed. This library uses an embedded queue. The alternatives
+ * are a Redis lock (`SET NX PX`), with and without persistence, and BullMQ's job scheduler.
  *
- *     node --import tsx bench/once.ts [--rivals] [locks handover schedule]
+ * ```
+ * node --import tsx bench/once.ts [--rivals] [locks handover schedule]
+ * ```
  */
 import type { OnceCommands, Tick } from './children/once.js'
 import { endAll, spawnChild, type Child } from './lib/child.js'
@@ -61,7 +63,7 @@ async function measureLockThroughput({ members }: ProcessGroup): Promise<RoundRe
   return { rate: counts.reduce((sum, count) => sum + count, 0) / ((now() - startedAt) / 1_000) }
 }
 
-/** Kills the holder of the lock, and measures until another process has it. */
+/** Kills the lock's holder, and measures the time until another process acquires it. */
 async function measureLockHandoff({ members, addProcess }: ProcessGroup): Promise<RoundResults<'ms'>> {
   const holder = members.shift()!
   await holder.call('hold')
@@ -74,7 +76,7 @@ async function measureLockHandoff({ members, addProcess }: ProcessGroup): Promis
   return { ms }
 }
 
-/** Runs a schedule of every second, and replaces a process every few seconds. */
+/** Runs a schedule that fires every second, while replacing a process every few seconds. */
 async function runSchedule({ members, addProcess }: ProcessGroup): Promise<RoundResults<'missing' | 'twice' | 'late'>> {
   const ticks: Tick[] = []
   await Promise.all(members.map((child) => child.call('schedule')))

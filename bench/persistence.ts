@@ -286,7 +286,7 @@ async function restartPeer(writes: Writes): Promise<number> {
   return ms
 }
 
-/** The equivalent of {@link restartPeer}. */
+/** The Redis equivalent of {@link restartPeer}. */
 async function restartRedis(client: Process, writes: Writes): Promise<number> {
   const started = now()
   const server = await spawnRedis()

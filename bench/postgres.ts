@@ -1,8 +1,10 @@
 /**
- * Measures jobs of 100 bytes on PostgreSQL, for this library, BullMQ, pg-boss and Graphile Worker. Each has a database
- * of its own on one private server, which syncs each commit to disk. One process stores jobs and another runs them.
+ * Measures 100-byte jobs on PostgreSQL with this library, BullMQ, pg-boss and Graphile Worker. Each has its own
+ * database on one private server, which syncs every commit to disk. One process enqueues jobs, and another runs them.
  *
- *     node --import tsx bench/postgres.ts [--rivals] [rates delay idle recovery]
+ * ```
+ * node --import tsx bench/postgres.ts [--rivals] [rates delay idle recovery]
+ * ```
  */
 import type { PostgresCommands } from './children/postgres.js'
 import { endAll, spawnChild, type Child } from './lib/child.js'
@@ -15,10 +17,13 @@ const args = readArguments(['rates', 'delay', 'idle', 'recovery'])
 const repetitions = args.repetitions ?? 5
 const inflight = 128
 const batchSize = 500
-/** Each side gets as many jobs as it did in this time in the round before. */
+/** The target duration of a round. Each system's job count is derived from its throughput in the previous round. */
 const roundMs = args.quick ? 300 : 1_500
 const idleMs = args.quick ? 2_000 : 10_000
-/** The pools of node-postgres close a connection after ten idle seconds. */
+/**
+ * How long to wait before measuring an idle worker, because node-postgres pools close connections after ten idle
+ * seconds.
+ */
 const cooldownMs = args.quick ? 0 : 11_000
 const recoveryTimeoutMs = args.quick ? 3_000 : 70_000
 
@@ -43,7 +48,10 @@ async function startProcess(name: Name, url: string, isWorker: boolean, recovers
   return child
 }
 
-/** Asks from another database, so that the question does not count. */
+/**
+ * Runs a count query about the database at `url`. It connects to another database, so that the query itself isn't
+ * counted.
+ */
 async function queryCount(url: string, query: string): Promise<number> {
   const row = await queryOne(server.url, query, [new URL(url).pathname.slice(1)])
   return Number(row?.['count'])
@@ -71,7 +79,7 @@ async function measureRate(
   way: 'single' | 'batched',
 ): Promise<void> {
   const count = jobs[way]
-  // the pools have closed their connections while the other sides had their turns
+  // Warm up first, because the pools closed their connections while the other systems were being measured.
   const warm = (await worker.call('done')) + inflight
   await producer.call('store', inflight, inflight)
   await until(`${name} is warm`, async () => (await worker.call('done')) >= warm, 120_000)
@@ -83,12 +91,12 @@ async function measureRate(
   const perMs = count / ((await worker.call('last')).at - startedAt)
   jobs[way] = Math.max(batchSize, Math.round(perMs * roundMs))
   note(name, way, perMs * 1_000)
-  // the last jobs are still being settled
+  // Wait for the outcomes of the last jobs to be stored.
   await sleep(200)
   if (way === 'single') note(name, 'statements', ((await countStatements(url)) - statements) / count)
 }
 
-/** Runs single jobs, so that V8 compiles their code and PostgreSQL caches their plans. */
+/** Runs jobs one at a time, so that V8 compiles their code and PostgreSQL caches their query plans. */
 async function warmUpSingleJobs({ name, producer, worker }: SystemUnderTest): Promise<void> {
   const count = args.quick ? 20 : 500
   await producer.call('store', count, 1)
@@ -100,7 +108,7 @@ async function measureDelay({ name, producer, worker }: SystemUnderTest): Promis
   for (let i = 0; i < (args.quick ? 3 : 15); i++) {
     const before = await worker.call('done')
     await producer.call('store', 1, 1)
-    // a question would take the worker's time while it fetches the job
+    // Wait before polling, because a poll would take CPU time from the worker while it fetches the job.
     await sleep(30)
     await until(`${name} has begun the job`, async () => (await worker.call('done')) > before, 60_000)
     delays.push((await worker.call('last')).delayMs)
@@ -118,7 +126,10 @@ async function measureIdle({ name, url, producer, worker }: SystemUnderTest): Pr
   await worker.end()
 }
 
-/** Prepares a worker that runs a job, and an idle one. Returns a function that kills the first. */
+/**
+ * Starts a worker that is running a job, and an idle one. Returns a function that kills the first and measures the
+ * recovery.
+ */
 async function prepareRecovery(name: Name): Promise<() => Promise<void>> {
   const url = await server.createDatabase()
   const [producer, victim] = [await startProcess(name, url, false, true), await startProcess(name, url, true, true)]
@@ -158,7 +169,7 @@ for (const name of names) {
   sides.push({ name, url, worker, producer, jobs: { single: batchSize, batched: batchSize } })
 }
 if (args.runsPart('delay')) for (const side of sides) await warmUpSingleJobs(side)
-// the first round warms up; the sides take turns, and each round begins with another one
+// The first round is a warm-up. The systems are interleaved, and each round starts with a different one.
 for (let round = 0; round <= repetitions; round++) {
   for (const side of sides) {
     if (args.runsPart('rates')) for (const way of ['single', 'batched'] as const) await measureRate(side, way)
@@ -170,7 +181,8 @@ for (let round = 0; round <= repetitions; round++) {
 if (args.runsPart('idle')) await Promise.all(sides.map(measureIdle))
 await endAll(sides.flatMap(({ producer, worker }) => [producer, worker]))
 
-// The rivals take long to recover and are idle meanwhile, so they wait together, and beside our rounds.
+// The alternatives recover slowly and are idle in the meantime, so they all wait concurrently with this library's
+// rounds.
 const recovering = args.runsPart('recovery') ? names : []
 const kills = []
 for (const name of recovering) if (name !== 'ours') kills.push(await prepareRecovery(name))

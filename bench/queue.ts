@@ -1,9 +1,11 @@
 /**
- * Measures durable jobs of 100 bytes between two processes. The client waits for the outcome of each job, 64 at a time,
- * or only stores jobs. Ours are in a folder, which syncs each commit to disk, or on JetStream. BullMQ's Redis writes
- * nothing to disk.
+ * Measures durable 100-byte jobs between two processes. The client either waits for each job's outcome, 64 at a time,
+ * or only enqueues jobs. This library uses an embedded queue, which syncs every commit to disk, or JetStream. BullMQ's
+ * Redis has persistence turned off.
  *
- *     node --import tsx bench/queue.ts [--rivals] [folder jetstream]
+ * ```
+ * node --import tsx bench/queue.ts [--rivals] [folder jetstream]
+ * ```
  */
 import type { QueueCommands } from './children/queue.js'
 import { spawnChildren, type Child } from './lib/child.js'

@@ -1,11 +1,13 @@
 /**
- * Measures the rows of bench/RESULTS.md beside their rivals. Writes that page, bench/results.json and the figures in
- * README.md after each measurement. Nothing else should run on the machine.
+ * Measures the rows of bench/RESULTS.md against their alternatives. After each measurement, it updates that page,
+ * bench/results.json and the figures in README.md. Nothing else should be running on the machine.
  *
- *     npm run bench                    all rows, in about 20 minutes
- *     npm run bench -- events locks    these rows again; the others keep their figures
- *     npm run bench -- --pages         only writes the pages, after a change of their words
- *     npm run bench -- --quick         tests the benchmarks at a small size, and writes to a temporary folder
+ * ```
+ * npm run bench                    runs all rows, in about 20 minutes
+ * npm run bench -- events locks    reruns these rows, and keeps the figures of the others
+ * npm run bench -- --pages         only regenerates the pages, after a change to their text
+ * npm run bench -- --quick         tests the benchmarks at a small size, and writes to a temporary directory
+ * ```
  */
 import { mkdirSync, mkdtempSync, readFileSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -35,13 +37,13 @@ if (unknown !== undefined) command.error(`a row must be one of ${ids.join(', ')}
 const repoRoot = join(benchDir, '..')
 const target = quick ? mkdtempSync(join(tmpdir(), 'bench-pages-')) : repoRoot
 const results = quick ? {} : readResults()
-// without a handler, a signal would skip the 'exit' listener that ends the running script
+// Without a handler, a signal would skip the 'exit' listener that terminates the running script.
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => process.exit(1))
 if (pages) writeOutputs()
 else await measure(command.args.length > 0 ? command.args : ids)
 
 async function measure(chosen: readonly string[]): Promise<void> {
-  // all rows run this one build, whatever happens to the sources meanwhile
+  // Build once, so that all rows use the same code even if the source changes during the run.
   const commit = currentCommit()
   await build()
   installAlternatives()

@@ -1,8 +1,11 @@
 /**
- * Measures requests to an Express server that read or change a session of express-session. The sessions are on one
- * private PostgreSQL, which syncs each commit to disk: in a store, or in connect-pg-simple. This process is the client.
+ * Measures requests to an Express server that read or modify an express-session session. Sessions are kept in this
+ * library's store or in connect-pg-simple, on one private PostgreSQL server that syncs every commit to disk. This
+ * process is the client.
  *
- *     node --import tsx bench/sessions.ts [--rivals] [one many]
+ * ```
+ * node --import tsx bench/sessions.ts [--rivals] [one many]
+ * ```
  */
 import { Agent, get, type IncomingMessage } from 'node:http'
 import { text } from 'node:stream/consumers'
@@ -16,7 +19,7 @@ import { readArguments, report, type Figure } from './lib/report.js'
 const args = readArguments(['one', 'many'])
 const roundMs = args.quick ? 200 : 600
 const visitorCount = 200
-/** Reads and writes of each visitor before the rounds, so that V8 has compiled Express on all sides alike. */
+/** Number of warm-up reads and writes per visitor, so that V8 has optimized Express equally for all systems. */
 const warmUpRequests = args.quick ? 1 : 4
 const agent = new Agent({ keepAlive: true })
 const server = await startPostgres()
@@ -28,11 +31,11 @@ interface Visitor {
   writes: number
 }
 
-/** Sends a request, and checks that the session has counted all writes of its visitor. */
+/** Sends a request, and checks that the session has counted all of the visitor's writes. */
 async function visit(port: number, route: Route, visitor: Visitor): Promise<void> {
   const options = { host: '127.0.0.1', port, path: `/${route}`, agent, headers: { cookie: visitor.cookie } }
   const response = await new Promise<IncomingMessage>((resolve, reject) => get(options, resolve).on('error', reject))
-  // express-session holds back the last byte until the store has answered
+  // express-session holds back the last byte until the store has responded.
   const body = await text(response)
   visitor.cookie ||= response.headers['set-cookie']?.[0]?.split(';')[0] ?? ''
   if (route === 'write') visitor.writes++
@@ -43,7 +46,7 @@ async function contender(side: Parameters<SessionsCommands['listen']>[0], inflig
   const child = await spawnChild<SessionsCommands>('sessions')
   const port = await child.call('listen', side, await server.createDatabase())
   const waiting = Array.from({ length: visitorCount }, (): Visitor => ({ cookie: '', writes: 0 }))
-  // a visitor has one request at a time, because the later of two saves would win
+  // Each visitor only has one request in flight, because otherwise the later of two saves would overwrite the other.
   const visitNext = async (route: Route): Promise<void> => {
     const visitor = waiting.shift()!
     await visit(port, route, visitor).finally(() => waiting.push(visitor))

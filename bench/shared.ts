@@ -1,9 +1,11 @@
 /**
- * Measures how long an entry of a shared map takes from one of 60 processes to the last one. The same processes also
- * write a hash of Redis, with a message for all. The other parts compare entries with keys: for a newcomer, and in
- * memory and traffic.
+ * Measures how long a shared map entry takes to propagate from one of 60 processes to all the others. For comparison,
+ * the same processes write to a Redis hash and publish a notification. The other parts compare map entries with
+ * per-peer keys in terms of initial sync time, memory and traffic.
  *
- *     node --import tsx bench/shared.ts [--rivals] [spread join cost]
+ * ```
+ * node --import tsx bench/shared.ts [--rivals] [spread join cost]
+ * ```
  */
 import type { SharedCommands, SharingMethod } from './children/shared.js'
 import { endAll, spawnChild, spawnChildren, type Child } from './lib/child.js'
@@ -16,13 +18,13 @@ import { sleep, until, type Elapsed } from './lib/time.js'
 
 const args = readArguments(['spread', 'join', 'cost'])
 const size = args.quick ? 6 : 60
-/** A round counts as the median of so many writes. */
+/** Each round's result is the median of this many writes. */
 const writesPerRound = 6
 
 async function startPeers(children: readonly Child<SharedCommands>[]): Promise<void> {
   const ports = await freePorts(children.length)
   const seeds = [`127.0.0.1:${ports[0]}`]
-  // one after the other, because 60 joins at once can starve each other on a small, busy machine
+  // Start the peers one at a time, because 60 concurrent joins can starve each other on a small, busy machine.
   for (const [i, child] of children.entries()) await child.call('start', ports[i] as number, seeds)
   await until(
     'all peers know each other',
@@ -35,7 +37,7 @@ async function startPeers(children: readonly Child<SharedCommands>[]): Promise<v
   )
 }
 
-/** Measures by how much 5,000 values raise the memory and the traffic of 20 processes. */
+/** Measures how much memory and traffic 5,000 values add across 20 processes. */
 async function measureCost(way: 'set' | 'map', writers: number): Promise<{ memory: number; traffic: number }> {
   const values = 5_000
   const children = await spawnChildren<SharedCommands>(20, 'shared', { execArgv: ['--expose-gc'] })
@@ -44,7 +46,7 @@ async function measureCost(way: 'set' | 'map', writers: number): Promise<{ memor
       memory: a.memory + b.memory,
       traffic: a.traffic + b.traffic,
     }))
-  // begins to count the traffic
+  // The first call starts counting traffic.
   await total()
   await startPeers(children)
   await sleep(3_000)
@@ -78,7 +80,10 @@ async function compareCosts(writers: number): Promise<Figure[]> {
   }))
 }
 
-/** Measures how long newcomers need for 100,000 keys and entries in turn. `ratios` compares the times of each round. */
+/**
+ * Measures the initial sync time for 100,000 keys and for as many map entries, alternately. `ratios` has the ratio of
+ * the two times in each round.
+ */
 async function measureJoins(
   fullRounds: number,
   listens: boolean,
@@ -109,7 +114,7 @@ async function measurePropagationMs(
   await sleep(20 + Math.random() * 100)
   const startedAt = await (children[n % size] as Child<SharedCommands>).call('write', way, value)
   await sleep(100)
-  // a client of Redis hears its own message too
+  // A Redis client also receives its own message.
   const wanted = way === 'redis' ? size : size - 1
   let last = 0
   await until(
@@ -137,7 +142,7 @@ async function compareSpread(): Promise<Figure> {
   const redis = async (): Promise<Contender<'ms'>> => {
     const server = await startRedis()
     await Promise.all(children.map((child) => child.call('connect', server.port)))
-    // the clients end first, or they would report the lost server
+    // Stop the clients first, or they would report that the server is gone.
     return { measure: measureBy('redis'), processes: [{ end: () => endAll(children).then(() => server.end()) }] }
   }
   const ours = async (): Promise<Contender<'ms'>> => ({ measure: measureBy('map') })

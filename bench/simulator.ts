@@ -15,7 +15,7 @@ const peers = args.quick ? 100 : 1_000
 const peersLabel = `${peers.toLocaleString('en')} peers`
 const command = ['--import', 'tsx', 'lib/cli/main.ts', 'simulate', 'idle', '--seconds', '10', '--json']
 
-/** The figures of the scenario that this benchmark uses. */
+/** The fields of the scenario's output that this benchmark uses. */
 interface Outcome {
   readonly wallVirtualSecondsPerSecond: number
   readonly wallVirtualSecondsPerCpuSecond: number

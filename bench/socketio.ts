@@ -1,8 +1,10 @@
 /**
- * Measures three Socket.IO servers, with this library's adapter and with that of Redis: how many broadcasts one of them
- * sends to the clients of all, how long one takes, and what happens when a server dies or stands still.
+ * Measures three Socket.IO servers with this library's adapter and with the Redis adapter: broadcast throughput from
+ * one server to the clients of all three, broadcast latency, and what happens when a server crashes or stalls.
  *
- *     node --import tsx bench/socketio.ts [--rivals] [flood delay death stall]
+ * ```
+ * node --import tsx bench/socketio.ts [--rivals] [flood delay death stall]
+ * ```
  */
 import type { SocketIOCommands } from './children/socketio.js'
 import { endAll, spawnChild, type Child } from './lib/child.js'
@@ -62,7 +64,7 @@ function compare<Metric extends string>(measure: Measure<Metric>, rounds: number
   return runInterleaved(args, sides, { rounds: args.repetitions ?? rounds, warmUps: 1 })
 }
 
-/** Broadcasts by one server until the clients of all have everything. */
+/** Broadcasts from one server, and measures until the clients of all servers have received every packet. */
 async function measureThroughput({ clients, servers }: Deployment): Promise<RoundResults<'rate' | 'cpu'>> {
   const cpuMs = async (): Promise<number> =>
     (await Promise.all(servers.map((server) => server.call('cpuMs')))).reduce((sum, ms) => sum + ms, 0)
@@ -81,7 +83,7 @@ async function measureThroughput({ clients, servers }: Deployment): Promise<Roun
   }
 }
 
-/** The delay of single packets to the clients of the other servers. */
+/** Measures the latency of individual packets to the other servers' clients. */
 async function measureLatency({ clients, servers }: Deployment): Promise<RoundResults<'ms'>> {
   await servers[0]!.call('tick', ticks)
   await sleep(100)
@@ -89,7 +91,7 @@ async function measureLatency({ clients, servers }: Deployment): Promise<RoundRe
   return { ms: summarize(delays)!.median }
 }
 
-/** One server stands still while another broadcasts. */
+/** Freezes one server while another broadcasts, and counts the packets that its client misses. */
 async function measureStall({ clients, servers }: Deployment): Promise<RoundResults<'missed'>> {
   servers[2]!.signal('SIGSTOP')
   const done = servers[0]!.call('tick', stallMs / 5)
@@ -101,7 +103,10 @@ async function measureStall({ clients, servers }: Deployment): Promise<RoundResu
   return { missed: here!.count - there!.count + there!.outOfOrder }
 }
 
-/** A server joins, and its client gets nothing old. Then it dies, and another one asks for all sockets at once. */
+/**
+ * Adds a server, whose client should receive no old packets. Then kills it, and immediately calls `fetchSockets` on
+ * another server.
+ */
 async function measureCrash({ servers, add }: Deployment): Promise<RoundResults<'old' | 'ms' | 'failed'>> {
   await servers[0]!.call('tick', 20)
   const client = await spawnChild<SocketIOCommands>('socketio')

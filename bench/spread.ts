@@ -1,9 +1,11 @@
 /**
- * Measures how long 8, 32 and 60 peers take to discover each other, and to receive a value that the first one sets.
- * The parts `new` start a cluster for each round. The parts `warm` keep theirs, and have sent 2,000 values before.
- * In the part `apart-8`, each peer has a process of its own, as each agent of serf has.
+ * Measures how long 8, 32 and 60 peers take to discover each other, and to receive a value that the first peer sets.
+ * The `new` parts start a new cluster for each round. The `warm` parts reuse one cluster, after warming it up with
+ * 2,000 values. In `apart-8`, each peer has its own process, as each Serf agent does.
  *
- *     node --import tsx bench/spread.ts [--rivals] [new-8 new-32 new-60 warm-8 warm-32 apart-8]
+ * ```
+ * node --import tsx bench/spread.ts [--rivals] [new-8 new-32 new-60 warm-8 warm-32 apart-8]
+ * ```
  */
 import { freshEachRound, runInterleaved, type Contender, type RoundResults } from './lib/interleave.js'
 import { readArguments, report, type Figure } from './lib/report.js'
@@ -12,15 +14,18 @@ import { moleculerCluster, peerCluster, serfCluster, type SpreadCluster } from '
 import { now, sleep } from './lib/time.js'
 
 const args = readArguments(['new-8', 'new-32', 'new-60', 'warm-8', 'warm-32', 'apart-8'])
-/** A round counts as the median of so many values. */
+/** Each round's result is the median of this many writes. */
 const setsPerRound = args.quick ? 2 : 6
-/** Number of values after which V8 has compiled the code that spreads them. */
+/** Number of writes needed for V8 to optimize the code that propagates them. */
 const warmUpSets = args.quick ? 100 : 2_000
 const joinTimeoutMs = 30_000
-/** The gossip of serf sometimes misses an agent, which then waits for a full exchange. That value ranks last. */
+/**
+ * Timeout for one value, after which it is treated as the slowest. Serf's gossip sometimes misses an agent, which then
+ * has to wait for a full state exchange.
+ */
 const valueTimeoutMs = 2_000
 
-/** Calls `ask` until it returns a time; Infinity: it did not within `ms`. */
+/** Polls `getTime` until it returns a timestamp. Returns Infinity if it doesn't within `ms`. */
 async function pollForTime(getTime: () => Promise<number | undefined>, ms: number): Promise<number> {
   for (const end = now() + ms; now() < end; await sleep(100)) {
     const time = await getTime()
@@ -43,9 +48,9 @@ async function medianSetMs(cluster: SpreadCluster, first: number): Promise<numbe
   const times: number[] = []
   for (let n = first; n < first + setsPerRound; n++) {
     await cluster.prepare(n)
-    // the same pause on all sides, because a core that has slept for longer answers more slowly
+    // Use the same delay for all systems, because a core that has been idle for longer wakes up more slowly.
     await sleep(20 + Math.random() * 200)
-    // waits for the usual duration first, because the processes need the cores for the value itself
+    // Wait for the typical duration before polling, because the processes need the CPU to propagate the value.
     const said = await cluster.publish(n, 150)
     times.push((await pollForTime(() => cluster.receivedAt(n), valueTimeoutMs)) - said)
   }
@@ -104,7 +109,7 @@ for (const size of [8, 32].filter((each) => args.runsPart(`warm-${each}`))) {
   figures.push({ id: `warm-${size}`, name: `a value until the last of ${size} knows`, unit: 'ms', ...columns('set') })
 }
 if (args.runsPart('apart-8')) {
-  // no values beforehand, because 2,000 would still be in serf's queue during the rounds
+  // Skip the warm-up, because 2,000 values would still be in Serf's queue during the rounds.
   const columns = await runInterleaved(
     args,
     {

@@ -1,9 +1,12 @@
 /**
- * Measures the longest turn of the event loop while peers hold, receive and drop much state; see `lib/stall-monitor.ts`. Each
- * case has a writer and two readers, one of them with listeners. Its figure is the longest turn of the three. All peers
- * keep a snapshot. Each repetition has new processes. `STALLS=map:500000` selects one kind and size.
+ * Measures the longest event loop stall while peers hold, receive and drop large amounts of state (see
+ * `lib/stall-monitor.ts`). Each case has a writer and two readers, one of them with listeners, and its figure is the
+ * longest stall of the three. All peers keep a snapshot, and each repetition uses new processes. Set
+ * `STALLS=map:500000` to select one kind and size.
  *
- *     node --import tsx bench/stalls.ts [--repetitions N] [--quick] [--json]
+ * ```
+ * node --import tsx bench/stalls.ts [--repetitions N] [--quick] [--json]
+ * ```
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -14,12 +17,12 @@ import { summarize } from './lib/sample.js'
 import { forgetAfterMs, StallCluster } from './lib/stall-cluster.js'
 import { sleep } from './lib/time.js'
 
-/** Runs one case, and records its longest turn. */
+/** Runs one case, and records its longest stall. */
 type Measure = (name: string, run: () => Promise<unknown>) => Promise<void>
 
 const args = readArguments()
 const lifetimeMs = 3_600_000
-/** Longer than a log keeps a tombstone, and than a table keeps a deletion. */
+/** `tombstoneMs` is longer than a log keeps a tombstone, and `deletionMs` is longer than a table keeps a deletion. */
 const tombstoneMs = 61_000
 const deletionMs = 25 * 3_600_000
 
@@ -142,7 +145,7 @@ const kinds = [
 const dir = mkdtempSync(join(tmpdir(), 'stalls-'))
 process.on('exit', () => rmSync(dir, { recursive: true, force: true }))
 
-/** By the name of a case: the longest turn of each role, in each repetition. */
+/** For each case name, the longest stall of each role in each repetition. */
 type StallsByCase = Map<string, Map<string, number>[]>
 
 async function measureKind({ holding, what, cases }: (typeof kinds)[number], count: number, stalls: StallsByCase) {
@@ -180,7 +183,7 @@ const figures: Figure[] = []
 for (const kind of kinds) {
   const counts = args.quick ? [kind.usual / 10] : [kind.usual, 10 * kind.usual]
   const sizes = counts.map((count) => ({ count, stalls: new Map() as StallsByCase }))
-  // Both sizes run side by side: the usual one mostly waits.
+  // Run both sizes concurrently, because the smaller one spends most of its time waiting.
   for (let i = 0; i < repetitions; i++)
     await Promise.all(sizes.map((size) => measureKind(kind, size.count, size.stalls)))
   figures.push(...sizes.flatMap(({ stalls }) => [...stalls].map(toFigure)))

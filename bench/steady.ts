@@ -1,8 +1,10 @@
 /**
- * Counts false `peer:stop` events among eight busy peers in their own processes. For ten minutes, each sets 100 bytes
- * and publishes an event every 50 ms.
+ * Counts false `peer:stop` events among eight busy peers, each in its own process. For ten minutes, every peer sets a
+ * 100-byte value and publishes an event every 50 ms.
  *
- *     node --import tsx bench/steady.ts [--json] [--minutes 10]
+ * ```
+ * node --import tsx bench/steady.ts [--json] [--minutes 10]
+ * ```
  */
 import { ProcessCluster } from './lib/cluster.js'
 import { readArguments, report, log } from './lib/report.js'

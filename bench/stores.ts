@@ -1,9 +1,11 @@
 /**
- * Measures a store beside `@keyv/postgres` and Redis: one process, 2,000 keys, values of 100 bytes with a lifetime.
- * The private PostgreSQL syncs each commit to disk. In the part `keyv`, Keyv stands on top of our store too.
- * That part adds four operations at a time. The part `counts` adds increments, and measures on PostgreSQL.
+ * Compares this library's store with `@keyv/postgres` and Redis, using one process, 2,000 keys, and 100-byte values
+ * with a TTL. The private PostgreSQL server syncs every commit to disk. In the `keyv` part, this library's store is
+ * also accessed through Keyv, and a concurrency of 4 is measured too. The `counts` part adds increments, on PostgreSQL.
  *
- *     node --import tsx bench/stores.ts [--rivals] [postgres keyv folder counts]
+ * ```
+ * node --import tsx bench/stores.ts [--rivals] [postgres keyv folder counts]
+ * ```
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'

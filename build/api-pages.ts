@@ -1,4 +1,4 @@
-/** Titles, file names, anchors and tables of contents of the API reference. */
+/** Controls the titles, file names, anchors and tables of contents of the API reference. */
 import { posix } from 'node:path'
 import {
   type Application,
@@ -20,8 +20,9 @@ If you are new to telepathine, read [Getting started](../start.md) first.
 These pages are generated from the doc comments by \`npm run docs\`.`
 
 /**
- * Names an anchor after its class and member: `work.md#api-dispatcher-stop`. The plugin's own `#stop-3` depends on how
- * a git host counts equal headings, and changes whenever another class gains such a method.
+ * Names each anchor after its class and member, as in `work.md#api-dispatcher-stop`. The plugin's default, such as
+ * `#stop-3`, depends on how a Git host numbers duplicate headings, and changes whenever another class gains a method
+ * with that name.
  */
 class SubpathRouter extends ModuleRouter {
   override getIdealBaseName(reflection: Reflection): string {
@@ -41,7 +42,7 @@ class SubpathRouter extends ModuleRouter {
       const isNamed = !child.kindOf(ReflectionKind.SomeSignature | ReflectionKind.TypeLiteral)
       let anchor = isNamed ? childAnchor(prefix, child.name) : prefix
       if (isNamed && this.anchors.has(child) && !child.isTypeParameter()) {
-        // names can differ in case alone, as `pubsub` and `PubSub` do
+        // Names can differ only in case, as `pubsub` and `PubSub` do.
         while (used.has(anchor)) anchor += '_'
         used.add(anchor)
         this.anchors.set(child, anchor)
@@ -55,12 +56,12 @@ class SubpathRouter extends ModuleRouter {
   }
 }
 
-/** The anchor of a name, from that of its parent. */
+/** Builds the anchor for a name by appending it to its parent's anchor. */
 export function childAnchor(parent: string, name: string): string {
   return [parent, ...(name.toLowerCase().match(/\w+/g) ?? [])].join('-')
 }
 
-/** Names each module by its import path. */
+/** Names each module after its import path. */
 export function nameModules(app: Application): void {
   app.converter.on(Converter.EVENT_CREATE_DECLARATION, (_, reflection) => {
     if (!reflection.kindOf(ReflectionKind.Module)) return
@@ -69,7 +70,7 @@ export function nameModules(app: Application): void {
   })
 }
 
-/** Gives each subpath a page with its import path as the title, and with lists of its names and methods. */
+/** Gives each entry point a page that is titled with its import path and lists its exports and their methods. */
 export function layOutPages(app: Application): void {
   nameModules(app)
   app.renderer.defineRouter('subpath', SubpathRouter)

@@ -1,6 +1,7 @@
 /**
- * `npm run docs`: writes the API reference to docs/api, one page for each subpath. With `--check` it changes nothing,
- * and fails if the pages are stale. Both fail if a public name lacks documentation, or if a comment has a broken link.
+ * `npm run docs`: writes the API reference to docs/api, with one page per entry point. With `--check`, it writes
+ * nothing and fails if the pages are out of date. Either way, it fails if a public name is undocumented or a comment
+ * has a broken link.
  */
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'

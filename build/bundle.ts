@@ -1,6 +1,6 @@
 /**
- * Writes the JavaScript of the package: a file for each entry point and program, and the code that they share in
- * `dist/lib/common`. Few files load much faster than some four hundred.
+ * Bundles the package's JavaScript into one file per entry point and program, with shared code in `dist/lib/common`. A
+ * few files load much faster than about four hundred.
  */
 import { copyFileSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -31,7 +31,7 @@ const entries = [...published.map((file) => file.replace(/^(\.\/)?dist\//, '')),
   file.replace(/\.[jt]s$/, ''),
 )
 
-/** Contains the files of the dashboard, so that bundlers of users include them. */
+/** Embeds the dashboard's files in a module, so that users' bundlers include them. */
 const embedDashboardPlugin: Plugin = {
   name: 'page-files',
   load: {
@@ -56,7 +56,10 @@ const bundle = await rolldown({
   plugins: [embedDashboardPlugin, dependenciesPlugin],
   logLevel: 'warn',
 })
-/** What the threads of queues share with a peer. They would load all of the peer's chunk for one such module. */
+/**
+ * The modules that queue threads share with a peer. They get their own chunk, because otherwise a thread would load the
+ * whole peer chunk to use one of them.
+ */
 const queueThreadModules = new RegExp(
   String.raw`[\\/](${[
     'common/(errors|debug|thrown|async/(retry|timers|wait)|pure/bounded|time/clock)',
@@ -72,7 +75,7 @@ const { output } = await bundle.write({
   dir: dist,
   format: 'es',
   entryFileNames: '[name].js',
-  // as deep as the sources from which `lib/common/packaged.ts` finds the programs
+  // Keep chunks at the same depth as `lib/common/packaged.ts`, which locates the programs by relative path.
   chunkFileNames: 'lib/common/[name].js',
   comments: false,
   sourcemap: true,
@@ -97,7 +100,7 @@ if (!isDeepStrictEqual(versions, manifest.inlinedDependencies)) {
   throw new Error(`inlinedDependencies in package.json must name the copies in dist: ${JSON.stringify(versions)}`)
 }
 
-/** All packages with code in the bundle or in the page. */
+/** Lists all packages that have code in the bundle or in the dashboard. */
 function listInlinedPackages(chunks: readonly OutputChunk[]): Package[] {
   const dirs = new Set(dashboardDependencies.map((name) => join(root, 'node_modules', name)))
   for (const { modules } of chunks) {

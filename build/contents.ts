@@ -1,14 +1,15 @@
-/** What the built package contains besides the entry points in package.json. */
+/** Lists what the built package contains in addition to the entry points in package.json. */
 
-/** Files that run in a thread or process of their own, and the one that the simulators of other releases load. */
+/** Files that run in their own thread or process, plus the file that other releases' simulators load. */
 export const programs = ['lib/queue/thread/main.ts', 'lib/cli/demo/peer.ts', 'simulation/release.ts']
 
 /**
- * Development dependencies that the build copies into the package: msgpackr would bring an install script, `debug`
- * would fail in the ES bundles of users, and the table of widths serves only `top`. All others are ordinary
- * dependencies, which audits see. `inlinedDependencies` in package.json names each copy.
+ * Development dependencies that the build inlines into the package. As regular dependencies, msgpackr would add an
+ * install script, `debug` would break in users' ES module bundles, and the character width table is only needed by
+ * `top`. Everything else is a regular dependency, which audits can see. `inlinedDependencies` in package.json lists
+ * each inlined package.
  */
 export const bundled = ['debug', 'get-east-asian-width', 'msgpackr']
 
-/** Those in the page of the dashboard. */
+/** The dependencies that are inlined into the dashboard. */
 export const dashboardDependencies = ['preact', 'uplot']

@@ -1,7 +1,7 @@
 /**
- * Marks the declarations in `dist/types` as CommonJS, the one format that TypeScript lets both kinds of modules import
- * under `module: node16`. Each entry point gets a small file of its own for `import`, where a default export differs.
- * Declarations that no entry point needs are removed.
+ * Marks the declarations in `dist/types` as CommonJS, which is the only format that TypeScript lets both ES modules and
+ * CommonJS import under `module: node16`. Each entry point also gets a small wrapper for `import`, where default
+ * exports behave differently. Declarations that aren't reachable from any entry point are removed.
  */
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -25,7 +25,7 @@ for (const name of readdirSync(typesDir, { recursive: true, encoding: 'utf8' }))
   if (name.endsWith('.d.ts') && !reachable.has(file)) rmSync(file)
 }
 
-/** Adds a declaration, and all that it imports. */
+/** Marks a declaration file as reachable, along with everything that it imports. */
 function markReachable(file: string): void {
   if (reachable.has(file)) return
   reachable.add(file)

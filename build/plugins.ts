@@ -1,4 +1,4 @@
-/** What the bundles of the package and of the benchmarks have in common. */
+/** Bundler configuration shared by the package and the benchmarks. */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { isBuiltin } from 'node:module'
 import { join } from 'node:path'
@@ -13,27 +13,27 @@ const manifest = JSON.parse(readFileSync(join(import.meta.dirname, '../package.j
 const installed = Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies })
 
 /**
- * CommonJS packages that are loaded with `require`, because with `import` the library takes twice as long to load, and
- * 11 MB more. Not all bundlers of users find a `require` in an ES module. They take another file: see `imports` in
- * package.json.
+ * CommonJS packages that are loaded with `require`, because with `import` the library takes twice as long to load and
+ * uses 11 MB more memory. Some bundlers can't follow a `require` in an ES module, so bundlers get a different file (see
+ * `imports` in package.json).
  */
 const loadedWithRequire = { eventemitter2: 'eventemitter2', ipaddr: 'ipaddr.js' }
 
 /**
- * Replaces `lib/common/debug-package.ts` with a copy of `debug` that runs at the first call. As a dependency, `debug`
- * would fail in the ES bundles of users, because it loads modules of Node.js with `require`.
+ * Replaces `lib/common/debug-package.ts` with an inlined copy of `debug` that is initialized on first use. As a regular
+ * dependency, `debug` would break in users' ES module bundles, because it loads Node.js built-ins with `require`.
  */
 const debugCopy = `export const loadDebug = () => require('debug/src/node.js')`
 
 /**
- * Decides what the bundle leaves out. CommonJS packages in it load modules of Node.js without `require`, which ES
- * modules lack.
+ * Decides which modules stay external to the bundle. It also makes inlined CommonJS packages load Node.js built-ins
+ * without `require`, which ES modules don't have.
  */
 export const dependenciesPlugin: Plugin = {
   name: 'packages',
   resolveId(name, from, { kind }) {
     if (from?.startsWith('\0') || name === '#packages') return { id: name, external: true }
-    // optional for `debug`, which has six colours without it
+    // This is an optional dependency of `debug`, which falls back to six colors without it.
     if (name === 'supports-color') return '\0absent'
     if (kind === 'require-call' && isBuiltin(name)) return `\0builtin:${name.replace('node:', '')}`
     const [variable] = Object.entries(loadedWithRequire).find(([, each]) => each === name) ?? []
@@ -51,8 +51,8 @@ export const dependenciesPlugin: Plugin = {
 }
 
 /**
- * Moves `import.meta` into `#packages`. Jest converts the package to CommonJS for projects that use `require`, and
- * cannot convert that syntax.
+ * Moves all uses of `import.meta` into `#packages`. Jest converts the package to CommonJS for projects that use
+ * `require`, and it can't convert that syntax.
  */
 export const withoutImportMeta = {
   define: { 'import.meta.url': 'packagesUrl', 'import.meta.resolve': 'resolveImport' },
@@ -60,10 +60,11 @@ export const withoutImportMeta = {
 } satisfies InputOptions['transform']
 
 /**
- * Writes the files that `#packages` stands for in package.json: for Node.js, for Jest's CommonJS, and for bundlers.
+ * Writes the files that `#packages` maps to in package.json: one for Node.js, one for Jest's CommonJS, and one for
+ * bundlers.
  *
- * `programs` is never called. Tools that ship only the files in use, such as Next.js, find the programs and their
- * drivers through it. Bundlers do not see it, as they would demand each optional driver.
+ * The generated `programs` function is never called. It lets file-tracing tools, such as Next.js, find the programs and
+ * their drivers. It is hidden from bundlers, which would require every optional driver to be installed.
  */
 export function writePackages(dist: string): void {
   const names = Object.entries(loadedWithRequire)
@@ -73,7 +74,8 @@ export function writePackages(dist: string): void {
     'export const packagesUrl = import.meta.url',
     'export const resolveImport = (name) => import.meta.resolve(name)',
   ]
-  // On Node.js 20 and 22 the sandbox of Jest 29 lacks the symbols of `using`. These are the values outside of it.
+  // On Node.js 20 and 22, Jest 29's sandbox lacks the symbols for `using`. Define them with the values that they have
+  // outside the sandbox.
   const symbols = ['dispose', 'asyncDispose'].map((name) => `Symbol.${name} ??= Symbol.for('nodejs.${name}')`)
   write('packages.js', [
     `import { createRequire } from 'node:module'`,

@@ -1,4 +1,4 @@
-/** The public entry points, from `exports` in package.json. */
+/** The public entry points, read from `exports` in package.json. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 
@@ -14,7 +14,7 @@ const manifest = JSON.parse(readFileSync(manifestFile, 'utf8')) as {
   readonly exports: Readonly<Record<string, string | Target>>
 }
 
-/** Each entry point with its key in `exports`, the path that users import, its source file and its declarations. */
+/** Each entry point, with its key in `exports`, its import path, its source file and its declaration files. */
 export const subpaths = Object.entries(manifest.exports).flatMap(([key, target]) => {
   if (typeof target === 'string') return []
   const source = target.default.replace('./dist/', '').replace(/\.js$/, '.ts')
@@ -22,8 +22,9 @@ export const subpaths = Object.entries(manifest.exports).flatMap(([key, target])
 })
 
 /**
- * The field of package.json for `moduleResolution: node10`, which ignores `exports`. It looks up the root as `index`.
- * With a field `types` instead, publint would refuse the CommonJS declarations that declarations.ts makes on purpose.
+ * The `typesVersions` field of package.json, for `moduleResolution: node10`, which ignores `exports` and looks up the
+ * root as `index`. With a `types` field instead, publint would reject the CommonJS declarations that declarations.ts
+ * deliberately creates.
  */
 export const typesVersions = {
   '*': Object.fromEntries(subpaths.map(({ key, types }) => [key.slice('./'.length) || 'index', [types.require]])),

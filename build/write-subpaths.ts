@@ -1,4 +1,4 @@
-/** `npm run subpaths`: writes `typesVersions` of package.json from its `exports`. */
+/** `npm run subpaths`: regenerates `typesVersions` in package.json from its `exports`. */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { manifestFile, typesVersions } from './subpaths.js'
 

@@ -5,26 +5,26 @@ import { parseAddress } from './net/address/address.js'
 
 type Api = typeof OpenTelemetry
 
-/** The span of a call or of its handler, until it ends. */
+/** The tracing span of an in-flight call or handler. */
 export interface CallSpan {
-  /** Context of the span, for the worker. */
+  /** The trace context to propagate to the worker. */
   readonly context: TraceContext
-  /** Runs a function within the span; spans that begin there are its children. */
+  /** Runs a function with this span active, so that any spans it starts become children. */
   run<R>(work: () => R): R
-  /** The call goes to a worker. */
+  /** Records that the call is being sent to a worker. */
   recordAttempt(worker: string, attempt: number): void
-  /** The call is a job with this token. */
+  /** Records the token of the job that the call enqueues or runs. */
   setJobToken(token: string): void
-  /** The call ended: with an error, or undefined. */
+  /** Ends the span. `error` is undefined if the call succeeded. */
   end(error: unknown): void
-  /** The call ended because its caller needs no more results. That is no error. */
+  /** Ends the span without an error, because the caller doesn't need any more results. */
   endCancelled(): void
 }
 
-/** Key under which all copies of `@opentelemetry/api` 1.x find what the application has registered. */
+/** The global key under which all copies of `@opentelemetry/api` 1.x share the application's registrations. */
 const globalApiKey = Symbol.for('opentelemetry.js.api.1')
 
-/** The API once it was looked up; `null` if it cannot be loaded from here. */
+/** The loaded API. It is undefined before the first attempt to load it, and `null` if that failed. */
 let cachedApi: Api | null | undefined
 
 /** Whether the application uses OpenTelemetry. */
@@ -32,7 +32,7 @@ export function isTraced(): boolean {
   return globalApiKey in globalThis
 }
 
-/** Begins the span of a call; undefined without OpenTelemetry. */
+/** Starts the span for an outgoing call. Returns undefined if OpenTelemetry isn't in use. */
 export function startCallSpan(message: CallMessage): CallSpan | undefined {
   const api = getActiveApi()
   if (api === undefined) return undefined
@@ -42,14 +42,14 @@ export function startCallSpan(message: CallMessage): CallSpan | undefined {
   return new OpenTelemetryCallSpan(api, span, api.context.active())
 }
 
-/** Begins the span of a handler, a child of the caller's span; undefined without OpenTelemetry. */
+/** Starts the span for a handler, as a child of the caller's span. Returns undefined if OpenTelemetry isn't in use. */
 export function startHandlerSpan(message: ServeMessage): CallSpan | undefined {
   const api = getActiveApi()
   if (api === undefined) return undefined
   const { CONSUMER, SERVER } = api.SpanKind
   const kind = expectsResult(message) ? SERVER : CONSUMER
   const remote = remoteContext(api, message.trace)
-  // never the active context: that belongs to another call
+  // Never use the active context, because it belongs to another call.
   const parent = remote === undefined ? api.ROOT_CONTEXT : api.trace.setSpanContext(api.ROOT_CONTEXT, remote)
   const links = message.kind === 'enqueue' && remote !== undefined ? [{ context: remote }] : []
   const attributes = spanAttributes(message, 'process')
@@ -59,14 +59,14 @@ export function startHandlerSpan(message: ServeMessage): CallSpan | undefined {
 }
 
 /**
- * The API, if the application has registered something with it. It is not loaded before that, because even its no-op
- * tracer would cost every call. All copies of it share what was registered.
+ * Returns the API if the application has registered something with it. It isn't loaded before then, because even its
+ * no-op tracer would add overhead to every call. All copies of the API share the registrations.
  */
 function getActiveApi(): Api | undefined {
   return isTraced() ? loadApi() : undefined
 }
 
-/** Loads the API once; undefined if it cannot be loaded from here. That registers nothing. */
+/** Loads and caches the API without registering anything. Returns undefined if it can't be loaded from this package. */
 export function loadApi(): Api | undefined {
   if (cachedApi === undefined) {
     try {
@@ -87,7 +87,9 @@ function tracer(api: Api): OpenTelemetry.Tracer {
   return api.trace.getTracer('telepathine')
 }
 
-/** Attributes by OpenTelemetry's conventions for remote procedure calls, and for a job also those for messaging. */
+/**
+ * Returns span attributes that follow OpenTelemetry's RPC conventions and, for a job, its messaging conventions too.
+ */
 function spanAttributes(message: CallMessage | ServeMessage, operation: 'send' | 'process'): OpenTelemetry.Attributes {
   const { self, service, kind } = message
   const attributes = { 'rpc.system.name': 'telepathine', 'rpc.method': service, 'telepathine.call.kind': kind }
@@ -95,7 +97,7 @@ function spanAttributes(message: CallMessage | ServeMessage, operation: 'send' |
   return {
     ...attributes,
     'messaging.system.name': 'telepathine',
-    // the former name, for backends that know only that
+    // The previous attribute name, for backends that don't support the new one.
     'messaging.system': 'telepathine',
     'messaging.operation.type': operation,
     'messaging.operation.name': operation === 'send' ? 'enqueue' : 'process',
@@ -104,7 +106,7 @@ function spanAttributes(message: CallMessage | ServeMessage, operation: 'send' |
   }
 }
 
-/** Releases have used the second name, which the conventions have replaced. */
+/** Sets the status code under two names. The conventions have replaced the second, but earlier releases used it. */
 function statusAttributes(code: string): OpenTelemetry.Attributes {
   return { 'rpc.status_code': code, 'rpc.response.status_code': code }
 }
@@ -114,7 +116,10 @@ function addressAttributes(role: 'client' | 'server', peer: string): OpenTelemet
   return { [`${role}.address`]: host, [`${role}.port`]: port }
 }
 
-/** Sets attributes only on recorded spans; with sampling, most are not. */
+/**
+ * Wraps an OpenTelemetry span. Attributes are set only if the span is recording, which most aren't when sampling is
+ * enabled.
+ */
 class OpenTelemetryCallSpan implements CallSpan {
   readonly #api: Api
   readonly #span: OpenTelemetry.Span

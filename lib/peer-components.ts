@@ -78,7 +78,7 @@ export class PeerComponents implements LifecycleSteps, SharingPeer {
   /** This incarnation's HTTP server, if the `http` option is set. */
   #http: HTTPService | undefined
   #unsubscribeReports: (() => void) | undefined
-  /** Whether a start has succeeded, and its incarnation has not closed yet. */
+  /** Whether the peer has started successfully and hasn't closed since. */
   #hasRun = false
   #name: string
   readonly #coalescer: TimerCoalescer

@@ -1,30 +1,30 @@
-/** What the command line passes to a run of scenarios. */
+/** The interface between the CLI and the scenario runner. */
 import type { Settings } from './scenarios/scenario.js'
 import type { Film } from './watch/film.js'
 
-/** Everything that the command line asks for. */
+/** The options that were given on the command line. */
 export interface Request {
   /** Name of the scenario. */
   readonly scenario: string
   readonly settings: Settings
-  /** Number of runs. Each has the next seed. */
+  /** Number of runs, which use consecutive random seeds. */
   readonly count: number
   /** Whether to search for a smaller run if one fails. */
   readonly shrink: boolean
   /** Whether to print one JSON object instead of text. */
   readonly json: boolean
-  /** Plays a film of each run, before its results are printed. Undefined: no run is recorded. */
+  /** Plays an animation of each run before its results are printed. If undefined, runs aren't recorded. */
   readonly play?: ((film: Film) => Promise<void>) | undefined
-  /** SVG file for the curve of the last run, or with `play` for its film. */
+  /** The SVG file to write the last run's chart to, or its animation if `play` is set. */
   readonly svg: string | undefined
-  /** Beginning of the command that repeats a run, up to the name of the scenario. */
+  /** The part of the command before the scenario name, used to print commands that reproduce a run. */
   readonly command: string
 }
 
 /** Receives the output, line by line. */
 export interface Output {
-  /** Results. */
+  /** Prints results. */
   print(line: string): void
-  /** Progress, and the commands that repeat failed runs. */
+  /** Logs progress, and the commands that reproduce failed runs. */
   log(line: string): void
 }

@@ -4,13 +4,13 @@ import { choices as described, type ScenarioInfo } from './scenarios/choices.js'
 export type { Request } from './request.js'
 export type { Settings } from './scenarios/scenario.js'
 
-/** All scenarios, as the command line lists them. */
+/** The descriptions of all scenarios, for the CLI. */
 export const choices: readonly ScenarioInfo[] = Object.values(described)
 
 /**
  * Runs a scenario. Returns true if no invariant was violated and the cluster converged in every run.
  *
- * @throws RangeError (by rejection) if there is no such scenario
+ * @throws RangeError (as a rejected promise) if there is no such scenario
  */
 export async function run(request: Request, output: Output): Promise<boolean> {
   const [{ report }, { scenarios }] = await Promise.all([import('./report/report.js'), import('./scenarios/all.js')])
@@ -19,7 +19,10 @@ export async function run(request: Request, output: Output): Promise<boolean> {
   return report(scenario, request, output)
 }
 
-/** Upper estimate of the heap for a run. Every peer stores an entry for every other, and a copy of its keys. */
+/**
+ * Returns an upper estimate of a run's heap usage. Each peer stores an entry for every other peer, and a copy of its
+ * keys.
+ */
 export function heapBytes(scenario: string, peers: number): number {
   const allWrite = choices.find(({ name }) => name === scenario)?.allWrite ?? false
   return 500 * 2 ** 20 + peers * peers * (allWrite ? 10_000 : 250)

@@ -21,10 +21,10 @@ interface Sent {
   readonly bytes: Buffer
 }
 
-/** As in a peer with the default options, where each value also has a stamp. */
+/** Matches a peer with the default options, which stores a timestamp with each value. */
 const config = { ...defaultConfig, maxValueBytes: defaultConfig.maxValueBytes + stampBytes }
 
-/** Two peers that meet, and what they send. */
+/** Two peers that connect to each other, with methods that capture their messages. */
 class Pair {
   readonly a = new Gossip(config, seededRandom(1))
   readonly b = new Gossip(config, seededRandom(2))
@@ -37,7 +37,7 @@ class Pair {
     this.b.seeds.add(names[0])
   }
 
-  /** Runs both peers until neither sends anything more, and returns the messages. */
+  /** Runs both peers until they stop sending, and returns the messages. */
   settle(): Sent[] {
     const sent: Sent[] = []
     for (let before = -1; before < sent.length;) {
@@ -73,7 +73,7 @@ function stamped(value: unknown): Uint8Array {
   return bytes
 }
 
-/** The leading hex bytes of each line, up to two spaces or a word. */
+/** The bytes of each hex block in ALGORITHM.md, without the annotations that follow them on each line. */
 const shown = readPage('ALGORITHM.md')
   .blocks.filter(({ language }) => language === 'hex')
   .map(({ code }) => {

@@ -12,7 +12,7 @@ import { long } from './fixtures/long.js'
 
 type Name = keyof DiagnosticMessages
 
-/** What is said on a channel, until the end of the test. */
+/** Collects the messages published on a diagnostics channel until the test ends. */
 function said<N extends Name>(t: Test, name: N): DiagnosticMessages[N][] {
   const seen: DiagnosticMessages[N][] = []
   t.teardown(subscribe(name, (message) => void seen.push(message)))
@@ -105,7 +105,7 @@ t.test('real sockets report connections, garbage and a loaded snapshot', async (
   await until(() => rejected.length > 0)
   t.match(rejected, [{ self: a.name, address: /^127\.0\.0\.1:/, reason: 'not a peer', kind: 'protocol' }])
   await until(() => down.some(({ self, peer, how }) => self === a.name && peer === '127.0.0.1:1' && how === 'refused'))
-  // tap removes the folder of the snapshot before it runs teardowns
+  // Stop the peer here, because tap removes the snapshot's directory before it runs teardowns.
   await a.stop()
 })
 

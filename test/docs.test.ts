@@ -63,7 +63,7 @@ t.test('the version is that of a release only while the changelog has no later c
 })
 
 t.test('only the guides to upgrading and migrating name earlier releases', async (t) => {
-  // An address, the tarball's name and a longer version of another program are no release.
+  // Don't match IP addresses, the tarball's name, or longer version numbers of other programs.
   const byNumber = /(?<![\w.-])1\.\d\.\d+(?!\.?\d)|\breleases?\s+\d\S*/gi
   const byAge = /\b(?:earlier|older|old|previous|former)\s+releases?\b/gi
   for (const path of guides.filter((each) => !/\/(upgrading|migrating)\.md$/.test(each))) {
@@ -84,7 +84,7 @@ t.test('README.md links to every guide', async (t) => {
 t.test('the new lines of docs/migrating.md are also in its examples', async (t) => {
   const { text, blocks } = readPage('docs/migrating.md')
   const cells = [...text.matchAll(/^\| `.*? \| (.*?) \|$/gm)].map(([, cell]) => cell ?? '')
-  // as far as an ellipsis; a name alone is no line
+  // Compare each snippet up to its ellipsis, and skip snippets that are only a name.
   const lines = cells.flatMap((cell) => [...cell.matchAll(/`([^`]+)`/g)].map(([, line]) => line?.split('…')[0]?.trim()))
   const shown = lines.filter((line) => line !== undefined && line.includes(' ')) as string[]
   t.ok(shown.length >= 20)
@@ -104,11 +104,11 @@ t.test('the reference lists all names of the interface', async (t) => {
     return new RegExp(`interface ${name}[ <].*?^}`, 'ms').exec(work)?.[0] ?? ''
   })
   const fieldsOf = (source: string): string[] => captured(source, /^  (?:readonly )?(\w+)(?:\?:|:|\()/gm)
-  const aside = new Set(['constructor', 'on', 'once', 'viewOf']) // inherited, or not for users
+  const aside = new Set(['constructor', 'on', 'once', 'viewOf']) // Inherited or internal.
   const membersOf = (prototype: object) => Object.getOwnPropertyNames(prototype).filter((name) => !aside.has(name))
 
   const section = (title: string): string => text.split(/^## /m).find((part) => part.startsWith(`${title}\n`)) ?? ''
-  /** The names that begin a piece of code in the first column. A word in a sentence documents nothing. */
+  /** Returns the names that start a code span in the first table column. A mention in prose isn't documentation. */
   const entries = (title: string): string[] =>
     captured(section(title), /^\| (.*?) \|/gm).flatMap((cell) => captured(cell, /`(\w+(?::\w+)*)[^`]*`/g))
   const inCode = (title: string): string[] =>
@@ -146,22 +146,25 @@ t.test('docs/http.md lists all routes', async (t) => {
   t.ok(Object.keys(paths).length > 10)
   const { text } = readPage('docs/http.md')
   for (const path of Object.keys(paths)) {
-    // what the dashboard is made of is nobody else's
+    // The dashboard's assets are not part of the public API.
     if (path.startsWith('/dashboard/')) continue
     const shown = path.replaceAll('{dir}', '<folder>').replaceAll(/\{(\w+)\}/g, '<$1>')
     t.match(text, new RegExp(`${shown}\\b|${shown}\``), path)
   }
 })
 
-/** The lines of a page's shell blocks. */
+/** Returns the lines of a page's shell code blocks. */
 function commandsOf(path: string): string[] {
   return readPage(path).blocks.flatMap(({ language, code }) => (language === 'sh' ? code.trimEnd().split('\n') : []))
 }
 
-/** Interactive zsh has no comments, fails on a pattern that matches no file, and expands `!` and a leading `=`. */
+/**
+ * Whether a command would break in interactive zsh, which doesn't support comments, fails on a glob without matches,
+ * and expands `!` and a leading `=`.
+ */
 function tripsZsh(command: string): boolean {
   const bare = command.replaceAll(/'[^']*'|"[^"!]*"/g, "''")
-  // A star in a path below the home folder is meant as a pattern.
+  // A `*` in a path under the home directory is an intentional glob.
   return /[?*[!]|(^|\s)[#=]/.test(bare.replaceAll(/~\/[\w./*-]+/g, ''))
 }
 

@@ -17,7 +17,7 @@ import { RawClient } from './fixtures/raw-client.js'
 import { freePorts, Script, scriptFile, sourceOf, top } from './fixtures/script.js'
 import { until } from './fixtures/until.js'
 
-/** What each example must print, regardless of the order. */
+/** The lines that each example must print, in any order. */
 const examples: Record<string, RegExp[]> = {
   p2p: [
     /on set: {5}(\S+) set somekey = somevalue/,
@@ -55,10 +55,10 @@ t.test('this file runs every example', async (t) => {
   t.strictSame(readdirSync(join(top, 'examples')).sort(), [
     'cache.js',
     'chat.js',
-    'collapse-counters.js', // runs in test/cluster/collapse-counters.long.test.ts
+    'collapse-counters.js', // See test/cluster/collapse-counters.long.test.ts.
     'counter.js',
     'cron.js',
-    'flexible', // runs in test/package/redis, which installs its package
+    'flexible', // Tested in test/package/redis, which installs its dependency.
     'nest',
     'notes',
     'online.js',
@@ -87,7 +87,7 @@ for (const [name, expected] of Object.entries(examples)) {
   })
 }
 
-/** An example of the original's README as it stands there, but for the import and the ports. */
+/** Returns an example from the original project's README, with only its import and ports changed. */
 async function original(name: string, ports: number): Promise<{ code: string; first: number }> {
   const first = await freePorts(ports)
   const code = readFileSync(join(top, `test/fixtures/seed/${name}.js`), 'utf8')
@@ -100,7 +100,8 @@ t.test('the shared memory example of the original README runs unchanged', async 
   const { code, first } = await original('p2p', 8)
   const script = new Script(t, await scriptFile(t, code))
   const writer = `127.0.0.1:${first + 1}`
-  // The peers are told of each other in a chain, by ports of which the last has nobody: four of them have company.
+  // Each peer is seeded with the next port, and nothing listens on the last one, so only four peers are connected to
+  // the writer.
   const wanted = [2, 3, 4, 5]
     .map((i) => `127.0.0.1:${first + i}`)
     .flatMap((peer) => [
@@ -177,7 +178,7 @@ t.test('all pages of the counter show one number, and no click is lost', async (
   t.ok(await shows(again.page, 4), 'and not counted')
 })
 
-/** Whether a page comes to show a number. */
+/** Resolves to true once the page's live stream shows the given number. */
 async function shows(page: string, wanted: number): Promise<boolean> {
   const response = await fetch(`${page}live`)
   let text = ''
@@ -221,7 +222,7 @@ t.test('the cron runs each time once while membership is stable', async (t) => {
   t.equal(new Set(after).size, after.length, `once each: ${after.join(' ')}`)
 })
 
-/** Runs cron.js in virtual time, as the peers of these names. Returns the scheduled times of the jobs that ran. */
+/** Runs cron.js in virtual time, once for each peer in `names`. Returns the scheduled times of the jobs that ran. */
 async function cronRuns(env: object, names: string[], untilMs: number): Promise<{ runs: string[]; timers: number }> {
   const source = exampleSource('cron.js').replaceAll(/^import .*/gm, '')
   const timers: { at: number; run: () => void }[] = []
@@ -277,12 +278,12 @@ function evaluate<T>(expression: string, globals: object = {}): T {
   return compileFunction(`return ${expression}`, Object.keys(globals))(...Object.values(globals)) as T
 }
 
-/** The class or function of a recipe, as a reader would copy it. */
+/** Extracts a class or function from an example, as a reader would copy it. */
 function copied<T>(file: string, name: string, globals?: object): T {
   return evaluate<T>(new RegExp(`^(class|function) ${name}\\b[^]*?^}`, 'm').exec(exampleSource(file))![0], globals)
 }
 
-/** A peer in this process that has joined the others. */
+/** Starts a peer in this process, and waits until it has joined its seeds. */
 async function member(t: Test, ...seeds: Telepathine[]): Promise<[Telepathine, Dispatcher]> {
   const peer = await new Telepathine(
     0,
@@ -294,7 +295,7 @@ async function member(t: Test, ...seeds: Telepathine[]): Promise<[Telepathine, D
   return [peer, new Dispatcher(peer)]
 }
 
-/** Starts a recipe twice, each with a web server on its port, and returns the addresses. */
+/** Starts two instances of an example, each with its own web server. Returns both processes and their URLs. */
 async function startTwo(t: Test, file: string, packages: string[] = []): Promise<[Running, Running, string[]]> {
   const newcomer = await GuideRunner.create(t)
   await newcomer.bring('examples')
@@ -307,7 +308,7 @@ async function startTwo(t: Test, file: string, packages: string[] = []): Promise
   return [first, second, [`http://127.0.0.1:${port}/`, `http://127.0.0.1:${port + 1}/`]]
 }
 
-/** The lines that a page of online.js shows. */
+/** Returns the visitor list that a page of online.js shows. */
 function visitorsOn(page: RawClient): string[] {
   const visitors = [...new Map(page.events<[string, string[]][]>().flat())]
   return visitors
@@ -368,7 +369,7 @@ t.test('the cache computes a value once for all processes, until it is dropped',
   t.equal(alsoFresh, fresh)
   await fetch(`${urls[0]}tea`, { method: 'DELETE' })
   await read()
-  // the output is complete only at the end
+  // The output is complete only after the processes have exited.
   for (const { child } of [first, second]) child.kill('SIGTERM')
   t.strictSame(await Promise.all([first.ended, second.ended]), [0, 0])
   t.equal(computed(), 3)
@@ -401,7 +402,7 @@ interface Cache {
 }
 type CreateCache = (work: Dispatcher, name: string, compute: (key: string) => unknown, options?: object) => Cache
 
-/** The imports of the recipes that are built on entities. */
+/** The imports needed by the examples that use entities. */
 const imports = { defineEntity, Entities, createHash, randomUUID }
 
 t.test('the cache keeps a value for its lifetime, and drops it by its key or any of its tags', async (t) => {
@@ -410,7 +411,7 @@ t.test('the cache keeps a value for its lifetime, and drops it by its key or any
   const createCache = copied<CreateCache>('cache.js', 'createCache', { ...imports, Date: { now: () => now } })
   const cache = createCache(work, 'cache', () => ++computed, { lifetimeMS: 30 * 86_400_000 })
   t.equal(await cache.get('a', ['x', 'y']), 1)
-  await new Promise((resolve) => setTimeout(resolve, 2)) // behind a timer that has overflowed
+  await new Promise((resolve) => setTimeout(resolve, 2)) // Let an overflowed timer fire.
   t.equal(await cache.get('a', ['y', 'x']), 1)
   t.equal(await cache.get('x', ['x']), 2, 'a key is no tag')
   await cache.drop({ tag: 'y' })
@@ -421,7 +422,7 @@ t.test('the cache keeps a value for its lifetime, and drops it by its key or any
   t.equal(await cache.get('a', ['x', 'y']), 5)
 })
 
-/** Simulated peers that each run a recipe. `Date.now()` stands still, so only idleness removes a state. */
+/** Runs an example on simulated peers. `Date.now()` is frozen, so state is only removed when an entity is idle. */
 async function simulated<T>(file: string, name: string, use: (recipe: never, work: Dispatcher) => T) {
   const recipe = copied<never>(file, name, { ...imports, Date: { now: () => 0 } })
   const cluster = await Cluster.of(counter, { peers: 2, hasQueue: false })
@@ -433,7 +434,7 @@ async function simulated<T>(file: string, name: string, use: (recipe: never, wor
   }
   const forAll = <R>(act: (user: T, key: string) => R) =>
     cluster.until(Promise.all(keysOf(30).map(async (key) => act(users.at(-1)!, key))))
-  /** Replaces both first peers, one after the other. */
+  /** Replaces the two original peers, one at a time. */
   const deploy = async (): Promise<void> => {
     for (const i of [0, 1]) {
       await join()
@@ -506,7 +507,7 @@ t.test('the jobs of Nest end before their services close, and the queue closes l
 t.test('the transport for Nest answers each message as its TCP transport does', async (t) => {
   const [peer, work] = await member(t)
   const [tcp] = [await overTCP(t), await serviceOn(t, peer, work)]
-  // the first message comes before the peer has started
+  // The first message is sent before the peer has finished starting.
   const caller = new Telepathine(0, [peer.name]).start()
   t.teardown(() => caller.stop())
   const client = clientOn(caller, new Dispatcher(caller))
@@ -695,7 +696,7 @@ t.test('a written PNG can be read with every filter and colour type', async (t) 
   t.strictSame(shrink(picture, 10), picture, 'nothing is made larger')
   const half = shrink({ width: 2, height: 1, data: Buffer.from('64646400c8c8c8ff', 'hex') }, 1)
   t.equal(half.data.toString('hex'), 'c8c8c880', 'what is transparent has no colour')
-  // the same two pixels, 10 20 30 and 40 50 60, under each filter
+  // The same two pixels, (10, 20, 30) and (40, 50, 60), encoded with each filter.
   const lines = ['000a141e28323c', '010a141e1e1e1e', '020a141e28323c', '030a141e23282d', '040a141e1e1e1e']
   for (const line of lines) {
     const { data } = decode(png(2, 1, 2, Buffer.from(line, 'hex')))
@@ -714,7 +715,7 @@ t.test('a written PNG can be read with every filter and colour type', async (t) 
   t.throws(() => decode(damaged), /damaged/)
 })
 
-/** A PNG of these lines, each with its filter in front. */
+/** Builds a PNG from scanlines, each of which starts with its filter byte. */
 function png(width: number, height: number, colour: number, lines: Buffer, more: Record<string, Buffer> = {}): Buffer {
   const head = Buffer.alloc(13)
   head.writeUInt32BE(width, 0)

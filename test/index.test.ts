@@ -4,7 +4,7 @@ import { long } from './fixtures/long.js'
 
 const run = promisify(execFile)
 
-/** Prints each module that is loaded after it. */
+/** A loader hook that prints the URL of each module that is loaded. */
 const hook = `
   import { writeSync } from 'node:fs'
   export async function load(url, context, next) {
@@ -17,7 +17,7 @@ const register = `
   register(${JSON.stringify(asURL(hook))})
 `
 
-/** The packages that a child process loads which imports the package and runs some code. */
+/** Imports the library and runs `code` in a child process. Returns the packages that the process loaded. */
 async function packagesOf(code = ''): Promise<string[]> {
   const index = new URL('../lib/index.ts', import.meta.url).href
   const program = `import { Telepathine } from ${JSON.stringify(index)}\n${code}`

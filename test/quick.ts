@@ -1,8 +1,10 @@
 /**
- * Runs the quick tests of some folders in this process, because most files take less time than a process takes to
- * start. With `--long` it runs the long cases of those files instead.
+ * Runs the quick tests of the given directories in this process, because most files finish faster than a process can
+ * start. With `--long`, it runs the long cases in those files instead.
  *
- *     node --import tsx test/quick.ts [--long] gossip maps
+ * ```sh
+ * node --import tsx test/quick.ts [--long] gossip maps
+ * ```
  */
 import { pathToFileURL } from 'node:url'
 import { parseArgs } from 'node:util'

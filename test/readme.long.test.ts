@@ -21,7 +21,7 @@ t.test('README.md leads from an empty folder to peers that share a key, an event
   )
   const parent = await mkdtemp(join(tmpdir(), 'telepathine-readme-'))
   t.teardown(() => rm(parent, { recursive: true, force: true }))
-  // as a clone, but with the changes that are not committed yet
+  // Copy the repository as a clone would, but include uncommitted changes.
   for (const file of (await git('ls-files', '-z', '--cached', '--others', '--exclude-standard')).split('\0')) {
     if (file !== '' && existsSync(join(top, file))) await cp(join(top, file), join(parent, 'telepathine', file))
   }
@@ -29,7 +29,7 @@ t.test('README.md leads from an empty folder to peers that share a key, an event
   await mkdir(project)
   const env = {
     ...process.env,
-    // Later versions of dependencies must not change the result of this commit.
+    // Ignore dependency versions published after this commit, so that the result is reproducible.
     npm_config_before: await git('log', '-1', '--format=%cI'),
     npm_config_prefer_offline: 'true',
     npm_config_audit: 'false',

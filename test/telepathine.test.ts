@@ -106,7 +106,7 @@ t.test('a set key reaches other peers with all events, arguments, this and this.
   const { world, a, b } = await pair()
   const heard: unknown[] = []
   const expiresAt = world.clock.wall() + 200
-  /** Time to live travels as time left, so what the other sees may be later by what the way took. */
+  /** Allows for latency: an expiry is sent as the remaining TTL, so the receiver's time may be slightly later. */
   const onTime = (at: unknown): unknown => (Math.abs(Number(at) - expiresAt) <= 5 ? expiresAt : at)
   b.on('set', function (...args) {
     heard.push([this === b && this.event, ...args.map(onTime)])
@@ -680,7 +680,7 @@ t.test('emitValueOnHeartBeat emits heartbeats as values', async (t) => {
   await world.stop()
 })
 
-// From here on: real sockets on loopback.
+// The remaining tests use real sockets on loopback.
 
 function peerOn(t: Test, port = 0, seeds: string[] = [], options: TelepathineOptions = {}): Telepathine {
   const peer = new Telepathine(port, seeds, options)
@@ -730,7 +730,7 @@ t.test('a port in use can be handled by error or ready(), and start works later'
   const byError = peerOn(t, port)
   const [error] = (await byError.start().waitFor('error')) as [NodeJS.ErrnoException]
   t.equal(error.code, 'EADDRINUSE')
-  // an unhandled rejection would end the test here
+  // An unhandled rejection would fail the test here.
   await new Promise((resolve) => setImmediate(resolve))
   server.close()
   await once(server, 'close')

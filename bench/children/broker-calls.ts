@@ -1,11 +1,11 @@
-/** Calls through a server: a NATS request, or a BullMQ job whose result the caller waits for. */
+/** Makes or serves calls through a broker, either as NATS requests or as BullMQ jobs whose result the caller awaits. */
 import { flood, type MakeCall, type LoadResult } from '../lib/load-generator.js'
 import { connectNats } from '../lib/nats.js'
 import { payload } from '../lib/payload.js'
 import { requireAlternative } from '../lib/alternatives.js'
 import { serve } from '../lib/serve.js'
 
-/** The part of BullMQ that this benchmark uses. */
+/** The subset of BullMQ's API that this benchmark uses. */
 interface Job {
   data: { text: string }
   waitUntilFinished(events: object): Promise<unknown>

@@ -1,4 +1,4 @@
-/** A publisher or subscriber of many events, through a Redis or NATS server. */
+/** Publishes or subscribes to many events through a Redis or NATS server. */
 import { connectNats } from '../lib/nats.js'
 import { payloadNumber, payload } from '../lib/payload.js'
 import { connectRedis } from '../lib/redis.js'
@@ -13,7 +13,7 @@ interface EventClient {
   hear(onEvent: (text: string) => void): Promise<void>
 }
 
-/** Number of events between two waits for the server, so that they do not pile up. */
+/** Number of events published between flushes, which keep them from piling up. */
 const flushWindow = 2_000
 
 let client: EventClient
@@ -72,7 +72,7 @@ const commands = {
     for (let n = 0; n < count; n++) {
       client.say(payload(n))
       if (n % flushWindow !== flushWindow - 1) continue
-      // one window stays under way, so that the sender works while the server does
+      // Keep one window in flight, so that the publisher and the server work concurrently.
       const flushed = client.flushed()
       await previous
       previous = flushed

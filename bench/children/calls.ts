@@ -1,4 +1,4 @@
-/** One peer that calls the others or serves their calls. */
+/** A peer that either calls the others or serves their calls. */
 import { randomBytes } from 'node:crypto'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
@@ -20,7 +20,7 @@ const commands = {
     return peer.name
   },
 
-  /** Serves an echo. `ms` is its mean service time; 0: it answers at once. */
+  /** Offers an echo service with a mean service time of `ms`. If `ms` is 0, it responds immediately. */
   serve(ms: number, concurrency: number): void {
     if (ms === 0) {
       work.serve('echo', (input: unknown) => input)
@@ -33,7 +33,7 @@ const commands = {
     work.serve('echo', echo, { concurrency, queue: 100_000 })
   },
 
-  /** Serves calls that only end with `release`. */
+  /** Offers a service whose calls hang until `release` is called. */
   hold(concurrency: number): void {
     const released = new Promise<void>((resolve) => {
       release = resolve
@@ -53,7 +53,7 @@ const commands = {
   steady: (perSecond: number, seconds: number, options: CallOptions): Promise<LoadResult> =>
     steady((n) => work.request('echo', payload(n), options), perSecond, seconds),
 
-  /** Measures an echo of `bytes`, and the latency of small calls at the same time. */
+  /** Measures the round trip of a payload of size `bytes`, and the latency of small calls made in the meantime. */
   async large(bytes: number, perSecond: number): Promise<{ ms: number; p99: number; max: number; isSame: boolean }> {
     const value = randomBytes(bytes)
     const small: number[] = []

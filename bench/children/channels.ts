@@ -1,4 +1,4 @@
-/** A channel server, or an agent that sends or receives. */
+/** A channel server, or an agent that sends or receives messages. */
 import { once } from 'node:events'
 import { NCAgent, NCServer } from '../../lib/netcluster/index.js'
 import { payloadNumber, payload } from '../lib/payload.js'
@@ -17,7 +17,7 @@ function recordMessage(text: string): void {
 }
 
 const commands = {
-  /** Serves two channels, of which A propagates to B. Returns the time when the server is up. */
+  /** Serves channels A and B, where A propagates to B. Returns the time at which the server came up. */
   async serve(socketdir: string): Promise<number> {
     const server = new NCServer()
     server.config = {
@@ -35,7 +35,7 @@ const commands = {
     await agent.connect(channel)
   },
 
-  /** Returns the time of the agent's next connection. */
+  /** Waits for the agent to reconnect, and returns the time at which it did. */
   async reconnected(): Promise<number> {
     await once(agent.events, 'connect')
     return now()

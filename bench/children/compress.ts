@@ -8,7 +8,7 @@ import { cpuMs, stopwatch } from '../lib/time.js'
 
 let peer: Telepathine
 
-/** Without the option, a peer has the default rather than `false`. */
+/** Creates a peer. If `compress` is false, the option is omitted, so that the peer uses its default. */
 function createPeer(address: string, seeds: string[], compress: boolean): Telepathine {
   return new Telepathine(0, seeds, { address, cluster: 'bench', ...(compress && { compress }) })
 }
@@ -25,7 +25,7 @@ const commands = {
     return peer.name
   },
 
-  /** Measures from `start()` until `joined()` resolves, and counts the entries at that moment. */
+  /** Measures the time from `start()` until `joined()` resolves, and counts the entries at that moment. */
   async join(address: string, seed: string, compress: boolean) {
     peer = createPeer(address, [seed], compress)
     const elapsed = stopwatch()

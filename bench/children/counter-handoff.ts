@@ -15,7 +15,7 @@ function add(i: number): void {
 }
 
 const commands = {
-  /** Measures from `start()` until `joined()` resolves. */
+  /** Measures the time from `start()` until `joined()` resolves. */
   async join(seeds: string[], counterHandoff: boolean) {
     peer = new Telepathine(0, seeds, { counterHandoff })
     const elapsed = stopwatch()
@@ -50,7 +50,7 @@ const commands = {
     }, 10)
   },
 
-  /** Returns how much this process has added. */
+  /** Stops the traffic, and returns the total amount that this process has added. */
   stopTraffic(): number {
     clearInterval(traffic)
     return added

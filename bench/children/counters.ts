@@ -1,4 +1,4 @@
-/** A peer or a client of Redis with many counters, to measure their memory. */
+/** A peer or Redis client that creates many counters, to measure their memory usage. */
 import { Telepathine, type Counter } from '../../lib/index.js'
 import { connectRedis, redisUsedMemory } from '../lib/redis.js'
 import { serve } from '../lib/serve.js'
@@ -32,7 +32,7 @@ const commands = {
 
   usedBytes,
 
-  /** Adds 1 to each counter in Redis. Returns the bytes by which its memory has grown. */
+  /** Adds 1 to each counter in Redis. Returns how much the server's memory grew, in bytes. */
   async addInRedis(port: number, count: number): Promise<number> {
     const redis = await connectRedis(port, { enableAutoPipelining: false })
     const before = await redisUsedMemory(redis)

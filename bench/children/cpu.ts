@@ -1,17 +1,17 @@
-/** One of two peers of a built package, for the workloads of `cpu.ts`. It uses only the public interface. */
+/** One of the two peers in the workloads of `cpu.ts`. It loads a built package and only uses its public API. */
 import type * as Root from '../../lib/index.js'
 import type * as Work from '../../lib/work/index.js'
 import { keyName, payload } from '../lib/payload.js'
 import { serve } from '../lib/serve.js'
 import { cpuMs } from '../lib/time.js'
 
-/** What the sender writes. */
+/** The kind of write that the sender makes. */
 export type WriteKind = 'event' | 'key' | 'entry'
 
 const burstSize = 500
 const replacedKeys = 2_000
 const callConcurrency = 64
-/** Their number is prime, so that a write changes the value of its key. */
+/** The number of payloads is prime, so that every write changes the value of its key. */
 const payloads = Array.from({ length: 997 }, (_, n) => Buffer.from(payload(n)).toString())
 const payloadFor = (n: number): string => payloads[n % payloads.length] as string
 
@@ -40,7 +40,7 @@ const commands = {
     return peer.name
   },
 
-  /** Confirms each burst of writes. The entries have no listener: a second map marks the end of their burst. */
+  /** Acknowledges each burst of writes. Map entries have no listener, so a second map marks the end of each burst. */
   receive(write: WriteKind): void {
     let count = 0
     const confirm = (): void => void peer.say('arrived', null)
@@ -57,7 +57,10 @@ const commands = {
     }
   },
 
-  /** Waits for each burst to arrive. Otherwise a later write could replace an earlier one before it is sent. */
+  /**
+   * Sends writes in bursts, waiting for each burst to arrive. Otherwise, a later write could replace an earlier one
+   * before it is sent.
+   */
   async send(write: WriteKind, count: number): Promise<void> {
     const writeOne = createWriter(write)
     for (const end = written + count; written < end;) {
@@ -73,13 +76,13 @@ const commands = {
     }
   },
 
-  /** Fails unless the last key of `fill` has arrived. Keys arrive in their order. */
+  /** Throws unless the last key written by `fill` has arrived. Keys arrive in order. */
   has(owner: string, count: number): void {
     if (peer.getRemote(owner, keyName(count - 1)) !== payloadFor(count - 1))
       throw new Error('the last key has not arrived')
   },
 
-  /** Lists the keys of a peer so many times, and fails unless they are `count`. */
+  /** Lists a peer's keys `times` times, and throws unless there are `count` of them. */
   list(owner: string, count: number, times: number): void {
     for (let i = 0; i < times; i++) {
       const { length } = peer.getRemoteKeys(owner)

@@ -1,4 +1,7 @@
-/** One of the five processes of `endurance/main.ts`. It executes operations and reports, and judges nothing. */
+/**
+ * One of the five processes of `endurance/main.ts`. It runs operations and reports what it observes, leaving all checks
+ * to the parent.
+ */
 import { openSync, writeSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { getHeapSpaceStatistics, getHeapStatistics, writeHeapSnapshot } from 'node:v8'
@@ -19,7 +22,7 @@ interface Setup {
   serial: number
   port: number
   seeds: string[]
-  /** Contains the journal, the queue and the `persistShared` directories. */
+  /** The directory that contains the journal, the queue and the `persistShared` directories. */
   runDir: string
   directory: string | undefined
 }
@@ -28,7 +31,7 @@ let peer: Telepathine
 let work: Dispatcher
 let queue: Queue
 let record: (observation: Observation) => void
-/** Calls and enqueues under way, which a graceful shutdown awaits first. */
+/** In-flight calls and enqueues, which a graceful shutdown waits for first. */
 const pending = new Set<Promise<unknown>>()
 
 async function handle({ text, failures }: Task, attempt: number): Promise<{ text: string; attempt: number }> {
@@ -93,7 +96,7 @@ function read(table: string): View[string] {
 
 const recordError = (error: unknown): void => record({ kind: 'error', message: String(error) })
 
-/** The parts of resident memory that no heap snapshot shows. Only Linux counts the mapped files. */
+/** Returns the parts of resident memory that heap snapshots don't show. Mapped files are only reported on Linux. */
 function residentMemoryBreakdown(): Record<string, number> {
   const young = getHeapSpaceStatistics().find(({ space_name }) => space_name === 'new_space')?.physical_space_size ?? 0
   const status = process.platform === 'linux' ? readFileSync('/proc/self/status', 'utf8') : ''
@@ -106,7 +109,7 @@ function residentMemoryBreakdown(): Record<string, number> {
 }
 
 const commands = {
-  /** Joins the cluster, and reads `tables` at once. */
+  /** Joins the cluster, and reads `tables` immediately afterward. */
   async start({ serial, port, seeds, runDir, directory }: Setup, tables: string[]): Promise<View> {
     const journal = openSync(join(runDir, 'journal'), 'a')
     record = (observation) => void writeSync(journal, `${JSON.stringify([serial, observation])}\n`)
@@ -137,7 +140,7 @@ const commands = {
     }
   },
 
-  /** Shuts down gracefully, in the same turn as its last operations. */
+  /** Shuts down gracefully, in the same event loop iteration as the final operations. */
   async stop(operations: Operation[]): Promise<void> {
     await Promise.allSettled(pending)
     commands.run(operations)
@@ -149,7 +152,7 @@ const commands = {
 
   flush: (): Promise<void> => peer.flushShared(),
 
-  /** Loads a directory without joining a cluster, which also compacts it, and reads `tables`. */
+  /** Loads a `persistShared` directory without joining a cluster, which also compacts it, and reads `tables`. */
   async restore(directory: string, tables: string[]): Promise<View> {
     peer = await new Telepathine(0, [], { persistShared: directory }).start().ready()
     const view = commands.view(tables)
@@ -165,7 +168,7 @@ const commands = {
     return { unfinished: waiting + delayed + running, dead }
   },
 
-  /** Memory in bytes, after a full collection. */
+  /** Returns the memory usage in bytes, after a full garbage collection. */
   async memory(): Promise<Record<string, number>> {
     await usedBytes()
     const { heapUsed, external, rss } = process.memoryUsage()

@@ -1,4 +1,4 @@
-/** A peer that hosts counters, or one that calls them. */
+/** A peer that either hosts counter entities or calls them. */
 import { defineEntity, Entities } from '../../lib/entities/index.js'
 import { getGroupNames } from '../../lib/entities/store/formats.js'
 import { getServiceNames } from '../../lib/entities/wire.js'
@@ -18,7 +18,7 @@ const CounterEntity = defineEntity('counter', {
   idleMS: 600_000,
   methods: {
     add: (counter) => ++counter.state.n,
-    /** Reads the state, and carries as much as the echo of `request`. */
+    /** Reads the state, with the same payload size as the plain `request` echo. */
     read: (counter, text: string) => (counter.state.n > 0 ? text : undefined),
     where: (): string => peer.name,
   },
@@ -40,7 +40,7 @@ const callers = {
 /** A kind of call. */
 export type CallKind = keyof typeof callers
 
-/** Counts all requests but those that a host makes by the clock. */
+/** Counts requests to the queue engine, except for those that a host makes periodically. */
 function countRequests(values: EngineValues): void {
   const { leases, keptShards } = getGroupNames('counter')
   for (const name of ['get', 'replace', 'all'] as const) {
@@ -53,7 +53,7 @@ function countRequests(values: EngineValues): void {
   }
 }
 
-/** Calls `ask` for the numbers below `count`, 512 at a time. */
+/** Calls `fn` for each number below `count`, with a concurrency of 512. */
 async function mapConcurrently<T>(count: number, fn: (n: number) => Promise<T>): Promise<T[]> {
   const results: T[] = []
   let next = 0
@@ -65,7 +65,7 @@ async function mapConcurrently<T>(count: number, fn: (n: number) => Promise<T>):
 }
 
 const commands = {
-  /** Without a queue the peer only calls. */
+  /** Starts the peer. Without a queue URL, it only makes calls and hosts no entities. */
   async start(port: number, seeds: string[], url: string | null): Promise<string> {
     const queue = url === null ? undefined : await openQueue(url)
     if (queue?.engine.values !== undefined) countRequests(queue.engine.values)
@@ -78,7 +78,7 @@ const commands = {
 
   hosts: (): number => getDispatcherInternals(work).router.registry.endpoints(getServiceNames('counter').hosts).length,
 
-  /** Opens the entities with a first change. */
+  /** Opens the entities by making an initial change to each. */
   create: async (keys: number): Promise<void> => void (await mapConcurrently(keys, (n) => callers.change(n, keys))),
 
   owners: (keys: number): Promise<string[]> => mapConcurrently(keys, (n) => counters.get(counterKey(n)).where()),
@@ -95,7 +95,7 @@ const commands = {
     return { perSecond, count }
   },
 
-  /** Kills a host. Resolves to the time until these entities have all answered with their stored state. */
+  /** Kills a host. Resolves with the time until all the given entities have responded with their stored state. */
   async kill(pid: number, keys: number[]): Promise<number> {
     const read = async (n: number): Promise<void> => {
       const counter = counters.get(counterKey(n))
@@ -113,7 +113,7 @@ const commands = {
 
   counts: () => ({ cpuMs: cpuMs(), engineRequests, open: counters.stats.open }),
 
-  /** The entries of this peer's log and its bytes of gossip, both so far. */
+  /** Returns the number of entries that this peer has written to its log, and the gossip bytes that it has sent. */
   gossip(): { entries: number; bytes: number } {
     const { state } = getPeerPort(peer)
     const { news, repair, liveness } = state.view.stats.sent

@@ -1,4 +1,4 @@
-/** One peer that publishes or receives many events, or one large value or event. */
+/** A peer that publishes or receives many events, or a single large value or event. */
 import { createHash, randomBytes } from 'node:crypto'
 import { loadPeer, type BenchPeer, type PeerKind } from '../lib/peers.js'
 import { payloadNumber, payload } from '../lib/payload.js'
@@ -40,7 +40,9 @@ const commands = {
     arrived = { hash: '', time: 0 }
   },
 
-  /** Publishes numbered events of 100 bytes as fast as possible. Returns the start time and the number of waits. */
+  /**
+   * Publishes numbered 100-byte events as fast as possible. Returns the start time and the number of waits for `drain`.
+   */
   async say(count: number, name = 'tick'): Promise<{ startedAt: number; waits: number }> {
     const startedAt = now()
     let waits = 0
@@ -52,7 +54,7 @@ const commands = {
     return { startedAt, waits }
   },
 
-  /** Publishes all events with the next exchange. Without a buffer, the original starts an exchange for each event. */
+  /** Buffers all events until the next exchange. Unbuffered, the original library starts an exchange for each event. */
   sayBuffered(count: number): { startedAt: number } {
     const startedAt = now()
     for (let n = 0; n < count; n++) peer.say('tick', payload(n), 20_000, true)
@@ -61,7 +63,7 @@ const commands = {
 
   received: (): ReceiveStats => ({ ...received, cpuMs: cpuMs() }),
 
-  /** Sends a random text of this size. Returns its hash and the time before sending. */
+  /** Sends a random string of the given size. Returns its hash and the time just before sending. */
   large(how: 'set' | 'say', bytes: number): { hash: string; startedAt: number } {
     const text = randomBytes(bytes / 2).toString('hex')
     const sent = { hash: hash(text), startedAt: now() }
@@ -72,7 +74,7 @@ const commands = {
 
   arrived: () => arrived,
 
-  /** Returns the error code for a value or event of this size. */
+  /** Tries to send a value or event of the given size, and returns the error code or `accepted`. */
   refusal(how: 'set' | 'say', bytes: number): string {
     try {
       if (how === 'set') peer.set('huge', 'x'.repeat(bytes))
@@ -85,8 +87,8 @@ const commands = {
 }
 
 /**
- * Events that a subscriber has received. An event without the next number counts as out of order, also after a loss.
- * `cpuMs` is the CPU time of the process so far.
+ * Statistics about the events that a subscriber has received. Any event that doesn't have the next expected number is
+ * treated as out of order, including after a loss. `cpuMs` is the CPU time that the process has used so far.
  */
 export interface ReceiveStats {
   count: number

@@ -1,10 +1,10 @@
-/** One case of `growth.ts` at one size. Each command returns CPU time of this process in milliseconds. */
+/** Runs one case of `growth.ts` at one size. Each command returns this process's CPU time, in milliseconds. */
 import { Telepathine } from '../../lib/index.js'
 import { Dispatcher, openQueue } from '../../lib/work/index.js'
 import { serve } from '../lib/serve.js'
 import { sleep, until } from '../lib/time.js'
 
-/** A scheduler looks for changes at this interval. */
+/** How often a scheduler polls for changes. */
 const schedulerPollIntervalMs = 5_000
 
 async function measureCpuMs(act: () => Promise<unknown>): Promise<number> {
@@ -15,8 +15,8 @@ async function measureCpuMs(act: () => Promise<unknown>): Promise<number> {
 }
 
 /**
- * Measures several rounds, after one more for the compiler. Each result is the mean of `steps` steps: the first dozens
- * of a short step cost up to ten times as much as later ones, at any size.
+ * Measures several rounds, after an extra round to warm up the JIT. Each result is the mean of `steps` steps, because
+ * at any size, the first few dozen runs of a short step cost up to ten times as much as later ones.
  */
 async function measureRounds(rounds: number, steps: number, act: (at: number) => Promise<unknown>): Promise<number[]> {
   const results: number[] = []
@@ -39,14 +39,14 @@ async function createDispatcher(url: string): Promise<Dispatcher> {
   return new Dispatcher(await new Telepathine(0).start().ready(), { queue: await openQueue(url) })
 }
 
-/** A daily schedule that is not due during the benchmark. */
+/** Defines a daily schedule that won't be due during the benchmark. */
 function schedule(work: Dispatcher, at: number): Promise<void> {
   const hour = (new Date().getUTCHours() + 2 + (Math.floor(at / 60) % 20)) % 24
   return work.schedule(`report-${at}`, `${at % 60} ${hour} * * *`, null, { timeZone: 'UTC' })
 }
 
 const commands = {
-  /** For each schedule. */
+  /** Measures the cost of defining one schedule. */
   async define(url: string, count: number): Promise<number[]> {
     const work = await createDispatcher(url)
     await schedule(work, count)
@@ -56,7 +56,7 @@ const commands = {
     return [ms / count]
   },
 
-  /** For each look of the scheduler, with all else that an idle peer does meanwhile. */
+  /** Measures the cost of one scheduler poll, including everything else that an idle peer does in that interval. */
   async idle(url: string, count: number, repetitions: number): Promise<number[]> {
     const work = await createDispatcher(url)
     await inBatches(count, (at) => schedule(work, at))
@@ -72,7 +72,7 @@ const commands = {
     return measureRounds(repetitions, 5, async () => work.outcome(await work.enqueue('job-0', 0, { delay: 100 })))
   },
 
-  /** The cancelled jobs wait for their second attempts, behind all others. */
+  /** Measures the cost of cancelling a job that is waiting for its second attempt, behind all other delayed jobs. */
   async cancel(url: string, jobs: number, repetitions: number): Promise<number[]> {
     const work = await createDispatcher(url)
     await inBatches(jobs, () => work.enqueue('other', 0, { delay: 120_000 }))
@@ -89,7 +89,7 @@ const commands = {
     })
   },
 
-  /** Sender and receiver together. Each event matches one pattern. */
+  /** Measures the combined cost for sender and receiver of events that each match one of many patterns. */
   async patterns(_: string, count: number, repetitions: number): Promise<number[]> {
     const sender = await new Telepathine(0).start().ready()
     const receiver = await new Telepathine(0, [sender.name]).start().joined()
@@ -102,7 +102,7 @@ const commands = {
     })
   },
 
-  /** Sender and receiver together. Each event removes its listener. */
+  /** Measures the combined cost for sender and receiver of events that each remove a one-time listener. */
   async listeners(_: string, count: number, repetitions: number): Promise<number[]> {
     const sender = await new Telepathine(0).start().ready()
     const receiver = await new Telepathine(0, [sender.name]).start().joined()

@@ -1,4 +1,4 @@
-/** A process of `endurance/guests.ts`: the peer that stays, or the guests that come and go. */
+/** A process of `endurance/guests.ts`. It runs either the long-lived peer or the short-lived guest peers. */
 import { Telepathine } from '../../lib/index.js'
 import { Dispatcher } from '../../lib/work/index.js'
 import { payload } from '../lib/payload.js'
@@ -10,7 +10,7 @@ interface Member {
   readonly work: Dispatcher
 }
 
-/** How many of the passing peers run at a time. */
+/** Maximum number of guest peers running at a time. */
 const maxGuests = 4
 const lifetimeMs = 30_000
 const maxSharedBytes = 4 * 2 ** 20
@@ -31,7 +31,7 @@ async function join(seeds: string[], forgetAfterMS: number, http: boolean): Prom
   return { peer, work }
 }
 
-/** Uses each kind of state once. A call may fail, as its worker may be leaving. */
+/** Uses each kind of state once. The call is allowed to fail, because its worker may be shutting down. */
 async function use({ peer, work }: Member, user: string): Promise<() => void> {
   const text = payload(++serial)
   peer.set('load', text)

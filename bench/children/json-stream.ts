@@ -1,4 +1,7 @@
-/** Either end of a raw TCP stream of JSON lines. With Brotli, each chunk is compressed separately, after its length. */
+/**
+ * Either end of a raw TCP stream of JSON lines. With Brotli, each chunk is compressed separately and prefixed with its
+ * length.
+ */
 import { once } from 'node:events'
 import { connect, createServer } from 'node:net'
 import { Readable } from 'node:stream'

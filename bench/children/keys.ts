@@ -12,17 +12,17 @@ const options = { maxStateBytes: 1 << 30 }
 let peer: BenchPeer
 
 const commands = {
-  /** Starts the owner with `count` keys. */
+  /** Starts the peer that owns the keys, and sets `count` of them. */
   async own(kind: 'ours' | 'original', port: number, count: number): Promise<void> {
     await startAlone(kind, port)
     await setAll(peer, count)
-    // a newcomer would wait until the owner has founded its cluster
+    // Wait until the owner has founded its cluster, or the joining peer's time would include that wait.
     if (kind === 'ours') await (peer as Telepathine).joined()
   },
 
   /**
-   * Starts a new peer, and returns the time until it has all keys of the owner. With `listening`, a `set` handler gets
-   * every value; otherwise `joined()` ends the wait.
+   * Starts a new peer, and returns the time until it has all of the owner's keys. With `listening`, it waits until a
+   * `set` handler has received every value. Otherwise, it waits for `joined()`.
    */
   async join(
     kind: 'ours' | 'original',
@@ -43,14 +43,14 @@ const commands = {
       })
     })
     const elapsed = watch()
-    // the original has one more key, for its heartbeat
+    // The original library has an extra key for its heartbeat.
     const known = peer.getRemoteKeys(owner).filter((key) => key.startsWith('key:')).length
     if (known !== count) throw new Error(`${known} of ${count} keys`)
     if (peer.getRemote(owner, keyName(7)) !== payload(7)) throw new Error('a value is wrong')
     return elapsed
   },
 
-  /** Like `fill`, for Redis. */
+  /** The Redis equivalent of `fill`. */
   async fillRedis(port: number, pid: number, count: number): Promise<FillResult> {
     const redis = await connectRedis(port)
     const [before, residentBefore] = [await redisUsedMemory(redis), readProcessUsage(pid).privateBytes]
@@ -71,9 +71,9 @@ const commands = {
     await setInRedis((key, value) => redis.hset('keys', key, value), count)
   },
 
-  /** Reads all keys of the Redis hash. Returns the duration, including the connection. */
+  /** Reads all keys of the Redis hash. Returns the duration, including the time to connect. */
   async joinRedis(port: number, count: number): Promise<Elapsed> {
-    // a peer's time leaves out the loading of its package too
+    // Load the package first, because a peer's time doesn't include loading either.
     requireAlternative('ioredis')
     const watch = stopwatch()
     const redis = await connectRedis(port)
@@ -83,7 +83,7 @@ const commands = {
     return elapsed
   },
 
-  /** Sets `count` keys in a single peer. Returns the time and the memory. */
+  /** Sets `count` keys on a single peer. Returns the time taken and the memory used. */
   async fill(kind: 'ours' | 'original', port: number, count: number): Promise<FillResult> {
     const collect = globalThis.gc
     if (collect === undefined) throw new Error('needs --expose-gc')
@@ -94,7 +94,7 @@ const commands = {
     const startedAt = now()
     await setAll(peer, count)
     const elapsedMs = now() - startedAt
-    // the original has a pending timer with a closure per key
+    // Wait, because the original library has a pending timer with a closure for each key.
     await new Promise((resolve) => setTimeout(resolve, 2_000))
     collect()
     collect()
@@ -102,14 +102,14 @@ const commands = {
     if (peer.get(keyName(count - 1)) !== payload(count - 1)) throw new Error('a key is missing')
     return {
       elapsedMs,
-      // `external` includes `arrayBuffers`
+      // `external` includes `arrayBuffers`.
       bytes: after.heapUsed - before.heapUsed + after.external - before.external,
       residentBytes: after.rss - before.rss,
     }
   },
 }
 
-/** Time to set the keys, and their memory after a garbage collection. */
+/** The time taken to set the keys, and the memory that they use after garbage collection. */
 export interface FillResult {
   elapsedMs: number
   bytes: number

@@ -1,4 +1,4 @@
-/** Measures single parts of this library. */
+/** Microbenchmarks for individual components of this library. */
 import { hash, randomBytes } from 'node:crypto'
 import { repeatAfterMs } from '../../lib/gossip/replication/broadcast.js'
 import { Reader, Writer } from '../../lib/gossip/wire/bytes.js'
@@ -25,7 +25,10 @@ import type { PartName } from '../lib/parts.js'
 import { keyName, payload } from '../lib/payload.js'
 import { serve } from '../lib/serve.js'
 
-/** Runs a part once. `n` rises with each call. Its result is stored, so that the compiler cannot omit the work. */
+/**
+ * Runs a microbenchmark once. `n` increases with each call. The result is stored, so that the JIT can't optimize the
+ * work away.
+ */
 type Operation = (n: number) => unknown
 
 const ignoreChanges: KeyLogListener = {
@@ -203,12 +206,16 @@ const parts: Record<PartName, () => Operation> = {
   },
 }
 
-/** Forms a cluster of protocol state machines. `deliver` passes their messages on directly. */
+/**
+ * Forms a cluster of protocol state machines, without sockets. `deliver` passes their messages to each other directly.
+ */
 function formCluster(count: number): { peers: Gossip[]; now: number; deliver(): number } {
   const cluster = {
     peers: Array.from({ length: count }, (_, n) => new Gossip(defaultConfig, seededRandom(n))),
     now: 1_000,
-    /** Delivers messages until none are left, and returns their number. No heartbeats are due meanwhile. */
+    /**
+     * Delivers messages until none are left, and returns how many there were. No heartbeats become due in the meantime.
+     */
     deliver(): number {
       let messages = 0
       for (let isMoving = true; isMoving;) {
@@ -237,7 +244,7 @@ function formCluster(count: number): { peers: Gossip[]; now: number; deliver(): 
   return cluster
 }
 
-/** Stores results, so that the compiler cannot omit the work. */
+/** Holds results, so that the JIT can't optimize the work away. */
 const sink: { kept: unknown } = { kept: undefined }
 
 /** Returns the mean duration of `count` runs, in nanoseconds. */
@@ -249,8 +256,8 @@ function measureNs(work: Operation, from: number, count: number): number {
 
 const commands = {
   /**
-   * Returns the nanoseconds of one run of a part: the fastest of several samples, because other load only makes a
-   * sample slower.
+   * Returns the duration of one run, in nanoseconds. It uses the fastest of several samples, because other load on the
+   * machine can only make a sample slower.
    */
   measure(name: PartName, samples: number, sampleMs: number): number {
     const work = parts[name]()
@@ -259,7 +266,7 @@ const commands = {
       done += count
       return measureNs(work, done - count, count)
     }
-    // warm up the compiler, then estimate the number of runs per sample
+    // Warm up the JIT, then estimate the number of runs per sample.
     const warmUpMs = 30
     for (let count = 1; run(count) * count < warmUpMs * 1e6;) count *= 2
     const count = Math.max(1, Math.round((sampleMs * 1e6) / run(Math.max(1, done >> 3))))

@@ -1,4 +1,4 @@
-/** Several moleculer nodes in one process, for calls, events, joining and failure detection. */
+/** Runs several Moleculer nodes in one process, to measure calls, events, joining and failure detection. */
 import { flood, type LoadResult } from '../lib/load-generator.js'
 import { payloadNumber, payload } from '../lib/payload.js'
 import { requireAlternative } from '../lib/alternatives.js'
@@ -7,7 +7,7 @@ import { cpuMs, now, sendAndStayQuiet } from '../lib/time.js'
 import type { MembershipChange } from './peers.js'
 import type { ReceiveStats } from './events.js'
 
-/** The part of moleculer that the benchmarks use. */
+/** The subset of Moleculer's API that the benchmarks use. */
 interface Broker {
   createService(schema: object): void
   start(): Promise<void>
@@ -19,7 +19,7 @@ interface Broker {
 }
 type BrokerClass = new (options: object) => Broker
 
-/** Transport of a cluster: TCP with the ports of all nodes, or the port of a NATS server. */
+/** A cluster's transport: either TCP, with the ports of all nodes, or NATS, with the server's port. */
 export type MoleculerTransport = { readonly tcp: readonly number[] } | { readonly nats: number }
 
 const brokers: Broker[] = []
@@ -30,12 +30,12 @@ let lastChange = 0
 let received: ReceiveStats = { count: 0, outOfOrder: 0, last: 0, cpuMs: 0 }
 
 const commands = {
-  /** Loads the package, so that `start` does not include that time. */
+  /** Loads the package, so that the time measured by `start` doesn't include loading. */
   load(): void {
     BrokerClass = requireAlternative<{ ServiceBroker: BrokerClass }>('moleculer').ServiceBroker
   },
 
-  /** Starts the nodes with these numbers, and returns the start time. Node 0 serves an echo. */
+  /** Starts the nodes with the given numbers, and returns the start time. Node 0 offers an echo service. */
   async start(numbers: number[], transport: MoleculerTransport): Promise<number> {
     const startedAt = now()
     await Promise.all(numbers.map((n) => startNode(n, transport)))
@@ -44,7 +44,7 @@ const commands = {
 
   waitForEcho: () => brokers[0]?.waitForServices(['bench']),
 
-  /** Returns the lowest number of others that a node here knows, and the time of the last change. */
+  /** Returns the smallest number of other nodes known to any node in this process, and the time of the last change. */
   known: () => ({
     fewest: Math.min(...brokers.map((broker) => broker.registry.getNodeList({ onlyAvailable: true }).length - 1)),
     lastChange,
@@ -53,7 +53,9 @@ const commands = {
   /** Returns the nodes that have disconnected since the last call. */
   stops: () => stops.splice(0),
 
-  /** Broadcasts to all nodes. Returns how many nodes have greeted this one so far, including itself. */
+  /**
+   * Broadcasts a greeting to all nodes. Returns how many nodes this one has received a greeting from, including itself.
+   */
   async greet(): Promise<number> {
     await brokers[0]?.broadcast('greeting', payload(0))
     return greeters.size
@@ -66,7 +68,7 @@ const commands = {
     received = { count: 0, outOfOrder: 0, last: 0, cpuMs: 0 }
   },
 
-  /** Publishes numbered events. Yields regularly, because moleculer has no backpressure to wait for. */
+  /** Publishes numbered events. It yields to the event loop regularly, because Moleculer provides no backpressure. */
   async say(count: number): Promise<{ startedAt: number }> {
     const startedAt = now()
     for (let n = 0; n < count; n++) {
@@ -79,7 +81,7 @@ const commands = {
     return { startedAt }
   },
 
-  /** Publishes one event, and returns the time before that. */
+  /** Publishes one event, and returns the time just before publishing. */
   sayOnce: (index: number, n: number, quietMs: number): Promise<number> =>
     sendAndStayQuiet(() => void brokers[index]?.broadcast('tick', payload(n)), quietMs),
 
@@ -101,7 +103,7 @@ async function startNode(n: number, transport: MoleculerTransport): Promise<void
     received.last = now()
   }
   const greeting = (context: { nodeID: string }): void => void greeters.add(context.nodeID)
-  // broadcasts also reach their sender, so node 0, which sends, does not subscribe to `tick`
+  // Broadcasts also reach their sender, so node 0, the publisher, doesn't subscribe to `tick`.
   if (n === 0) broker.createService({ name: 'bench', actions: { echo }, events: { greeting } })
   else broker.createService({ name: 'ears', events: { tick, greeting } })
   broker.localBus.on('$node.connected', () => {

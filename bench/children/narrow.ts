@@ -1,4 +1,4 @@
-/** One end of a narrow link: the writers or the returning peer, or either end of a bare TCP stream. */
+/** One end of a low-bandwidth link: the writers, the returning peer, or either end of a raw TCP stream. */
 import { once } from 'node:events'
 import { connect, createServer } from 'node:net'
 import { Telepathine } from '../../lib/index.js'
@@ -6,14 +6,14 @@ import { keyName, payload } from '../lib/payload.js'
 import { serve } from '../lib/serve.js'
 import { now, until } from '../lib/time.js'
 
-/** The process has a network of its own, so all ports are free. */
+/** The process has its own network namespace, so every port is free. */
 const firstPort = 9_000
 const settleTimeoutMs = 60_000
 const valueFor = (n: number): string => payload(n).repeat(10)
 const peers: Telepathine[] = []
 let arrival: Promise<Arrival>
 
-/** The times at which the returning peer saw a writer again, and had the last key. */
+/** When the returning peer first saw a writer again, and when it received the last key. */
 export interface Arrival {
   reconnectedAt: number
   completeAt: number
@@ -27,11 +27,11 @@ const commands = {
     await Promise.all(peers.map((peer) => peer.joined()))
   },
 
-  /** Resolves when each peer of this process lists `count` others as alive. */
+  /** Resolves when each peer in this process sees `count` other live peers. */
   sees: (count: number): Promise<void> =>
     until(`${count} live peers`, () => peers.every((peer) => peer.livePeers().length === count), settleTimeoutMs),
 
-  /** Each peer writes `count` keys. Resolves when the peers of this process have them all. */
+  /** Makes each peer write `count` keys. Resolves when every peer in this process has all of them. */
   async write(count: number): Promise<void> {
     for (const peer of peers) for (let n = 0; n < count; n++) peer.set(keyName(n), valueFor(n))
     const hasAll = (peer: Telepathine): boolean =>
@@ -39,7 +39,7 @@ const commands = {
     await until('the writers agree', () => peers.every(hasAll), settleTimeoutMs)
   },
 
-  /** Prepares {@link commands.arrival} for the keys of `writers` peers, each with `count`. */
+  /** Sets up {@link commands.arrival} to wait for `count` keys from each of `writers` peers. */
   expect(writers: number, count: number): void {
     const [peer] = peers as [Telepathine]
     const values = new Map(Array.from({ length: count }, (_, n) => [keyName(n), valueFor(n)]))
@@ -56,7 +56,7 @@ const commands = {
 
   arrival: (): Promise<Arrival> => arrival,
 
-  /** Offers the keys and values of {@link commands.write} as one stream. Returns its length. */
+  /** Serves the same keys and values as {@link commands.write} over a raw TCP stream. Returns the stream's length. */
   async offerStream(address: string, writers: number, count: number): Promise<number> {
     const entries = Array.from({ length: count }, (_, n) => `${keyName(n)}${valueFor(n)}`)
     const bytes = Buffer.from(entries.join('').repeat(writers))
@@ -64,7 +64,7 @@ const commands = {
     return bytes.length
   },
 
-  /** Returns the duration, including the connection. */
+  /** Reads the stream and returns the duration, including the time to connect. */
   async readStream(host: string, length: number): Promise<number> {
     const startedAt = now()
     const socket = connect(firstPort, host).resume()

@@ -1,4 +1,4 @@
-/** A process that takes locks and does the jobs of a schedule, with this library, or with Redis and BullMQ. */
+/** A process that acquires locks and runs scheduled jobs, using either this library or Redis and BullMQ. */
 import { randomUUID } from 'node:crypto'
 import { Telepathine } from '../../lib/index.js'
 import { Dispatcher, openQueue } from '../../lib/work/index.js'
@@ -7,7 +7,7 @@ import { requireAlternative } from '../lib/alternatives.js'
 import { serve } from '../lib/serve.js'
 import { sleep } from '../lib/time.js'
 
-/** The part of BullMQ that this benchmark uses. */
+/** The subset of BullMQ's API that this benchmark uses. */
 interface BullMq {
   Queue: new (
     name: string,
@@ -24,7 +24,7 @@ interface BullMq {
   }
 }
 
-/** A job that ran here: the time of the schedule that it stands for, and when it began. */
+/** A scheduled job that ran in this process, with the time at which it was due and the time at which it started. */
 export interface Tick {
   due: number
   at: number
@@ -72,7 +72,7 @@ const commands = {
     schedule = () => queue.upsertJobScheduler('tick', { every: scheduleIntervalMs }, {})
   },
 
-  /** Takes and releases the lock until the time is over. Returns how often. */
+  /** Repeatedly acquires and releases the lock for `ms`. Returns the number of acquisitions. */
   async rounds(ms: number): Promise<number> {
     const end = performance.now() + ms
     let count = 0
@@ -80,12 +80,12 @@ const commands = {
     return count
   },
 
-  /** Resolves once this process has the lock, which it keeps. */
+  /** Acquires the lock and never releases it. Resolves once it is acquired. */
   hold(): Promise<void> {
     return new Promise((resolve) => void lock(() => new Promise(() => resolve())))
   },
 
-  /** Takes and releases the lock. Returns when this process had it. */
+  /** Acquires and releases the lock. Returns the time at which it was acquired. */
   async take(): Promise<number> {
     let at = 0
     await lock(async () => void (at = Date.now()))

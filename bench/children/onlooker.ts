@@ -1,4 +1,4 @@
-/** The thread of an `Onlooker`. */
+/** The worker thread that samples the main thread's CPU time for a `MainThreadSampler`. */
 import { parentPort } from 'node:worker_threads'
 import { cpuMsAt, mainThreadClock, readBothClocks, type Reading } from '../lib/thread-time.js'
 

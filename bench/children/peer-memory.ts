@@ -1,4 +1,4 @@
-/** Many peers in one process, to measure the memory of each. */
+/** Runs many peers in one process, to measure the memory used per peer. */
 import { loadPeer, type BenchPeer } from '../lib/peers.js'
 import { requireAlternative } from '../lib/alternatives.js'
 import { serve } from '../lib/serve.js'
@@ -10,7 +10,7 @@ interface Broker {
   registry: { getNodeList(options: { onlyAvailable: boolean }): unknown[] }
 }
 
-/** Returns how many others a peer knows. */
+/** Returns how many other peers a peer knows. */
 type CountKnownPeers = () => number
 /** Starts peer number `i`. */
 type StartPeer = (i: number) => Promise<CountKnownPeers>
@@ -26,7 +26,7 @@ const commands = {
     return ((await usedBytes()) - before) / ports.length
   },
 
-  /** Returns the memory per peer of peers that know no other. */
+  /** Returns the memory per peer for standalone peers, which have no cluster. */
   async alone(ports: readonly number[]): Promise<number> {
     const before = await usedBytes()
     for (const port of ports) await formCluster(await peerStarter('ours', [port]), 1)

@@ -1,4 +1,4 @@
-/** Several peers in one process, for joining, setting keys and failure detection. */
+/** Runs several peers in one process, to measure joining, key propagation and failure detection. */
 import { loadPeer, type BenchPeer, type PeerKind } from '../lib/peers.js'
 import { serve } from '../lib/serve.js'
 import { cpuMs, now, sendAndStayQuiet } from '../lib/time.js'
@@ -19,13 +19,13 @@ interface Member {
 const members: Member[] = []
 const stops: MembershipChange[] = []
 const starts: MembershipChange[] = []
-/** The value that is spreading, the number of peers here that have received it, and the last time. */
+/** The value being propagated, how many peers in this process have received it, and when the last one did. */
 let received = { value: '', count: 0, last: 0 }
-/** Time of the last `peer:start` or `peer:stop` at any peer here. */
+/** When any peer in this process last emitted `peer:start` or `peer:stop`. */
 let lastChange = 0
 
 const commands = {
-  /** Loads the class, so that `start` does not include that time. */
+  /** Loads the peer class, so that the time measured by `start` doesn't include loading. */
   async load(kind: PeerKind): Promise<void> {
     PeerClass = await loadPeer(kind)
   },
@@ -46,7 +46,7 @@ const commands = {
     return startedAt
   },
 
-  /** Returns the lowest number of live peers that a peer here knows, and the time of the last change. */
+  /** Returns the smallest number of live peers known to any peer in this process, and the time of the last change. */
   known(): { fewest: number; lastChange: number } {
     return { fewest: Math.min(...members.map(({ peer }) => peer.livePeers().length)), lastChange }
   },
@@ -56,7 +56,7 @@ const commands = {
     return sendAndStayQuiet(() => void members[index]?.peer.set(key, value), quietMs)
   },
 
-  /** Prepares `received` for this value. */
+  /** Resets `received` to track the given value. */
   listenFor(value: string): void {
     received = { value, count: 0, last: 0 }
   },
@@ -68,7 +68,7 @@ const commands = {
     return { stops: stops.splice(0), starts: starts.splice(0) }
   },
 
-  /** Returns how many of these entries the first peer here has. */
+  /** Returns how many of these entries the first peer in this process has. */
   knows(keys: { peer: string; key: string; value: string }[]): number {
     const { peer, name } = members[0] as Member
     return keys.filter(
@@ -76,7 +76,7 @@ const commands = {
     ).length
   },
 
-  /** Lets the first peer here set 100 bytes and publish an event every `everyMs`. */
+  /** Makes the first peer in this process set a 100-byte value and publish an event every `everyMs`. */
   busy(everyMs: number): void {
     let count = 0
     setInterval(() => {

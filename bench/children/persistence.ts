@@ -9,7 +9,9 @@ import { StallMonitor } from '../lib/stall-monitor.js'
 import { peakBytes, usedBytes } from '../lib/usage.js'
 import { verify, type Writes } from '../lib/writes.js'
 
-/** Small enough that the benchmark's own loop doesn't block the event loop. */
+/**
+ * Number of writes per event loop iteration. It is small enough that the benchmark itself doesn't block the event loop.
+ */
 const writesPerIteration = 100
 const redisWritesInFlight = 1_000
 
@@ -28,7 +30,7 @@ const commands = {
 
   joined: async () => (await peer.joined()).name,
 
-  /** Returns the time until the last write is on disk. With `pauseMs`, it sleeps after every write. */
+  /** Returns the time until the last write is on disk. With `delayMs`, it sleeps after every write. */
   async write({ first, count, keys }: Writes, delayMs = 0): Promise<Elapsed> {
     const map = peer.map('bench')
     const watch = stopwatch()

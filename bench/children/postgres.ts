@@ -1,4 +1,4 @@
-/** Producer or worker of jobs on PostgreSQL, with this library or one of its rivals. */
+/** A producer or worker for jobs on PostgreSQL, using this library or an alternative. */
 import { Telepathine } from '../../lib/index.js'
 import { Dispatcher, openQueue, type Queue } from '../../lib/work/index.js'
 import { payload } from '../lib/payload.js'
@@ -10,7 +10,7 @@ const concurrency = 256
 let producer: Producer
 let queue: Queue
 let done = 0
-/** When the last job began, and how long after its call. */
+/** When the last job started, and its latency since it was enqueued. */
 let last = { at: 0, delayMs: 0 }
 
 async function handle({ sentAt, isEndless }: JobData): Promise<void> {
@@ -38,7 +38,7 @@ const commands = {
     producer = await systems[system]({ url, concurrency, fastRecovery, handle: isWorker ? handle : undefined })
   },
 
-  /** Stores `count` jobs with a call for each, `inflight` at a time. */
+  /** Enqueues `count` jobs individually, with `inflight` requests at a time. */
   async store(count: number, inflight: number): Promise<void> {
     let next = 0
     const one = async (): Promise<void> => {
@@ -47,7 +47,7 @@ const commands = {
     await Promise.all(Array.from({ length: inflight }, one))
   },
 
-  /** Stores `count` jobs in batches, one batch at a time. */
+  /** Enqueues `count` jobs in batches, one batch at a time. */
   async storeBatches(count: number, size: number): Promise<void> {
     for (let next = 0; next < count; next += size) {
       await producer.addAll(Array.from({ length: Math.min(size, count - next) }, (_, i) => createJobData(next + i)))
@@ -56,7 +56,7 @@ const commands = {
 
   storeEndless: async (): Promise<void> => void (await producer.add(createJobData(0, true))),
 
-  /** Takes a lock for good. Resolves to the unix time at which it got it. */
+  /** Acquires a lock and never releases it. Resolves with the Unix time at which it was acquired. */
   hold: (): Promise<number> =>
     new Promise((resolve, reject) => {
       queue.lock('bench', () => new Promise(() => resolve(Date.now())), { wait: Infinity }).catch(reject)

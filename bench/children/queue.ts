@@ -1,4 +1,4 @@
-/** Client or worker of durable jobs, with a queue of this library or with BullMQ. */
+/** A client or worker for durable jobs, using this library's queue or BullMQ. */
 import { Telepathine } from '../../lib/index.js'
 import { Dispatcher, openQueue } from '../../lib/work/index.js'
 import { flood, type LoadResult } from '../lib/load-generator.js'
@@ -7,7 +7,7 @@ import { requireAlternative } from '../lib/alternatives.js'
 import { serve } from '../lib/serve.js'
 import { now } from '../lib/time.js'
 
-/** The part of BullMQ that this benchmark uses. */
+/** The subset of BullMQ's API that this benchmark uses. */
 interface Job {
   data: string
   waitUntilFinished(events: object): Promise<unknown>
@@ -31,9 +31,9 @@ interface BullMq {
 }
 
 const concurrency = 256
-/** Stores a job. */
+/** Enqueues a job. */
 let add: (n: number) => Promise<unknown>
-/** Stores a job and waits for its outcome. */
+/** Enqueues a job and waits for its outcome. */
 let call: (n: number) => Promise<unknown>
 let done = 0
 
@@ -73,7 +73,7 @@ const commands = {
 
   awaited: (inflight: number, ms: number): Promise<LoadResult> => flood(call, inflight, ms),
 
-  /** Stores `count` jobs, `inflight` at a time. Returns the duration in milliseconds. */
+  /** Enqueues `count` jobs, `inflight` at a time. Returns the duration in milliseconds. */
   async store(count: number, inflight: number): Promise<number> {
     const startedAt = now()
     let next = 0

@@ -1,4 +1,4 @@
-/** An Express server with sessions on PostgreSQL, in a store of this library or in connect-pg-simple. */
+/** An Express server that keeps sessions in PostgreSQL, using this library's store or connect-pg-simple. */
 import { once } from 'node:events'
 import { createRequire } from 'node:module'
 import type { AddressInfo } from 'node:net'
@@ -17,7 +17,7 @@ interface SessionData {
   writes?: number
 }
 
-// the packages of the repository, so that our side also runs without bench/rivals
+// Load Express from the repository's own dependencies, so that this library can be measured without bench/rivals.
 const load = createRequire(import.meta.url)
 const express = load('express') as typeof Express
 const session = load('express-session') as typeof Session
@@ -50,7 +50,7 @@ const commands = {
       response.send(`${content.writes} writes`)
     })
     const server = app.listen(0, '127.0.0.1')
-    // connections stay open through the turns of the other sides
+    // Keep connections open while the other implementations are being measured.
     server.keepAliveTimeout = 0
     await once(server, 'listening')
     return (server.address() as AddressInfo).port

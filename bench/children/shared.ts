@@ -1,4 +1,4 @@
-/** A process that shares data: a peer with keys and maps, and a client of Redis. */
+/** A process that shares data, either as a peer with keys and maps or as a Redis client. */
 import { loadPeer, type BenchPeer } from '../lib/peers.js'
 import { connectRedis, type Redis } from '../lib/redis.js'
 import { serve } from '../lib/serve.js'
@@ -7,10 +7,10 @@ import { now, stopwatch, type Elapsed } from '../lib/time.js'
 import { countTraffic, type SentTraffic } from '../lib/traffic.js'
 import { usedBytes } from '../lib/usage.js'
 
-/** How a value is shared: in a shared map, or in a hash of Redis with a message for all. */
+/** How a value is shared: in a shared map, or in a Redis hash with a pub/sub notification. */
 export type SharingMethod = 'map' | 'redis'
 
-/** The part of a peer that only this release has. */
+/** The peer API that this library has but the original doesn't. */
 interface PeerWithMaps extends BenchPeer {
   readonly name: string
   joined(): Promise<unknown>
@@ -47,7 +47,7 @@ const commands = {
     await peer.joined()
   },
 
-  /** Connects to a Redis server: once for a subscription, and once for commands. */
+  /** Opens two connections to a Redis server: one for the subscription and one for commands. */
   async connect(port: number): Promise<void> {
     const subscriber = await connectRedis(port)
     subscriber.on('message', (_channel, value) => recordValue(value))
@@ -55,7 +55,7 @@ const commands = {
     client = await connectRedis(port)
   },
 
-  /** Starts a peer that shares many values. Their keys begin with `prefix`. */
+  /** Starts a peer that shares many values, under keys that start with `prefix`. */
   async own(way: 'set' | 'map', port: number, count: number, prefix: string): Promise<void> {
     const Peer = await loadPeer('ours')
     peer = new Peer(port, [], largeStateOptions) as PeerWithMaps
@@ -66,7 +66,7 @@ const commands = {
     await commands.fill(way, 0, count, prefix)
   },
 
-  /** Shares numbered values. */
+  /** Writes numbered values to the peer's own keys or to a shared map. */
   async fill(way: 'set' | 'map', first: number, count: number, prefix = ''): Promise<void> {
     const to = way === 'map' ? peer.map('bench') : peer
     for (let n = first; n < first + count; n++) {
@@ -74,19 +74,19 @@ const commands = {
     }
   },
 
-  /** Number of keys and entries that the peer can read. */
+  /** Returns the number of keys and map entries that the peer can read. */
   held(): number {
     const keys = [peer.name, ...peer.livePeers()].reduce((sum, name) => sum + peer.getRemoteKeys(name).length, 0)
     return keys + peer.map('bench').size
   },
 
-  /** Memory of this process, and the bytes that it has sent over sockets opened since the first call. */
+  /** Returns this process's memory usage, and the bytes that it has sent over sockets opened since the first call. */
   async cost(): Promise<{ memory: number; traffic: number }> {
     sent ??= countTraffic()
     return { memory: await usedBytes(), traffic: sent.datagramBytes + sent.streamBytes }
   },
 
-  /** Starts a peer that receives them, with or without a listener for each. Returns how long that took. */
+  /** Starts a peer that syncs the owner's values, with or without a change listener. Returns how long that took. */
   async join(way: 'set' | 'map', port: number, owner: string, count: number, listens: boolean): Promise<Elapsed> {
     const Peer = await loadPeer('ours')
     peer = new Peer(port, [owner], largeStateOptions) as PeerWithMaps
@@ -109,7 +109,7 @@ const commands = {
     received = { value, count: 0, last: 0 }
   },
 
-  /** Shares a value. Returns the time before it did. */
+  /** Shares a value, and returns the time just before the write. */
   write(way: SharingMethod, value: string): number {
     const startedAt = now()
     if (way === 'map') peer.map('bench').set('bench', value)

@@ -1,4 +1,4 @@
-/** A Socket.IO server, with the adapter of this library or that of Redis; or the clients of all servers. */
+/** Runs either a Socket.IO server, with this library's adapter or the Redis adapter, or the clients of all servers. */
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -11,7 +11,7 @@ import { serve } from '../lib/serve.js'
 import { countPackets, type ClientStats } from '../lib/socketio-client.js'
 import { cpuMs, now, sleep, until } from '../lib/time.js'
 
-/** The part of a Redis client that this benchmark uses. */
+/** The subset of the Redis client's API that this benchmark uses. */
 interface RedisClient {
   connect(): Promise<unknown>
   duplicate(): RedisClient
@@ -24,7 +24,7 @@ interface RedisAdapter {
   createAdapter(pub: RedisClient, sub: RedisClient): ServerOptions['adapter']
 }
 
-/** Time between two packets when a server is not to be busy. */
+/** Delay between packets when measuring a lightly loaded server. */
 const tickIntervalMs = 5
 
 let io: Server
@@ -46,7 +46,7 @@ const commands = {
   },
 
   async redis(redisPort: number): Promise<{ port: number; name: string }> {
-    // by default, the client spends CPU time on a timer for each command
+    // Disable the timeout, because by default the client spends CPU time on a timer for each command.
     const commandOptions = { timeout: undefined }
     const pub = requireAlternative<Redis>('redis').createClient({
       url: `redis://127.0.0.1:${redisPort}`,
@@ -61,11 +61,11 @@ const commands = {
     return { port: await listen(adapter), name: '' }
   },
 
-  /** Waits until this server knows so many. */
+  /** Waits until this server's adapter reports `count` servers. */
   knows: (count: number): Promise<void> =>
     until('all servers are known', async () => (await io.of('/').adapter.serverCount()) === count, 20_000),
 
-  /** Connects clients, `each` to every server. */
+  /** Connects `each` clients to every server. */
   async connect(ports: number[], each: number): Promise<void> {
     for (const port of ports) for (let i = 0; i < each; i++) counts.push(await countPackets(port))
   },
@@ -73,7 +73,7 @@ const commands = {
   received: (): ClientStats[] => counts,
   clear: (): void => counts.forEach((each) => Object.assign(each, { count: 0, outOfOrder: 0, last: 0, delays: [] })),
 
-  /** Broadcasts so many packets as fast as the event loop takes them. */
+  /** Broadcasts `count` packets as fast as the event loop allows. */
   async flood(count: number): Promise<{ startedAt: number }> {
     const startedAt = now()
     for (let n = 0; n < count; n++) {
@@ -83,7 +83,7 @@ const commands = {
     return { startedAt }
   },
 
-  /** Broadcasts packets with a pause after each, and the time in them. */
+  /** Broadcasts timestamped packets, with a delay after each one. */
   async tick(count: number): Promise<void> {
     for (let n = 0; n < count; n++) {
       io.emit('tick', payload(n), now())
@@ -91,7 +91,7 @@ const commands = {
     }
   },
 
-  /** Time until `fetchSockets` has ended, and the number of sockets; -1: it failed. */
+  /** Returns how long `fetchSockets` took and the number of sockets, which is -1 if it failed. */
   async fetch(): Promise<{ ms: number; sockets: number }> {
     const startedAt = now()
     const sockets = await io.fetchSockets().then(

@@ -1,4 +1,7 @@
-/** A peer with much state, which measures the turns of its event loop. Its clock can jump, so no case has to wait. */
+/**
+ * A peer with a large state that measures its event loop stalls. Its clock can be advanced, so that no case has to wait
+ * in real time.
+ */
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { systemClock, type Clock } from '../../lib/common/time/clock.js'
 import { Telepathine } from '../../lib/index.js'
@@ -6,7 +9,7 @@ import { keyName, payload } from '../lib/payload.js'
 import { serve } from '../lib/serve.js'
 import { StallMonitor } from '../lib/stall-monitor.js'
 
-/** What a peer holds. Rooms are maps and presence lists in turns, with one entry each. */
+/** The kind of state that a peer holds. Rooms alternate between maps and presence lists, with one entry each. */
 export type StateKind = 'keys' | 'map' | 'presence' | 'counters' | 'rooms'
 
 /** Settings of a peer. */
@@ -18,7 +21,10 @@ export interface Setup {
   snapshot: string
 }
 
-/** Writes of the program in one turn. They are its own cost, so they are few. */
+/**
+ * Number of writes per event loop iteration. It is kept low, because this time is the application's cost rather than
+ * the library's.
+ */
 const writesPerIteration = 100
 
 const turns = new StallMonitor()
@@ -56,7 +62,7 @@ const commands = {
     await peer.joined()
   },
 
-  /** Writes numbered entries. Those of keys and maps expire together. */
+  /** Writes numbered entries. Keys and map entries all expire at the same time. */
   fill(kind: StateKind, first: number, end: number, lifetimeMs: number): Promise<void> {
     const expiresAt = clock.wall() + lifetimeMs
     if (kind === 'presence') return write(first, end, (n) => peer.presence('bench').track(keyName(n), { n }))

@@ -1,4 +1,4 @@
-/** Reads and writes values of 100 bytes, with a store of this library or with a rival. */
+/** Reads and writes 100-byte values, using this library's store or an alternative. */
 import { keyvStore } from '../../lib/store-adapters/index.js'
 import { openQueue } from '../../lib/work/index.js'
 import { payload } from '../lib/payload.js'
@@ -7,7 +7,7 @@ import { requireAlternative } from '../lib/alternatives.js'
 import { serve } from '../lib/serve.js'
 import { now } from '../lib/time.js'
 
-/** Only this library and Redis can count atomically. */
+/** A key-value client. `count` is optional, because only this library and Redis can increment atomically. */
 interface Client {
   get(key: string): Promise<unknown>
   set(key: string, value: string, lifetimeMs: number): Promise<unknown>
@@ -75,7 +75,7 @@ const commands = {
     await repeat('writes', 64, (n) => n < keyCount)
   },
 
-  /** Operations a second; undefined if the system lacks the operation. */
+  /** Returns operations per second, or undefined if the system doesn't support the operation. */
   async rate(operation: keyof typeof operations, inflight: number, ms: number): Promise<number | undefined> {
     if (client.count === undefined && operation !== 'reads' && operation !== 'writes') return undefined
     const startedAt = now()

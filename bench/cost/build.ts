@@ -11,7 +11,7 @@ interface Manifest {
   readonly inlinedDependencies: Readonly<Record<string, string>>
 }
 
-/** The paths of the measured program and of both packages. They are removed when this process ends. */
+/** The paths of the probe program and of the two packages being compared. They are deleted when this process exits. */
 export interface Builds {
   readonly probe: string
   readonly released: string
@@ -34,13 +34,13 @@ export function buildAll(version: string): Builds {
   })
   return {
     probe: join(scratch, 'main.js'),
-    // Paths of equal length give both processes the same heap.
+    // Use paths of equal length, so that both processes have the same heap layout.
     released: bundle(releaseDir(version), join(scratch, 'old')),
     present: bundle(repoRoot, join(scratch, 'new')),
   }
 }
 
-/** Bundles sources as their package does, with the installed dependencies and an empty dashboard. */
+/** Bundles a source tree with its own build script, using the installed dependencies and an empty dashboard. */
 function bundle(sources: string, dir: string): string {
   mkdirSync(join(dir, 'dist/dashboard'), { recursive: true })
   for (const name of ['lib', 'simulation', 'build', 'tsconfig.json']) {

@@ -1,8 +1,8 @@
-/** Counts the machine instructions between two points of a process, with valgrind's tool cachegrind. */
+/** Counts the machine instructions executed between two points in a process, using Valgrind's Cachegrind tool. */
 import { spawnSync } from 'node:child_process'
 import { readFileSync, renameSync } from 'node:fs'
 
-/** The command to put before that of the measured process. */
+/** Returns the command prefix that runs a process under Cachegrind. */
 export function cachegrindCommand(file: string): string[] {
   if (spawnSync('valgrind', ['--version']).status !== 0) {
     throw new Error('valgrind must be on the path to count instructions: apt-get install valgrind')
@@ -10,7 +10,10 @@ export function cachegrindCommand(file: string): string[] {
   return ['valgrind', '-q', '--tool=cachegrind', '--cache-sim=no', '--vgdb=no', `--cachegrind-out-file=${file}`]
 }
 
-/** Cachegrind writes only at an exit. A fork inherits the counts so far, and exits if its program is missing. */
+/**
+ * Saves the counts so far. Cachegrind only writes them on exit, so this spawns a nonexistent program: the forked child
+ * inherits the counts and exits immediately.
+ */
 export function takeReading(file: string, point: 'first' | 'last'): void {
   spawnSync(`${file}.missing`, { stdio: 'ignore' })
   renameSync(file, `${file}.${point}`)
@@ -20,7 +23,10 @@ export function instructionsBetweenReadings(file: string): number {
   return readInstructionCount(`${file}.last`) - readInstructionCount(`${file}.first`)
 }
 
-/** Leaves out V8's optimizing compiler, whose work does not grow with the operations. */
+/**
+ * Sums the instructions in a Cachegrind file. V8's optimizing compiler is excluded, because its work doesn't scale with
+ * the number of operations.
+ */
 function readInstructionCount(file: string): number {
   let sum = 0
   let isCompiler = false

@@ -1,4 +1,7 @@
-/** A catch-up on a narrow link. Loopback has no limit of bandwidth, so each package runs it in its own simulator. */
+/**
+ * Measures catching up over a low-bandwidth link. Loopback has no bandwidth limit, so each package runs this in its own
+ * simulator.
+ */
 import { subscribe } from 'node:diagnostics_channel'
 import type { GossipMessage } from '../../lib/diagnostics.js'
 import type { Telepathine } from '../../lib/index.js'
@@ -11,14 +14,16 @@ const clusterSize = 6
 const keysPerWriter = 600
 const value = 'v'.repeat(1_000)
 const linkBytesPerSecond = 250_000
-/** Long enough to form the cluster, to notice the cut, and to spread the keys. */
+/** Long enough to form the cluster, detect the partition, or propagate the keys. */
 const phaseMs = 8_000
-/** Heartbeats and digests stay far below this rate. */
+/** The rate below which the link is considered idle. Heartbeats and digests stay far below it. */
 const idleBytesPerSecond = linkBytesPerSecond / 20
-/** The link needs 12 s for the keys. */
+/** Timeout for the catch-up. Transferring the keys over the link takes 12 s. */
 const maxCatchUpSeconds = 300
 
-/** Cuts one peer off while the others write 3 MB of keys. Counts the bytes that it receives after its return. */
+/**
+ * Partitions one peer while the others write 3 MB of keys, and counts the bytes that it receives after it reconnects.
+ */
 export async function catchUp(cluster: WorkloadCluster): Promise<Counts> {
   const sim = await createSimulation(cluster, { peers: clusterSize })
   const [reader, ...writers] = sim.peers as [Telepathine, ...Telepathine[]]
@@ -40,7 +45,10 @@ export async function catchUp(cluster: WorkloadCluster): Promise<Counts> {
   return { bytes }
 }
 
-/** Repeats can still be on their way when the copy is complete, so the count ends only when the link is idle too. */
+/**
+ * Counts received bytes until the reader has every key and the link is idle, because duplicates can still be in flight
+ * after the copy is complete.
+ */
 async function receiveAll(sim: Simulation, reader: Telepathine, countMissing: () => number): Promise<number> {
   let bytes = 0
   subscribe('telepathine:message:received', (message) => {

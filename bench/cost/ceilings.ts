@@ -1,9 +1,9 @@
-/** The release that the sources are compared with. */
+/** The release that the current source is compared with. */
 export const baseline = '1.8.0'
 
 /**
- * The highest allowed ratio of each row to the baseline. A gain lowers its ceiling. A commit may raise a ceiling only
- * for correctness, and says why.
+ * The maximum allowed ratio of each cost to the baseline. Lower a ceiling after an improvement. Only raise one for the
+ * sake of correctness, and explain why in the commit.
  */
 export const ceilings: Readonly<Record<string, Readonly<Record<string, number>>>> = {
   events: { instructions: 1.04 },

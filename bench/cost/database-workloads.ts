@@ -1,4 +1,7 @@
-/** The workloads on PostgreSQL. Time stands still, so the periodic work of a queue never falls into a count. */
+/**
+ * The PostgreSQL workloads. Virtual time only advances on request, so that a queue's periodic work is never included in
+ * a count.
+ */
 import { EventEmitter, once } from 'node:events'
 import { get, type IncomingMessage } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -12,7 +15,7 @@ import type { Counts } from './workload.js'
 
 const runs = 15
 const input = 'v'.repeat(100)
-/** Two peers know each other's queues after this time. A queue's first periodic work comes later. */
+/** How long two peers need to discover each other's queues. A queue's first periodic work happens later than this. */
 const discoveryMs = 500
 
 export async function job(cluster: WorkloadCluster, url: string): Promise<Counts> {
@@ -45,7 +48,7 @@ export async function polling(cluster: WorkloadCluster, url: string): Promise<Co
   const token = await work.enqueue('import', input)
   const poll = async (): Promise<void> => {
     const isDone = work.progress(token).then(() => true)
-    // The peer also asks itself about the job, and that response needs a timer.
+    // The peer also queries itself about the job, and that response needs a timer to fire.
     while (!(await Promise.race([isDone, database.waitUntilIdle()]))) cluster.time.step()
   }
   const { trips } = await database.medians(1, async () => {
@@ -71,7 +74,7 @@ export async function session(cluster: WorkloadCluster, url: string): Promise<Co
   const { port } = server.address() as AddressInfo
   const headers = { cookie: '' }
   const request = async (path: string): Promise<void> => {
-    // Each request moves the end of its session, as on real time.
+    // Advance the clock, so that each request extends its session's expiry as it would in real time.
     cluster.time.step()
     const sent = get({ host: '127.0.0.1', port, path, headers, agent: false })
     const [response] = (await once(sent, 'response')) as [IncomingMessage]
@@ -96,13 +99,13 @@ async function waitForDiscovery(cluster: WorkloadCluster, database: CountedDatab
   }
 }
 
-/** Returns a function that enqueues jobs together, and waits for their handlers on another peer. */
+/** Returns a function that enqueues a batch of jobs and waits for their handlers to finish on another peer. */
 async function producerAndWorker(cluster: WorkloadCluster, database: CountedDatabase, concurrency: number) {
   const [producer, worker] = [await createDispatcher(cluster, database), await createDispatcher(cluster, database)]
   const progress = new EventEmitter()
   let left = 0
   const handler = async (): Promise<void> => {
-    // The handler outlasts the running statement, so that no race decides which statement stores its outcome.
+    // Wait for the running statement to finish, so that which statement stores the outcome doesn't depend on a race.
     await database.waitUntilIdle()
     if (--left === 0) progress.emit('done')
   }

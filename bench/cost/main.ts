@@ -1,7 +1,10 @@
 /**
- * Counts what operations cost in the sources and in a release. Fails if a ratio is above its ceiling.
+ * Compares the cost of operations in the current source with a baseline release. Fails if any ratio exceeds its
+ * ceiling.
  *
- *     npm run cost -- [--jobs 2] [workload]…
+ * ```
+ * npm run cost -- [--jobs 2] [workload]…
+ * ```
  */
 import { availableParallelism } from 'node:os'
 import { Argument, Command } from 'commander'

@@ -11,14 +11,23 @@ import type { Measurement } from './rows.js'
 import type { Counts, TrafficWorkload, Workload } from './workload.js'
 import { workloads } from './workloads.js'
 
-/** Ports are fixed, because names decide the peers' order. They lie between the tests' and ephemeral ones. */
+/**
+ * Ports are fixed, because peer names determine the order of the peers. The range lies between the tests' ports and the
+ * ephemeral ports.
+ */
 const basePort = 32_000
 const portsPerWorkload = 40
 const timeoutMs = 900_000
-/** One more random number changes whom peers choose. The mean of several seeds moves much less. */
+/**
+ * Number of seeds to average over. A single extra random draw changes which peers are chosen, but the mean of several
+ * seeds varies much less.
+ */
 const trafficSeeds = 4
 
-/** One thread, and no full collection: that would fall into some runs only, and discards optimized code. */
+/**
+ * Flags that make V8 single-threaded and avoid full garbage collections, which would only occur in some runs and would
+ * discard optimized code.
+ */
 const deterministicV8Flags = [
   '--predictable',
   '--min-semi-space-size=4',
@@ -26,7 +35,7 @@ const deterministicV8Flags = [
   '--initial-old-space-size=1024',
   '--no-incremental-marking',
   '--no-short-builtin-calls',
-  // V8 decides this from where a few early collections happen to fall, which moves a count by up to 7%.
+  // V8 bases pretenuring on the timing of a few early collections, which can change a count by up to 7%.
   '--no-allocation-site-pretenuring',
 ]
 
@@ -50,7 +59,7 @@ export async function measure(name: string, { probe, released, present }: Builds
     return runs
   }
 
-  // Another run on this machine may be using the ports.
+  // Use a port as a lock, because another run on this machine may be using the same port range.
   await using lock = createServer()
   const acquire = (): Promise<boolean> =>
     once(lock.listen(lockPort, '127.0.0.1'), 'listening').then(Boolean, () => false)

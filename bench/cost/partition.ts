@@ -1,4 +1,7 @@
-/** A partition and its healing. Loopback cannot be split, so each package runs them in its own simulator. */
+/**
+ * Measures a network partition and its healing. Loopback can't be partitioned, so each package runs this in its own
+ * simulator.
+ */
 import { subscribe } from 'node:diagnostics_channel'
 import type { LinkDownMessage } from '../../lib/diagnostics.js'
 import type { WorkloadCluster } from './probe/workload-cluster.js'
@@ -6,10 +9,13 @@ import { checkConsistent, checkMembers, createSimulation } from './simulated.js'
 import type { Counts } from './workload.js'
 
 const formingMs = 8_000
-/** The split and the healing are each counted for this time. */
+/** How long the partition phase and the healing phase are each measured. */
 const phaseMs = 10_000
 
-/** Splits a cluster in halves, in which each peer writes a key. The counts are means for one peer. */
+/**
+ * Splits a cluster into two halves, has each peer write a key, and heals the partition. Returns the mean counts per
+ * peer.
+ */
 export async function partition(cluster: WorkloadCluster, size: number): Promise<Counts> {
   const sim = await createSimulation(cluster, { peers: size, loss: 0.01 })
   const connections = countConnections()
@@ -41,10 +47,10 @@ export async function partition(cluster: WorkloadCluster, size: number): Promise
   }
 }
 
-/** Returns a function that reads the connections so far, failed dials included. */
+/** Returns a function that reports the number of connections so far, including failed attempts. */
 function countConnections(): () => number {
   let count = 0
-  // Both ends report a connection.
+  // Both ends report each connection, so count half for each.
   subscribe('telepathine:link:up', () => void (count += 0.5))
   subscribe('telepathine:link:down', (message) => {
     if ((message as LinkDownMessage).how !== 'closed') count++

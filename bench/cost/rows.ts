@@ -1,13 +1,13 @@
 import { formatNumber } from '../lib/table.js'
 import type { Counts } from './workload.js'
 
-/** The counts of each run of a workload. */
+/** The counts from each run of a workload, for the baseline release and for the current source. */
 export interface Measurement {
   readonly released: readonly Counts[]
   readonly present: readonly Counts[]
 }
 
-/** One quantity of a workload, compared with its ceiling. */
+/** One metric of a workload, compared with its ceiling. */
 export interface CostRow {
   readonly quantity: string
   readonly released: string
@@ -17,7 +17,7 @@ export interface CostRow {
   readonly passes: boolean
 }
 
-/** Compares the means. A row without a ceiling or a count fails, so that a blind counter cannot pass. */
+/** Compares the mean counts. A row fails if it has no ceiling or no count, so that a broken counter can't pass. */
 export function compareCosts(measurement: Measurement, ceilings: Counts = {}): CostRow[] {
   return Object.keys({ ...ceilings, ...measurement.present[0] }).map((quantity) => {
     const valuesOf = (runs: readonly Counts[]): number[] => runs.map((counts) => counts[quantity] ?? NaN)

@@ -1,10 +1,10 @@
-/** A cluster in the simulator of the measured package, for networks that loopback cannot imitate. */
+/** Creates a cluster in the measured package's own simulator, for network conditions that loopback can't reproduce. */
 import type { Simulation, SimulationOptions } from '../../simulation/index.js'
 import type { WorkloadCluster } from './probe/workload-cluster.js'
 
 export async function createSimulation(cluster: WorkloadCluster, options: SimulationOptions): Promise<Simulation> {
   const { Simulation } = await cluster.loadSimulation()
-  // A flag of V8 seeds `Math.random`.
+  // `Math.random` is seeded by a V8 flag.
   return new Simulation({ ...options, seed: Math.floor(Math.random() * 2 ** 31) })
 }
 
@@ -14,7 +14,10 @@ export function checkConsistent(sim: Simulation): void {
   if (problem !== undefined) throw new Error(`the healed cluster must be consistent, got ${problem}`)
 }
 
-/** Throws unless each peer lists exactly the peers that it reaches. A cluster that does nothing would look cheap. */
+/**
+ * Throws unless each peer's live peers are exactly those that it can reach. Otherwise, a broken cluster that does
+ * nothing would look cheap.
+ */
 export function checkMembers({ peers }: Simulation, when: string, reaches: (i: number, j: number) => boolean): void {
   for (const [i, peer] of peers.entries()) {
     const live = new Set(peer.livePeers())

@@ -1,14 +1,14 @@
 import type { WorkloadCluster } from './probe/workload-cluster.js'
 
-/** The cost of one operation by quantity, such as `{ connections: 8, bytes: 9_000 }`. */
+/** The cost of one operation, by metric, such as `{ connections: 8, bytes: 9_000 }`. */
 export type Counts = Readonly<Record<string, number>>
 
-/** Runs some operations, and resolves to their number. */
+/** Runs a batch of operations, and resolves with how many it ran. */
 export type Round = () => Promise<number>
 
 export type Workload = InstructionWorkload | TrafficWorkload | DatabaseWorkload
 
-/** Runs under valgrind, on virtual time. */
+/** A workload whose instructions are counted under Valgrind, in virtual time. */
 export interface InstructionWorkload {
   readonly kind: 'instructions'
   readonly description: string
@@ -16,16 +16,16 @@ export interface InstructionWorkload {
   prepare(cluster: WorkloadCluster): Promise<Round>
 }
 
-/** Counts traffic or memory on virtual time, once for each of several seeds. */
+/** A workload that measures traffic or memory in virtual time, once for each of several seeds. */
 export interface TrafficWorkload {
   readonly kind: 'traffic'
   readonly description: string
-  /** Default 4. */
+  /** Number of seeds to run. Defaults to 4. */
   readonly seeds?: number
   count(cluster: WorkloadCluster): Promise<Counts>
 }
 
-/** Runs with a private PostgreSQL. Virtual time passes only by `TurnTime.step`. */
+/** A workload that runs against a private PostgreSQL server. Virtual time only advances through `LoopClock.step`. */
 export interface DatabaseWorkload {
   readonly kind: 'database'
   readonly description: string

@@ -1,4 +1,4 @@
-/** The workloads use only the public interface, so that they run with each release. */
+/** The workloads only use the public API, so that they can run against any release. */
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import type { Telepathine } from '../../lib/index.js'
@@ -10,16 +10,18 @@ import type { Counts, Round, Workload } from './workload.js'
 
 const burstSize = 500
 const ownedKeyCount = 20_000
-/** Connections that follow `joined()` within this time are a cost of joining too. */
+/** Connections opened within this time after `joined()` are included in the cost of joining. */
 const postJoinMs = 5_000
-/** The connections of joining have closed after this time. */
+/** How long it takes for the connections opened during a join to close. */
 const settleMs = 90_000
 
-/** Decoded from bytes, so that V8 need not flatten them during a measurement. */
+/** The strings are decoded from bytes, so that V8 doesn't have to flatten them during a measurement. */
 const payloads = Array.from({ length: 1_000 }, (_, i) => Buffer.from(String(i).padEnd(100, 'v')).toString())
 const text = (i: number): string => payloads[i % payloads.length] as string
 
-/** Add new workloads at the end: the position decides the ports, and ports move the counts. */
+/**
+ * Add new workloads at the end, because a workload's position determines its ports, and the ports affect the counts.
+ */
 export const workloads: Readonly<Record<string, Workload>> = {
   events: {
     kind: 'instructions',
@@ -38,9 +40,10 @@ export const workloads: Readonly<Record<string, Workload>> = {
   listing: { kind: 'instructions', description: 'one of 20,000 keys in getRemoteKeys', prepare: listing },
   calls: { kind: 'instructions', description: 'a call, 64 at a time', prepare: (cluster) => echoes(cluster, 64, 64) },
   call: { kind: 'instructions', description: 'a call, one at a time', prepare: (cluster) => echoes(cluster, 1, 1_200) },
-  // The optimizing compiler would outweigh idle peers.
+  // Disable the optimizing compiler, whose work would outweigh that of idle peers.
   idle: { kind: 'instructions', description: 'a second of one of 8 idle peers', v8Flags: ['--no-opt'], prepare: idle },
-  // In about a third of the seeds, a new observer dials once more. The mean of four would move by 5 % with each.
+  // With about a third of the seeds, a new observer opens one extra connection. Each of those would shift a mean of
+  // four seeds by 5%.
   joining: { kind: 'traffic', description: 'a newcomer joins 24 settled peers', seeds: 20, count: joining },
   forming: { kind: 'traffic', description: '32 peers start together', count: forming },
   resting: { kind: 'traffic', description: 'a second of one of 8 idle peers', count: resting },
@@ -104,7 +107,10 @@ async function mapWrites(cluster: WorkloadCluster): Promise<Round> {
   return bursts(cluster, 4_000, { write, arrived: () => Number(copy.get('written') ?? 0) })
 }
 
-/** Writes one burst in a turn, and waits for its arrival before the next. */
+/**
+ * Returns a round that writes in bursts. Each burst is written in one event loop iteration, and must arrive before the
+ * next.
+ */
 function bursts(
   cluster: WorkloadCluster,
   count: number,
@@ -147,7 +153,7 @@ async function echoes(cluster: WorkloadCluster, concurrency: number, callsPerCal
   const [caller, worker] = [new cluster.library.Dispatcher(first), new cluster.library.Dispatcher(second)]
   worker.serve('echo', (value) => value, { concurrency: 256 })
   await cluster.time.advance(1_000)
-  // With longer turns, heartbeats would have a larger share than they have beside real calls.
+  // Use short steps, or heartbeats would be a larger share of the cost than they are with real calls.
   cluster.time.stepMs = 0.05
   const runCalls = async (): Promise<void> => {
     for (let i = 0; i < callsPerCaller; i++) {
@@ -181,7 +187,7 @@ async function resting(cluster: WorkloadCluster): Promise<Counts> {
     const { timers, cancellations, reads, bytes } = await cluster.activity.measure(() =>
       cluster.time.advance(seconds * 1_000),
     )
-    // Node.js also wakes up for a timer that was cancelled.
+    // Node.js also wakes up for a timer that has been cancelled.
     return { wakes: (timers + cancellations + reads) / size / seconds, bytes: bytes / size / seconds }
   }
   const { wakes, bytes } = await count()
@@ -191,7 +197,7 @@ async function resting(cluster: WorkloadCluster): Promise<Counts> {
   return { wakes, bytes, 'wakes, 1 left': (await count()).wakes }
 }
 
-/** One peer adds to each counter, and the other one reads it. */
+/** Measures the memory per counter, with one peer adding to each counter and the other reading it. */
 async function counters(cluster: WorkloadCluster): Promise<Counts> {
   const [writer, reader] = await cluster.pair()
   let written = 0
@@ -199,16 +205,19 @@ async function counters(cluster: WorkloadCluster): Promise<Counts> {
   const arrived = (): number => (written > 0 && reader.counter(`user:${written - 1}`).value === 1 ? written : 0)
   const bytesAfter = async (count: number): Promise<number> => {
     await bursts(cluster, count, { write, arrived })()
-    // The logs drop their copies of the writes meanwhile.
+    // Give the logs time to drop their copies of the writes.
     await cluster.time.advance(postJoinMs)
     return usedBytes(cluster)
   }
-  // The first counters also pay for compiled code and buffers.
+  // Exclude the first counters, whose cost includes compiled code and buffers.
   const before = await bytesAfter(2_000)
   return { bytes: ((await bytesAfter(10_000)) - before) / 10_000 / 2 }
 }
 
-/** Heap and array buffers. A handle takes one collection to go, and its entry another one after its finalizer. */
+/**
+ * Returns the heap and array buffer usage. It collects repeatedly, because one collection frees a handle and another
+ * frees its entry after the finalizer has run.
+ */
 async function usedBytes(cluster: WorkloadCluster): Promise<number> {
   setFlagsFromString('--expose-gc')
   for (let i = 0; i < 3; i++) {
@@ -219,7 +228,10 @@ async function usedBytes(cluster: WorkloadCluster): Promise<number> {
   return heapUsed + arrayBuffers
 }
 
-/** Loads the workload when it runs, because the driver would take seconds to load in each run under valgrind. */
+/**
+ * Defines a PostgreSQL workload. It is imported lazily, because loading the driver would add seconds to every run under
+ * Valgrind.
+ */
 function databaseWorkload(name: keyof typeof DatabaseWorkloads, description: string): Workload {
   return {
     kind: 'database',
@@ -228,7 +240,7 @@ function databaseWorkload(name: keyof typeof DatabaseWorkloads, description: str
   }
 }
 
-/** Two seeds, because four would take minutes of CPU. */
+/** Defines a partition workload. It only uses two seeds, because four would take minutes of CPU time. */
 function partitionWorkload(size: number): Workload {
   const description = `one of ${size} peers that split in halves and heal`
   return { kind: 'traffic', description, seeds: 2, count: (cluster) => partition(cluster, size) }

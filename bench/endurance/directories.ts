@@ -13,7 +13,10 @@ export const directories = [...new Set(processDirectories)].filter((name) => nam
 export const directorySizes = (parent: string): Record<string, number> =>
   Object.fromEntries(directories.map((name) => [`${name} directory`, directoryBytes(join(parent, name))]))
 
-/** docs/persistence.md tells users to allow three times their data per process. Small files aren't compacted. */
+/**
+ * Returns a directory's size limit. docs/persistence.md tells users to allow three times their data size per process,
+ * and there is extra slack because small files aren't compacted.
+ */
 export function maxDirectoryBytes(name: Directory, compactedBytes: number): number {
   const processes = processDirectories.filter((each) => each === name).length
   return processes * (3 * compactedBytes + thresholds.persistSlackBytes)

@@ -1,10 +1,12 @@
 /**
- * A second cluster, in which one peer stays while thousands of guests come and go. They set keys, map entries and
- * presence, say events, and make and serve calls. Most leave in order; now and then their process is killed.
+ * A second cluster, in which one long-lived peer stays while thousands of guests join and leave. The guests write keys,
+ * map entries and presence, publish events, and make and serve calls. Most shut down gracefully, but occasionally their
+ * process is killed.
  *
- * A peer remembers the dead for `forgetAfterMS`, and then 4,096 of their names. So only the second half can be flat.
- * `maxSharedBytes` is low, so that the memory of expired entries is full by then, too. The model of `main.ts` needs
- * default options and a known list of members, so the guests do not join its cluster.
+ * A peer remembers dead peers for `forgetAfterMS`, and after that it keeps up to 4,096 of their names, so memory usage
+ * can only be flat in the second half of the run. `maxSharedBytes` is set low, so that the memory for expired entries
+ * has also reached its limit by then. The guests don't join the cluster of `main.ts`, because its model requires
+ * default options and a known list of members.
  */
 import type { GuestCommands } from '../children/guests.js'
 import { spawnChild } from '../lib/child.js'
@@ -15,7 +17,10 @@ import { now, sleep } from '../lib/time.js'
 const killEvery = 200
 const sampleCount = 60
 
-/** Lets up to `count` guests pass in `wholeMs`. Returns how many did, and the memory of the peer that stays. */
+/**
+ * Cycles through up to `count` guests within `durationMs`. Returns how many there were, and the memory usage of the
+ * long-lived peer.
+ */
 export async function hostGuests(
   count: number,
   durationMs: number,

@@ -1,9 +1,12 @@
 /**
- * A soak test: five processes run keys, maps, counters, events, calls and jobs, and a model checks all results. The
- * first process lives for the whole run, and its memory is reported. The others are restarted and killed. A difference
- * gives exit code 1. bench/PROFILES.md says what a kill may lose. With `--guests`, the cluster of `guests.ts` runs too.
+ * A soak test in which five processes use keys, maps, counters, events, calls and jobs, while a model checks all
+ * results. The first process lives for the whole run, and its memory usage is reported. The others are restarted and
+ * killed. Any difference from the model results in exit code 1. bench/PROFILES.md describes what a kill is allowed to
+ * lose. With `--guests`, the cluster in `guests.ts` runs too.
  *
- *     node --import tsx bench/endurance/main.ts [--minutes 40] [--seed 1] [--guests 0] [--snapshots <folder>]
+ * ```
+ * node --import tsx bench/endurance/main.ts [--minutes 40] [--seed 1] [--guests 0] [--snapshots <dir>]
+ * ```
  */
 import { mkdirSync, openSync, readFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
@@ -40,9 +43,9 @@ if (!Number.isSafeInteger(guests) || guests < 0)
 if (args.snapshots !== undefined) mkdirSync(args.snapshots, { recursive: true })
 
 const [stepsPerRound, stepMs] = [8, 125]
-/** The chance that a round ends a process. */
+/** The probability that a round stops or kills a process. */
 const terminationProbability = 0.1
-/** How long the processes may take to agree with the model after a round. */
+/** How long the processes have to converge with the model after a round. */
 const settleTimeoutMs = 30_000
 const maxDifferences = 100
 const reportCount = 8
@@ -66,7 +69,7 @@ function reportDifference(difference: string): void {
   console.log(`difference in round ${round}: ${difference}`)
 }
 
-/** Starts a process. It must hold the `settled` tables at the moment when it has joined. */
+/** Starts a process, and checks that it has the `settled` tables as soon as it has joined. */
 async function start(
   port: number | undefined,
   directory: Directory | undefined,
@@ -94,7 +97,7 @@ async function start(
   return member
 }
 
-/** Has a process execute operations, and applies them to the model. */
+/** Runs operations on a process, and applies them to the model. */
 async function execute(
   member: Member,
   operations: Operation[],
@@ -110,7 +113,7 @@ async function execute(
   await member.child.call(how, operations)
 }
 
-/** Ends a process in the middle of its work. */
+/** Kills a process, or shuts it down, in the middle of its work. */
 async function end(member: Member, operations: Operation[], isKill: boolean): Promise<void> {
   live = live.filter((each) => each !== member)
   count(isKill ? 'kills' : 'graceful stops')
@@ -121,7 +124,8 @@ async function end(member: Member, operations: Operation[], isKill: boolean): Pr
     member.child.signal('SIGKILL')
     await executing
   } else {
-    // A stopping process begins no call or job. It writes after the others' step, so it only changes what is its own.
+    // A process that is shutting down starts no calls or jobs. Its writes happen after the others' step, so it only
+    // changes its own data.
     const isOwn = (each: Operation): boolean =>
       each.kind === 'say' || each.kind === 'add' || ('table' in each && each.table.startsWith('keys'))
     await execute(member, operations.filter(isOwn), 'stop')
@@ -168,7 +172,10 @@ async function settle(shared: string[], ended?: Member, killed?: Member): Promis
     reportDifference(`${unfinished} jobs are left, ${dead} dead`)
 }
 
-/** Runs the steps of one round. Meanwhile it replaces the process that ended `before`, or may end one and return it. */
+/**
+ * Runs the steps of one round. If a process was terminated in the previous round (`before`), this round replaces it.
+ * Otherwise, it may terminate a process, and returns that one.
+ */
 async function runRound(before: Member | undefined): Promise<Member | undefined> {
   const retired = shuffle(random, retiredTables(round))
   const joining =
@@ -204,7 +211,7 @@ async function runRound(before: Member | undefined): Promise<Member | undefined>
   return ended
 }
 
-/** Prints the memory of the first process, and what it holds. */
+/** Prints the first process's memory usage and how much state it holds. */
 async function reportMemory(minute: number): Promise<void> {
   const metrics = await (await fetch(`http://${first.name}/metrics`)).text()
   const held = metrics.matchAll(/^telepathine_((?:members|shared_entries|(?:shared|state|event)_bytes)\S*) (\d+)$/gm)
@@ -218,7 +225,10 @@ async function reportMemory(minute: number): Promise<void> {
   console.log(JSON.stringify({ minute, round, processes: incarnations.length, ...figures }))
 }
 
-/** Kills the whole cluster. Each directory must restore all maps and counters, and be proportional to their size. */
+/**
+ * Kills the whole cluster, then checks that each directory restores all maps and counters, and that its size is
+ * proportional to the data.
+ */
 async function checkDirectories(): Promise<void> {
   await Promise.all(live.filter(({ directory }) => directory !== undefined).map(({ child }) => child.call('flush')))
   for (const { child } of live) child.signal('SIGKILL')
@@ -256,7 +266,7 @@ for (let i = 1; i <= reportCount && shouldContinue(); i++) {
   await reportMemory(minute)
   if (args.snapshots !== undefined && i % (reportCount / 2) === 0) {
     await first.child.call('snapshot', resolve(args.snapshots, `${i === reportCount ? 'end' : 'middle'}.heapsnapshot`))
-    // A snapshot blocks the process, so the others may have dropped it.
+    // Taking a snapshot blocks the process, so the others may have declared it dead.
     await settle(activeTables(round))
   }
 }

@@ -2,16 +2,19 @@
 import { defaultEventDurationMs } from '../../lib/peer/option-checks.js'
 import { maxAttempts, type Call, type Job, type Observation, type Outcome } from './operations.js'
 
-/** What the model knows of a process. */
+/** What the model knows about one run of a process. */
 export interface Incarnation {
   readonly serial: number
   readonly name: string
   readonly startedAt: number
-  /** Infinity until it has joined. */
+  /** When the process joined, or Infinity if it hasn't yet. */
   joinedAt: number
-  /** The time of each event that it has said. */
+  /** When each of the process's events was published. */
   readonly saidAt: number[]
-  /** The latest event that it has heard, by the sender's serial; the latest write that it has seen, by owner. */
+  /**
+   * The latest event received from each sender (keyed by serial number), and the latest write seen from each owner
+   * (keyed by name).
+   */
   readonly latest: Map<number | string, number>
 }
 
@@ -22,10 +25,12 @@ interface Task {
   outcome?: Outcome
 }
 
-/** Half of an event's duration. A newcomer must hear the events that are this young at its start. */
+/**
+ * Half of an event's replay duration. A joining peer must receive all events that are at most this old when it starts.
+ */
 const replayWindowMs = defaultEventDurationMs / 2
 
-/** Checks each observation as it arrives, and the calls and jobs of a round at its end. */
+/** Checks each observation as it arrives, and checks a round's calls and jobs when the round ends. */
 export class MessageModel {
   readonly counts = {
     heard: 0,
@@ -54,13 +59,15 @@ export class MessageModel {
       this.#reportDifference(`process ${by.serial} must not report ${JSON.stringify(seen)}${context}`)
   }
 
-  /** Distinguishes a repeated event from a gap, and shows whether the events were about to expire. */
+  /**
+   * Returns details that distinguish a duplicate event from a gap, and show whether the events were about to expire.
+   */
   #describeContext(by: Incarnation, sender: number, serial: number): string {
     const ageMs = Math.round(by.startedAt - (this.#incarnations[sender]?.saidAt[serial - 1] ?? NaN))
     return `; previous event: ${by.latest.get(sender) ?? 'none'}; age at the receiver's start: ${ageMs} ms`
   }
 
-  /** Moves the unfinished jobs of an ended process to another, which must run the returned operations. */
+  /** Reassigns a terminated process's unfinished jobs to another process, which must run the returned operations. */
   reassignJobs(from: Incarnation, to: Incarnation): Job[] {
     return [...this.#tasks.values()].flatMap((task) => {
       if (task.caller !== from || task.outcome !== undefined || task.operation.kind !== 'job') return []
@@ -69,13 +76,16 @@ export class MessageModel {
     })
   }
 
-  /** Describes the calls and jobs without an outcome, but for the calls of a killed process. */
+  /** Describes the calls and jobs that have no outcome, excluding those whose caller was killed. */
   unfinished(killed: Incarnation | undefined): string[] {
     const open = [...this.#tasks.values()].filter(({ outcome, caller }) => outcome === undefined && caller !== killed)
     return open.map(({ operation }) => `${JSON.stringify(operation)} has no outcome`)
   }
 
-  /** Describes the receivers that lack events. Of a killed sender, all must have what any of them has. */
+  /**
+   * Describes any missing events from a sender. If the sender was killed, all receivers must have every event that any
+   * of them has.
+   */
   findMissingEvents(sender: Incarnation, receivers: readonly Incarnation[], isKilled: boolean): string[] {
     const heard = receivers.filter((each) => each !== sender).map(({ latest }) => latest.get(sender.serial) ?? 0)
     const due = isKilled ? Math.max(...heard) : sender.saidAt.length
@@ -83,7 +93,7 @@ export class MessageModel {
     return [`process ${sender.serial} said ${due} events, the others heard up to ${heard.join(', ')}`]
   }
 
-  /** Judges the calls and jobs of a round. Afterwards none of them may begin or end again. */
+  /** Validates the calls and jobs of a round. After this, none of them may start or finish again. */
   closeRound(killed: Incarnation | undefined): void {
     for (const task of this.#tasks.values()) {
       const { operation, caller, runs, outcome } = task
@@ -112,8 +122,8 @@ export class MessageModel {
       const skippedAt = sender.saidAt[seen.serial - 2] ?? -Infinity
       if (skippedAt >= by.startedAt - replayWindowMs) return false
       if (before === undefined) return true
-      // A documented limit: a newcomer can hear an event whose life a delay has prolonged, and miss later ones that
-      // expired before it had joined.
+      // This is a documented limitation: a joining peer can receive an event whose lifetime was extended by a delay,
+      // yet miss later events that expired before it joined.
       if (skippedAt + defaultEventDurationMs > by.joinedAt) return false
       this.counts['gaps of newcomers']++
       return true
@@ -141,7 +151,7 @@ export class MessageModel {
   }
 
   #isValidJob({ id, failures }: Job, { runs, outcome }: Task, killed?: Incarnation): boolean {
-    // A kill costs one attempt: the killed process has begun it, or has only taken the job.
+    // A kill uses up one attempt, whether the killed process had started the job or only claimed it.
     const startedBy = (attempt: number): Incarnation | undefined => runs.find((run) => run.attempt === attempt)?.by
     const mayBeLost = (attempt: number): boolean => killed !== undefined && (startedBy(attempt) ?? killed) === killed
     const last = outcome?.attempt ?? maxAttempts

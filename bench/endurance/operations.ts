@@ -1,6 +1,6 @@
-/** What the processes are asked to do, and what they report. */
+/** The operations that the processes run, and the observations that they report. */
 
-/** A write to `keys <peer>`, `map <name>` or `counter <name>`. Each `id` is higher than all before it. */
+/** A write to the table `keys <peer>`, `map <name>` or `counter <name>`. Each `id` is higher than all earlier ones. */
 export type Write = { id: number; table: string } & (
   | { kind: 'set'; key: string; lifetimeMs?: number }
   | { kind: 'delete'; key: string }
@@ -8,20 +8,23 @@ export type Write = { id: number; table: string } & (
   | { kind: 'clear' }
 )
 
-/** The event with the number `serial` of the process `sender`. */
+/** Publishes event number `serial` of the process `sender`. */
 export type Say = { kind: 'say'; id: number; sender: number; serial: number }
 
 export type Call = { kind: 'call'; id: number; throws: boolean; idempotent: boolean }
 
-/** A job whose first attempts throw. With a `token`, it is already stored, and the process only awaits its outcome. */
+/**
+ * A job whose first `failures` attempts throw. If it has a `token`, it is already enqueued, and the process only awaits
+ * its outcome.
+ */
 export type Job = { kind: 'job'; id: number; failures: number; token?: string }
 
 export type Operation = Write | Say | Call | Job
 
-/** Attempts of each job. */
+/** Maximum number of attempts per job. */
 export const maxAttempts = 3
 
-/** The end of a call or job: the id in its result and the attempt that returned it, or an error. */
+/** The outcome of a call or job: either the ID in its result and the attempt that returned it, or an error. */
 export interface Outcome {
   result?: number
   attempt?: number
@@ -30,7 +33,7 @@ export interface Outcome {
   maybeExecuted?: boolean | undefined
 }
 
-/** A line of the journal. A process writes it synchronously, so a kill does not lose it. */
+/** A line in the journal. It is written synchronously, so that it isn't lost if the process is killed. */
 export type Observation =
   | { kind: 'saw'; owner: string; id: number }
   | { kind: 'heard'; sender: number; serial: number; isIntact: boolean }
@@ -39,13 +42,18 @@ export type Observation =
   | { kind: 'ended'; id: number; outcome: Outcome }
   | { kind: 'error'; message: string }
 
-/** The content of tables as one process reads it: ids by key, and the sum of a counter under the key `sum`. */
+/**
+ * The contents of the tables as one process reads them. Each table maps keys to value IDs, except that a counter has
+ * its total under the key `sum`.
+ */
 export type View = Record<string, Record<string, number>>
 
-/** The value that an operation carries: about 80 bytes, and now and then too large for a datagram. */
+/**
+ * Returns the value that an operation carries. It is usually about 80 bytes, and occasionally too large for a datagram.
+ */
 export const valueForId = (id: number): string => `${id} `.repeat(id % 97 === 0 ? 3_000 : 12)
 
-/** The id of an intact value, or -1. */
+/** Returns the ID in a value, or -1 if the value is corrupt. */
 export function parseValueId(text: unknown): number {
   const id = typeof text === 'string' ? parseInt(text) : -1
   return text === valueForId(id) ? id : -1

@@ -1,22 +1,24 @@
 /** The model of keys, maps and counters. */
 import type { View, Write } from './operations.js'
 
-/** A key or a sum. The value 0 stands for none. */
+/** The possible values of one key or counter total. A value of 0 means that it is absent. */
 interface Cell {
   candidates: { value: number; step: number }[]
-  /** The step of the latest write that cannot be lost. It has replaced the candidates of earlier steps. */
+  /** The step of the latest write that can't be lost. It supersedes the candidates from earlier steps. */
   step: number
 }
 
 const settledCell = (value: number): Cell => ({ candidates: [{ value, step: -1 }], step: -1 })
 
-/** Knows what each table may hold. A cell has several values only until the processes agree on one of them. */
+/**
+ * Tracks which values each table may hold. A cell only has several candidates until the processes agree on one of them.
+ */
 export class TableModel {
   readonly #tables = new Map<string, Map<string, Cell>>()
-  /** For each counter, the additions that a kill may lose, in their order. */
+  /** For each counter, the additions that could be lost in a kill, in order. */
   readonly #unsafeAmounts = new Map<string, number[]>()
 
-  /** Applies a write. A later step wins, and in one step any writer may win. */
+  /** Applies a write. A later step always wins, but within one step, any writer can win. */
   apply(write: Write, step: number, mayBeLost: boolean): void {
     const { table } = write
     if (write.kind === 'clear') return this.remove(table)
@@ -40,7 +42,8 @@ export class TableModel {
     return [...this.#cells(views)].flatMap(({ table, key, values }) => {
       const cell = this.#tables.get(table)?.get(key) ?? settledCell(0)
       let allowed = cell.candidates.filter(({ step }) => step >= cell.step).map(({ value }) => value)
-      // A killed process may lose its last additions to a counter, but none before one that has arrived.
+      // A killed process may lose its last additions to a counter, but only as a suffix: if one arrived, so did all
+      // earlier ones.
       for (const amount of this.#unsafeAmounts.get(table) ?? []) allowed = [...allowed, (allowed.at(-1) ?? 0) + amount]
       const isValid = values.every((value) => value === values[0] && allowed.includes(value))
       return isValid
@@ -49,7 +52,7 @@ export class TableModel {
     })
   }
 
-  /** Makes the values of a view the only ones allowed. */
+  /** Accepts a view's values as the only allowed ones from now on. */
   adopt(view: View): void {
     for (const { table, key, values } of this.#cells([view])) {
       const [value = 0] = values
@@ -59,12 +62,12 @@ export class TableModel {
     this.#unsafeAmounts.clear()
   }
 
-  /** Counts the tables of a kind that have a value. */
+  /** Counts the non-empty tables of the given kind. */
   countNonEmpty(kind: 'map' | 'counter'): number {
     return [...this.#tables].filter(([table, cells]) => table.startsWith(kind) && cells.size > 0).length
   }
 
-  /** The cells of the viewed tables that the model or any view has. */
+  /** Yields every cell of the viewed tables that exists in the model or in any view. */
   *#cells(views: readonly View[]): Generator<{ table: string; key: string; values: number[] }> {
     for (const table of Object.keys(views[0] ?? {})) {
       const read = views.flatMap((view) => Object.keys(view[table] ?? {}))

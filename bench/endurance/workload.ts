@@ -1,9 +1,12 @@
-/** Draws the operations. They depend on the seed and the round alone, never on a result. */
+/** Generates the operations. They depend only on the seed and the round, never on a result. */
 import { randomChance, type Random } from '../../lib/common/pure/random.js'
 import type { Incarnation } from './messages.js'
 import { maxAttempts, type Operation, type Write } from './operations.js'
 
-/** Each round brings a new counter and a new map. They are written for 4 rounds, and most are cleared at 30. */
+/**
+ * Each round introduces a new counter and a new map. They are written to for `writtenRounds` rounds, most are cleared
+ * after `clearedAge` rounds, and some counters are reused after `reusedAge` rounds.
+ */
 const [writtenRounds, clearedAge, reusedAge] = [4, 30, 40]
 const lifetimeMs = 150
 const permanentTables = ['counter total', 'map settings']
@@ -12,23 +15,23 @@ let lastId = 0
 
 const tablesForRound = (round: number): string[] => (round < 0 ? [] : [`counter views-${round}`, `map room-${round}`])
 
-/** The shared tables that a round may change. */
+/** Returns the shared tables that a round can modify. */
 export function activeTables(round: number): string[] {
   const ages = [...Array(writtenRounds).keys(), clearedAge, reusedAge]
   return [...permanentTables, ...ages.flatMap((age) => tablesForRound(round - age))]
 }
 
-/** The shared tables that no round changes any more. */
+/** Returns the shared tables that are no longer modified as of this round. */
 export const retiredTables = (round: number): string[] =>
   Array.from({ length: round - reusedAge }, (_, old) => tablesForRound(old)).flat()
 
-/** Every shared table that has been used up to a round. */
+/** Returns every shared table that has been used up to and including this round. */
 export const allTables = (round: number): string[] => [
   ...permanentTables,
   ...Array.from({ length: round + 1 }, (_, each) => tablesForRound(each)).flat(),
 ]
 
-/** Clears nine of ten old tables, and uses some cleared counters again. */
+/** Generates writes that clear nine out of ten old tables, and occasionally reuse a cleared counter. */
 export function generateCleanup(random: Random, round: number): Write[] {
   const cleared = round % 10 === 0 ? [] : tablesForRound(round - clearedAge)
   const reused = randomChance(random, 0.1) ? tablesForRound(round - reusedAge).slice(0, 1) : []
@@ -38,7 +41,9 @@ export function generateCleanup(random: Random, round: number): Write[] {
   ]
 }
 
-/** Draws what a process does in one step: a write to its keys, to a map and to a counter, and some messages. */
+/**
+ * Generates a process's operations for one step: a write to its keys, to a map and to a counter, plus some messages.
+ */
 export function generateStep(random: Random, round: number, { serial, name, saidAt }: Incarnation): Operation[] {
   const change = (table: string, keyCount: number): Write => {
     const [id, key, dice] = [++lastId, `k${random.below(keyCount)}`, random.unit()]

@@ -4,20 +4,23 @@ import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { benchDir } from './directories.js'
 
-/** A system to compare with: npm packages, installed in bench/rivals only, and perhaps a program. */
+/**
+ * A system to compare with. It consists of npm packages, which are only installed in `bench/rivals`, and optionally an
+ * executable.
+ */
 export interface Alternative {
   readonly title: string
   readonly packages: readonly string[]
-  /** A program, the argument that prints its version, and its Debian package. */
+  /** The executable's name, the argument that prints its version, and its Debian package. */
   readonly program?: { readonly name: string; readonly version: string; readonly from: string }
-  /** Settings that differ from its defaults, and other details. */
+  /** Describes the settings that differ from the system's defaults, and other details. */
   readonly how?: string
 }
 
 const natsServer = { name: 'nats-server', version: '--version', from: 'nats-server' }
 const redisServer = { name: 'redis-server', version: '--version', from: 'redis-server' }
 
-/** All rivals, in the order of the columns. */
+/** All alternatives, in column order. */
 export const alternatives = {
   original: {
     title: 'telepathine 0.3.3',
@@ -112,19 +115,19 @@ export const alternatives = {
   },
 } as const satisfies Record<string, Alternative>
 
-/** Key of a rival. */
+/** The key of an alternative. */
 export type AlternativeName = keyof typeof alternatives
 
-/** All keys, in the order of the columns. */
+/** The keys of all alternatives, in column order. */
 export const alternativeNames = Object.keys(alternatives) as AlternativeName[]
 
 const dir = join(benchDir, 'rivals')
 const load = createRequire(join(dir, 'package.json'))
 
-/** Loads a package of a rival. `T` describes the part of it that the caller uses. */
+/** Loads one of an alternative's packages. `T` describes the subset of its API that the caller uses. */
 export const requireAlternative = <T>(name: string): T => load(name) as T
 
-/** Dependencies in bench/rivals/package.json: versions by name. */
+/** Returns the dependency versions in `bench/rivals/package.json`, by package name. */
 function requiredVersions(): Record<string, string> {
   const manifest = JSON.parse(readFileSync(join(dir, 'package.json'), 'utf8')) as {
     dependencies: Record<string, string>
@@ -137,10 +140,10 @@ function installedVersion(name: string): string | undefined {
   return existsSync(file) ? (JSON.parse(readFileSync(file, 'utf8')) as { version: string }).version : undefined
 }
 
-/** Installs the packages of bench/rivals/package.json unless they are there. */
+/** Installs the packages in `bench/rivals/package.json`, unless they are already installed. */
 export function installAlternatives(): void {
   if (Object.entries(requiredVersions()).every(([name, version]) => installedVersion(name) === version)) return
-  // `npm ci` fails, because the lock file has the optional packages of only one platform
+  // `npm ci` would fail, because the lock file only has the optional packages for one platform.
   const { status, stderr } = spawnSync('npm', ['install', '--ignore-scripts', '--no-audit', '--no-fund', '--no-save'], {
     cwd: dir,
     encoding: 'utf8',
@@ -148,12 +151,12 @@ export function installAlternatives(): void {
   if (status !== 0) throw new Error(`bench/rivals could not be installed: ${stderr}`)
 }
 
-/** Versions of a rival's packages and program; or the missing one, and how to install it. */
+/** Either the versions of an alternative's packages and executable, or what is missing and how to install it. */
 export type Availability = { readonly versions: string } | { readonly missing: string }
 
 const availabilityCache = new Map<AlternativeName, Availability>()
 
-/** Checks whether a rival can be measured on this machine. The result is cached. */
+/** Checks whether an alternative can be measured on this machine. The result is cached. */
 export function getAvailability(name: AlternativeName): Availability {
   const known = availabilityCache.get(name)
   if (known !== undefined) return known

@@ -1,27 +1,27 @@
 import { parseArgs } from 'node:util'
 import { installAlternatives, getAvailability, alternativeNames, type AlternativeName } from './alternatives.js'
 
-/** A measured system: this library or a rival. */
+/** A system under test: this library (`ours`) or an alternative. */
 export type SystemName = 'ours' | AlternativeName
 
-/** Node.js flags for all children, such as `--cpu-prof`. */
+/** Node.js flags for all child processes, such as `--cpu-prof`. */
 export const childFlags: string[] = []
 
-/** Command line options of a benchmark script. */
+/** The command-line options of a benchmark script. */
 export interface Arguments {
   json: boolean
-  /** Whether to measure briefly and with few repetitions, only to test the script. */
+  /** Whether to run briefly and with few repetitions, just to test the script. */
   quick: boolean
-  /** Number of repetitions; undefined: the default of the script. */
+  /** Number of repetitions, or undefined to use the script's default. */
   repetitions: number | undefined
   minutes: number | undefined
-  /** Whether to measure this part of the script. Without a part on the command line, all are measured. */
+  /** Whether to run this part of the script. If the command line names no parts, all of them run. */
   runsPart(part: string): boolean
-  /** Whether to measure this side. Rivals must be installed, and need `--rivals` or `--only`. */
+  /** Whether to measure this system. An alternative must be installed, and selected with `--rivals` or `--only`. */
   includesSystem(side: SystemName): boolean
 }
 
-/** Parses the command line, which all scripts have in common. */
+/** Parses the command-line options that all benchmark scripts share. */
 export function readArguments(parts: readonly string[] = []): Arguments {
   const { values, positionals } = parseArgs({
     options: {

@@ -8,8 +8,8 @@ import { benchDir } from './directories.js'
 let building: Promise<void> | undefined
 
 /**
- * Bundles lib/ and the child scripts in bench/dist, as the package is bundled. A TypeScript loader in each of 32
- * processes would distort the measurements, and so would hundreds of modules.
+ * Bundles lib/ and the child scripts into bench/dist, the same way that the package is bundled. Running a TypeScript
+ * loader, or loading hundreds of modules, in each of 32 processes would distort the measurements.
  */
 export function build(): Promise<void> {
   return (building ??= process.env['BENCH_BUILT'] === undefined ? bundle() : Promise.resolve())
@@ -23,7 +23,7 @@ async function bundle(): Promise<void> {
     input: Object.fromEntries(files.map((file) => [file.replace(/\.ts$/, ''), `./${file}`])),
     platform: 'node',
     transform: { target: 'node20.19' },
-    // CommonJS that calls `require`, which the bundle does not have
+    // These packages are CommonJS and call `require`, which isn't available in the bundle.
     external: /^socket\.io/,
     plugins: [dependenciesPlugin],
     logLevel: 'warn',
@@ -35,7 +35,7 @@ async function bundle(): Promise<void> {
     format: 'es',
     comments: false,
     polyfillRequire: false,
-    // Both kinds of chunks find files by their own place: see `benchFolder`, and `lib/common/packaged.ts`.
+    // Both kinds of chunks locate files relative to their own path (see `benchDir` and `lib/common/packaged.ts`).
     chunkFileNames: ({ name }) => (name === 'bench' ? 'bench/lib/[name].js' : 'lib/common/[name].js'),
     codeSplitting: {
       groups: [

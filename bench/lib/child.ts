@@ -6,27 +6,27 @@ import { assignGroupId } from './firewall.js'
 import { childrenDir } from './directories.js'
 import type { CommandResponse, Commands, CommandRequest } from './serve.js'
 
-/** A child process with typed commands. `serve.ts` is its counterpart. */
+/** A handle for a child process with typed commands. The child's side is in `serve.ts`. */
 export interface Child<C extends Commands> {
   readonly pid: number
   call<K extends keyof C & string>(command: K, ...args: Parameters<C[K]>): Promise<Awaited<ReturnType<C[K]>>>
   /** Sends a signal without waiting for its effect. */
   signal(signal: 'SIGKILL' | 'SIGSTOP' | 'SIGCONT'): void
-  /** Ends the process and waits for its exit. */
+  /** Terminates the process and waits for it to exit. */
   end(): Promise<void>
 }
 
-/** Options of a child process. */
+/** Options for starting a child process. */
 export interface ChildOptions {
   execArgv?: string[]
-  /** Whether it gets an empty network namespace, which needs root. */
+  /** Whether the child gets its own empty network namespace, which requires root. */
   ownNetwork?: boolean
 }
 
 const running = new Set<ChildProcess>()
 const callTimeoutMs = 180_000
 
-// SIGKILL, because a process stopped by SIGSTOP does not react to the closed channel.
+// Use SIGKILL, because a process frozen by SIGSTOP doesn't react to its IPC channel closing.
 process.on('exit', () => {
   for (const child of running) child.kill('SIGKILL')
 })
@@ -50,7 +50,7 @@ export async function spawnChild<C extends Commands>(script: string, options: Ch
       resolve()
     }),
   )
-  child.on('error', () => {}) // sending to a child that was just killed
+  child.on('error', () => {}) // Ignore failed sends to a killed child.
   await new Promise<void>((resolve, reject) => {
     child.once('message', () => resolve())
     void exited.then(() => reject(new Error(`child ${script} did not start`)))
@@ -92,7 +92,7 @@ export async function spawnChild<C extends Commands>(script: string, options: Ch
   }
 }
 
-/** Starts several children, four at a time. With more, they would compete for the cores and time out. */
+/** Starts several children, four at a time. Any more would compete for the CPU and time out. */
 export async function spawnChildren<C extends Commands>(
   count: number,
   script: string,
@@ -106,7 +106,7 @@ export async function spawnChildren<C extends Commands>(
   return children
 }
 
-/** Ends all children at once. */
+/** Terminates all the children concurrently. */
 export const endAll = async (children: readonly { end(): Promise<void> }[]): Promise<void> => {
   await Promise.all(children.map((child) => child.end()))
 }

@@ -3,13 +3,13 @@ import { endAll, spawnChildren, type Child } from './child.js'
 import { freePorts, type PeerKind } from './peers.js'
 import { until } from './time.js'
 
-/** A peer with its own process. */
+/** A peer that runs in its own process. */
 export interface Member {
   name: string
   child: Child<PeersCommands>
 }
 
-/** A cluster of peers with one process each. Peers can be removed. */
+/** A cluster with one process per peer, from which peers can be removed. */
 export class ProcessCluster {
   readonly members: Member[] = []
   readonly kind: PeerKind
@@ -30,7 +30,7 @@ export class ProcessCluster {
     return cluster
   }
 
-  /** Removes a member from the list and returns it. The caller ends its process. */
+  /** Removes a member from the list and returns it. The caller is responsible for terminating its process. */
   remove(index: number): Member {
     const [member] = this.members.splice(index, 1)
     if (member === undefined) throw new Error(`no member ${index}`)
@@ -50,7 +50,7 @@ export class ProcessCluster {
     )
   }
 
-  /** Calls `ask` for all members at once. */
+  /** Calls `fn` for all members concurrently. */
   all<T>(fn: (child: Child<PeersCommands>, index: number) => Promise<T>): Promise<T[]> {
     return Promise.all(this.members.map(({ child }, index) => fn(child, index)))
   }

@@ -8,7 +8,9 @@ import { toJsonLine, type Entry } from './entries.js'
 import { benchDir } from './directories.js'
 import { keyName } from './payload.js'
 
-/** If a manifest appeared twice in one chunk, it would compress unrealistically well. */
+/**
+ * Minimum size of a list to repeat. If a manifest appeared twice in one chunk, it would compress unrealistically well.
+ */
 const minListBytes = 4 * maxChunkBytes
 const randomValueBytes = 1_000
 

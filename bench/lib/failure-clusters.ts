@@ -1,4 +1,4 @@
-/** Clusters with one process per member, to measure how long the others take to detect its failure. */
+/** Clusters with one process per member, for measuring how long the other members take to detect a failure. */
 import type { MoleculerCommands } from '../children/moleculer.js'
 import { endAll, spawnChildren, type Child } from './child.js'
 import { ProcessCluster } from './cluster.js'
@@ -9,38 +9,42 @@ import { joinAll, startSerfs } from './serf.js'
 import { startNats, type Server } from './servers.js'
 import { now, sleep, until } from './time.js'
 
-/** The process is killed, or stopped and silent, or it receives nothing. */
+/** How a member fails: its process is killed, is frozen, or stops receiving packets (`deaf`). */
 export type Failure = 'SIGKILL' | 'SIGSTOP' | 'deaf'
 
-/** Wait before each failure, so that the failure detectors learn the usual intervals. */
+/** How long to wait before each failure, so that the failure detectors can learn the normal heartbeat intervals. */
 export const settleMs = 4_000
 
-/** A cluster whose members know each other. */
+/** A running cluster whose members all know each other. */
 export interface FailureCluster {
   readonly pids: readonly number[]
-  /** Each member sends a message to all. That opens the connections which a side makes only on demand. */
+  /**
+   * Makes each member send a message to all the others, which opens any connections that a system only makes on demand.
+   */
   warmUpConnections(): Promise<unknown>
-  /** Lets a member fail. Resolves to the milliseconds until the last of the others detected it. */
+  /** Makes a member fail. Resolves with the time in milliseconds until all the others have detected it. */
   injectFailure(index: number, failure: Failure): Promise<number>
   end(): Promise<void>
 }
 
-/** Returns for each of the others the time at which it detected the failure; undefined: not yet. */
+/** Returns when each surviving member detected the failure, or undefined for those that haven't yet. */
 type GetDetectionTimes = () => Promise<(number | undefined)[]>
 
-/** Only a member whose `name` is its address can be made deaf. */
+/** The member that fails. The `deaf` failure requires its `name` to be its address. */
 type Victim = Pick<Server, 'pid' | 'signal'> & { readonly name?: string }
 
 const detectionTimeoutMs = 30_000
 
-/** Causes the failure, and returns the time until all others have detected it. Then it kills the victim. */
+/**
+ * Injects the failure, and returns the time until all other members have detected it. The victim is killed afterward.
+ */
 async function measureDetectionMs(victim: Victim, failure: Failure, getTimes: GetDetectionTimes): Promise<number> {
   const startedAt = now()
   if (failure !== 'deaf') victim.signal(failure)
   else if (victim.name === undefined) throw new Error('this side cannot be made deaf')
   else blockInbound(victim.pid, victim.name)
   try {
-    // the first question waits, because the survivors need the cores to detect a crash
+    // Delay the first poll, because the survivors need the CPU to detect a crash.
     for (await sleep(250); now() < startedAt + detectionTimeoutMs; await sleep(50)) {
       const times = await getTimes()
       if (times.every((time) => time !== undefined)) return Math.max(...times) - startedAt
@@ -51,7 +55,7 @@ async function measureDetectionMs(victim: Victim, failure: Failure, getTimes: Ge
   }
 }
 
-/** Peers of this library or of the original. */
+/** Wraps a cluster of this library's peers, or the original library's. */
 export function toFailureCluster(cluster: ProcessCluster): FailureCluster {
   return {
     pids: cluster.members.map(({ child }) => child.pid),
@@ -72,7 +76,7 @@ export function toFailureCluster(cluster: ProcessCluster): FailureCluster {
   }
 }
 
-/** Moleculer nodes, connected by TCP or by a NATS server. */
+/** Starts Moleculer nodes that are connected over TCP or through a NATS server. */
 async function moleculer(count: number, isOverNats: boolean): Promise<FailureCluster> {
   const server = isOverNats ? await startNats() : undefined
   const children: Child<MoleculerCommands>[] = await spawnChildren(count, 'moleculer')
@@ -88,7 +92,7 @@ async function moleculer(count: number, isOverNats: boolean): Promise<FailureClu
   )
   return {
     pids: [...children.map(({ pid }) => pid), ...(server === undefined ? [] : [server.pid])],
-    // a node sends only to the subscribers that it knows, so the nodes repeat it until all have heard all
+    // A node only sends to the subscribers that it knows of, so retry until every node has heard from all of them.
     warmUpConnections: () =>
       until(
         'each node has heard all',
@@ -143,7 +147,7 @@ async function serf(count: number): Promise<FailureCluster> {
   }
 }
 
-/** Starts a cluster with `count` members, by side. */
+/** For each system, a function that starts a cluster with `count` members. */
 export const failureClusters = {
   ours: (count: number): Promise<FailureCluster> => ProcessCluster.start('ours', count).then(toFailureCluster),
   original: (count: number): Promise<FailureCluster> => ProcessCluster.start('original', count).then(toFailureCluster),
@@ -160,7 +164,7 @@ export async function measureOneFailure(
 ): Promise<{ ms: number }> {
   const cluster = await failureClusters[side](count)
   await cluster.warmUpConnections()
-  // a closed connection needs no learned intervals
+  // Wait less before a kill, because detecting a closed connection doesn't depend on learned intervals.
   await sleep(failure === 'SIGKILL' ? settleMs / 2 : settleMs)
   const victim = 1 + Math.floor(Math.random() * (count - 1))
   return { ms: await cluster.injectFailure(victim, failure).finally(() => cluster.end()) }

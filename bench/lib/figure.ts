@@ -1,51 +1,56 @@
 import { alternatives, alternativeNames, type AlternativeName } from './alternatives.js'
 import type { SampleStats } from './sample.js'
 
-/** One measured quantity, for this library (`ours`) and the rivals. */
+/** One measured metric, with results for this library (`ours`) and the alternatives. */
 export interface Figure {
-  /** The name by which a row of bench/RESULTS.md finds it. */
+  /** The ID by which a row of bench/RESULTS.md refers to this figure. */
   id?: string
   name: string
   unit: string
-  /** Whether higher values are better. By default, lower ones are. */
+  /** Set if higher values are better. By default, lower values are better. */
   better?: 'more'
-  /** Limit for the median of `ours`. Only `growth` and `stalls` have one, because other load hardly moves them. */
+  /**
+   * An upper limit for the median of `ours`. Only `growth` and `stalls` have targets, because background load barely
+   * affects their results.
+   */
   target?: { atMost: number }
   ours?: SampleStats | undefined
   rivals?: Partial<Record<AlternativeName, SampleStats | undefined>>
-  /** Rivals that failed, with the reason, such as `not within 30 s`. */
+  /** The alternatives that failed, each with a reason such as `not within 30 s`. */
   gaveUp?: Partial<Record<AlternativeName, string | undefined>>
   /** Details of the measurement, printed below the table. */
   note?: string
 }
 
-/** Medians that differ by more than this factor are not level. Otherwise one outlier could hide any difference. */
+/**
+ * Medians that differ by more than this factor are never a tie. Otherwise, a single outlier could hide any difference.
+ */
 export const maxTieRatio = 1.2
 
-/** Whether ours meets the target; undefined: there is no target or no value. */
+/** Whether this library meets the target. Returns undefined if there is no target or no measurement. */
 export function meetsTarget({ target, ours }: Figure): boolean | undefined {
   if (target === undefined || ours === undefined) return undefined
   return ours.median <= target.atMost
 }
 
-/** Comparison of ours with the best rival. `times` is the factor between the better and the worse median. */
+/** How this library compares with the best alternative. `times` is the ratio of the larger median to the smaller. */
 export interface Comparison {
   rival: string
   result: 'ahead' | 'level' | 'behind'
-  /** Whether the median of ours is the better one, also if both are level. */
+  /** Whether this library has the better median, even if the result is a tie. */
   isAhead: boolean
   times: number
 }
 
 /**
- * Compares ours with the best rival; undefined: there is nothing to compare. Both are level if the median of one lies
- * within the extremes of the other, and within {@link levelTimesMax} of its median.
+ * Compares this library with the best alternative, or returns undefined if there is nothing to compare. The result is a
+ * tie if one median lies within the other's range, and the medians differ by at most a factor of {@link maxTieRatio}.
  */
 export function compareWithAlternatives({ unit, better, ours, rivals: theirs = {} }: Figure): Comparison | undefined {
   if (ours === undefined || unit === 'count') return undefined
   const sign = better === 'more' ? -1 : 1
   const [best] = alternativeNames
-    .filter((name) => name !== 'ws') // shown for scale: it does none of our jobs
+    .filter((name) => name !== 'ws') // Only shown for scale.
     .flatMap((name) => (theirs[name] === undefined ? [] : [{ name, measured: theirs[name] }]))
     .sort((a, b) => sign * (a.measured.median - b.measured.median))
   if (best === undefined) return undefined

@@ -1,4 +1,7 @@
-/** Drops all packets for one process on loopback. Each process gets a group of its own, which marks what it dials. */
+/**
+ * Drops all inbound loopback packets for one process. Each process gets its own group ID, which is used to mark its
+ * outbound connections.
+ */
 import { execFileSync, spawnSync } from 'node:child_process'
 import { statSync } from 'node:fs'
 import { enterNetworkNamespace } from './network.js'
@@ -9,19 +12,22 @@ const rules = `table ${table} {
   chain input { type filter hook input priority 0; }
 }`
 
-/** Undefined while the firewall is off. */
+/** The most recently assigned group ID, or undefined while the firewall is off. */
 let lastGroup: number | undefined
 
 const nft = (commands: string): void => void execFileSync('nft', [commands])
 
-/** Says why this process cannot have the firewall, or returns undefined. */
+/** Returns the reason why this process can't use the firewall, or undefined if it can. */
 export function firewallUnavailableReason(): string | undefined {
   if (process.getuid?.() !== 0) return 'its firewall needs root'
   if (spawnSync('unshare', ['-n', 'sh', '-c', 'ip link set lo up && nft "$0"', rules]).status === 0) return undefined
   return 'its firewall needs network namespaces, with nft and ip on the path: apt-get install nftables iproute2'
 }
 
-/** Restarts the script in a network of its own, so that the machine's firewall stays as it is. */
+/**
+ * Restarts the script in its own network namespace and sets up the firewall there, leaving the machine's firewall
+ * untouched.
+ */
 export async function startFirewall(): Promise<void> {
   const reason =
     firewallUnavailableReason() ?? ((await enterNetworkNamespace('root')) ? undefined : 'it got no network namespace')
@@ -30,7 +36,10 @@ export async function startFirewall(): Promise<void> {
   lastGroup = 50_000
 }
 
-/** The option of `spawn` that lets {@link deafen} find the connections of the process. */
+/**
+ * Returns the `spawn` option that gives a process its own group ID, so that {@link blockInbound} can identify its
+ * connections.
+ */
 export function assignGroupId(): { gid?: number } {
   if (lastGroup === undefined) return {}
   const gid = ++lastGroup
@@ -38,7 +47,9 @@ export function assignGroupId(): { gid?: number } {
   return { gid }
 }
 
-/** Drops what is sent to a member's address, and all answers on the connections that it dials. It can still send. */
+/**
+ * Drops all packets sent to a member's address, and all replies on its outbound connections. The member can still send.
+ */
 export function blockInbound(pid: number, address: string): void {
   if (lastGroup === undefined) throw new Error('call startFirewall before the processes start')
   nft(`add rule ${table} input meta l4proto { tcp, udp } th dport ${address.split(':').at(-1)} drop

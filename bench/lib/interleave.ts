@@ -4,30 +4,31 @@ import { log } from './report.js'
 import { summarize } from './sample.js'
 import { formatNumber } from './table.js'
 
-/** What one round has measured: a value of each quantity, or one for each process. */
+/** The results of one round: for each metric, either a single value or one value per process. */
 export type RoundResults<Metric extends string> = Partial<Record<Metric, number | readonly number[]>>
 
-/** A side that is ready for its rounds. */
+/** A system that has been started and is ready to be measured. */
 export interface Contender<Metric extends string> {
   measure(round: number): Promise<RoundResults<Metric>>
-  /** They run through all rounds, and are idle in the turns of other sides. */
+  /** Processes that live through all rounds, and are idle while other systems are being measured. */
   readonly processes?: readonly { end(): Promise<void> }[]
 }
 
-/** How each side starts. */
+/** For each system, a function that starts it. */
 export type Starters<Metric extends string> = Partial<Record<SystemName, () => Promise<Contender<Metric>>>>
 
-/** Returns the columns of a figure. */
+/** Returns the measured columns of a figure, for one metric. */
 export type Columns<Metric extends string> = (metric: Metric) => Pick<Figure, 'ours' | 'rivals' | 'gaveUp'>
 
-/** A side that starts and ends its processes in each round. */
+/** Creates the starter for a system whose `measure` function starts and stops its own processes in each round. */
 export const freshEachRound =
   <Metric extends string>(measure: () => Promise<RoundResults<Metric>>) =>
   async (): Promise<Contender<Metric>> => ({ measure })
 
 /**
- * Measures the wanted sides in turns, so that other load affects them alike. Every second round has the reverse order.
- * A rival that fails leaves the rounds, and its column shows the error. A failure of this library rejects.
+ * Measures the selected systems in interleaved rounds, so that background load affects them equally. Every other round
+ * runs in reverse order. An alternative that fails is dropped from the remaining rounds, and its column shows the
+ * error. If this library fails, the promise rejects.
  */
 export async function runInterleaved<Metric extends string>(
   args: Pick<Arguments, 'includesSystem'>,

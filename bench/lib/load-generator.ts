@@ -3,14 +3,17 @@ import { now, sleep } from './time.js'
 /** Makes call number `n`. The result is ignored. */
 export type MakeCall = (n: number) => Promise<unknown>
 
-/** Result of many calls: latencies in milliseconds, sorted, and failures by error code. */
+/** The result of a load run: throughput, sorted latencies in milliseconds, and failure counts by error code. */
 export interface LoadResult {
   perSecond: number
   latencies: number[]
   failures: Record<string, number>
 }
 
-/** Makes calls for `ms`, with `inflight` at a time. Latencies are only measured for one at a time. */
+/**
+ * Makes calls as fast as possible for `ms`, with `inflight` at a time. Latencies are only recorded at a concurrency of
+ * 1.
+ */
 export async function flood(call: MakeCall, inflight: number, ms: number): Promise<LoadResult> {
   const latencies: number[] = []
   const failures: Record<string, number> = {}
@@ -20,7 +23,7 @@ export async function flood(call: MakeCall, inflight: number, ms: number): Promi
   await Promise.all(
     Array.from({ length: inflight }, async () => {
       for (let at = performance.now(); at < end;) {
-        // `.catch` would add a promise to the cost of each call
+        // Use try/catch, because `.catch` would add the cost of a promise to each call.
         try {
           await call(count++)
         } catch (error) {
@@ -35,7 +38,10 @@ export async function flood(call: MakeCall, inflight: number, ms: number): Promi
   return { perSecond: (count / (now() - startedAt)) * 1_000, latencies: latencies.sort((a, b) => a - b), failures }
 }
 
-/** Makes calls at a fixed rate, even if earlier ones are still waiting. So latencies include all queueing. */
+/**
+ * Makes calls at a fixed rate, even if earlier ones are still pending, so that the latencies include all queueing
+ * delay.
+ */
 export async function steady(call: MakeCall, perSecond: number, seconds: number): Promise<LoadResult> {
   const latencies: number[] = []
   const failures: Record<string, number> = {}
@@ -58,7 +64,7 @@ export async function steady(call: MakeCall, perSecond: number, seconds: number)
   return { perSecond, latencies: latencies.sort((a, b) => a - b), failures }
 }
 
-/** The quantile `share` (0 .. 1) of sorted values. */
+/** Returns the quantile at `fraction` (0 to 1) of sorted values. */
 export const quantile = (sorted: readonly number[], fraction: number): number =>
   sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * fraction))] ?? NaN
 

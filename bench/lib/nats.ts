@@ -1,6 +1,6 @@
 import { requireAlternative } from './alternatives.js'
 
-/** The part of a NATS connection that the benchmarks use. */
+/** The subset of the NATS client's API that the benchmarks use. */
 export interface NatsConnection {
   publish(subject: string, payload: Uint8Array): void
   subscribe(

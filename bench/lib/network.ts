@@ -1,14 +1,15 @@
 import { spawn, spawnSync } from 'node:child_process'
 
-/** Environment variable that marks a script inside its own network namespace. */
+/** The environment variable that tells a script that it is already in its own network namespace. */
 const markerEnvVar = 'BENCH_OWN_NETWORK'
 const command = 'ip link set lo up && exec "$@"'
 
 /**
- * Restarts this script in a Linux network namespace, where the loopback counters include only its own traffic. This
- * process ends with the restarted one. Returns true inside the namespace, and false if the system has no namespaces.
+ * Restarts this script in a Linux network namespace, where the loopback counters only include its own traffic. This
+ * process exits when the restarted one does. Returns true inside the namespace, or false if namespaces aren't
+ * available.
  *
- * @param user only `root` keeps its right to change the groups of processes
+ * @param user pass `root` to keep the right to change the group IDs of processes
  */
 export async function enterNetworkNamespace(user: 'any' | 'root' = 'any'): Promise<boolean> {
   if (process.env[markerEnvVar] !== undefined) return true

@@ -1,4 +1,4 @@
-/** The parts that `micro` measures, with their unit of work. */
+/** The microbenchmarks in `micro.ts`, each with a description of its unit of work. */
 export const parts = {
   'codec: write': 'head of a message',
   'codec: read': 'head of a message',
@@ -21,8 +21,8 @@ export const parts = {
   'seal: close and open': 'datagram of 1,000 bytes',
 } as const
 
-/** Name of a part. */
+/** The name of a microbenchmark. */
 export type PartName = keyof typeof parts
 
-/** All names, in the order of the table. */
+/** All microbenchmark names, in table order. */
 export const partNames = Object.keys(parts) as PartName[]

@@ -3,10 +3,12 @@ import { createServer } from 'node:net'
 import type { Telepathine } from '../../lib/index.js'
 import { requireAlternative } from './alternatives.js'
 
-/** Kind of peer: this library's, the same with a network key, or the original telepathine 0.3.3. */
+/**
+ * The peer implementation: this library, this library with a network key (`sealed`), or the original telepathine 0.3.3.
+ */
 export type PeerKind = 'ours' | 'sealed' | 'original'
 
-/** Methods that all kinds have and the benchmarks use. */
+/** The methods that the benchmarks use, which every kind of peer has. */
 export type BenchPeer = Pick<
   Telepathine,
   'start' | 'stop' | 'on' | 'once' | 'set' | 'get' | 'say' | 'hear' | 'livePeers' | 'getRemote' | 'getRemoteKeys'
@@ -15,10 +17,13 @@ export type BenchPeer = Pick<
 /** Constructor of a peer of any kind. */
 export type PeerClass = new (port: number, seeds: string[], options: Record<string, unknown>) => BenchPeer
 
-/** Gossip and heartbeat interval of the original: far shorter than its default of 2,500 ms, to be fair to it. */
+/**
+ * The gossip and heartbeat interval for the original library. To keep the comparison fair, it is far shorter than the
+ * default of 2,500 ms.
+ */
 export const originalIntervalMs = 200
 
-/** Loads the peer class of a kind. For the original, `--rivals` must have installed the package. */
+/** Loads the peer class of the given kind. The original library must have been installed by `--rivals`. */
 export async function loadPeer(kind: PeerKind): Promise<PeerClass> {
   if (kind !== 'original') {
     const { Telepathine } = await import('../../lib/index.js')
@@ -33,19 +38,19 @@ export async function loadPeer(kind: PeerKind): Promise<PeerClass> {
   return class extends Telepathine {
     constructor(port: number, seeds: string[], options: Record<string, unknown>) {
       super(port, seeds, { gossipIntervalMS: originalIntervalMs, heartbeatIntervalMS: originalIntervalMs, ...options })
-      Object.assign(this, { public: false }) // listens on loopback only
+      Object.assign(this, { public: false }) // Listen on loopback only.
     }
   }
 }
 
-/** Below the ephemeral port range, so that no other process gets one of these by chance. */
+/** The range is below the ephemeral ports, so that no other process is assigned one of them by chance. */
 const minPort = 10_000
 const maxPort = 30_000
 const usedPorts = new Set<number>()
 
 /**
- * Finds ports that are free for TCP and UDP, and returns each only once. The original does not support port 0, and the
- * port of a seed must be known in advance.
+ * Finds ports that are free for both TCP and UDP, and never returns the same one twice. This is needed because the
+ * original library doesn't support port 0, and a seed's port must be known in advance.
  */
 export async function freePorts(count: number): Promise<number[]> {
   const ports: number[] = []

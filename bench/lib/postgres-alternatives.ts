@@ -1,20 +1,22 @@
-/** Sets up the other job queues on PostgreSQL. `how` in `alternatives.ts` describes these settings. */
+/**
+ * Sets up the alternative job queues on PostgreSQL. Their `how` fields in `alternatives.ts` describe these settings.
+ */
 import { requireAlternative } from './alternatives.js'
 
 /** The input of a job. */
 export interface JobData {
   readonly text: string
   readonly sentAt: number
-  /** Whether its handler never ends. */
+  /** Whether the job's handler never finishes. */
   readonly isEndless: boolean
 }
 
 export interface Setup {
   readonly url: string
   readonly concurrency: number
-  /** Whether to switch on an optional search for the jobs of lost workers. It costs statements. */
+  /** Whether to enable optional checks for jobs whose worker was lost. They run additional statements. */
   readonly fastRecovery: boolean
-  /** Undefined in a process that only stores jobs. */
+  /** The job handler, or undefined in a process that only enqueues jobs. */
   readonly handle: ((data: JobData) => Promise<void>) | undefined
 }
 
@@ -23,10 +25,10 @@ export interface Producer {
   addAll(all: readonly JobData[]): Promise<unknown>
 }
 
-/** Connections of each process. */
+/** Number of connections per process. */
 const poolSize = 25
 
-/** The parts of the rivals that this benchmark uses. */
+/** The subsets of each library's API that this benchmark uses. */
 interface BullMq {
   createPostgresBackend: unknown
   setDefaultBackendFactory(factory: unknown): void

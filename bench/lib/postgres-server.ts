@@ -7,15 +7,15 @@ import pg from 'pg'
 import { freePorts } from './peers.js'
 import { until } from './time.js'
 
-/** A private PostgreSQL with its default durability. It counts statements in `pg_stat_statements`. */
+/** A private PostgreSQL server with default durability settings. It counts statements in `pg_stat_statements`. */
 export interface PostgresServer {
   readonly url: string
-  /** Creates an empty database, and resolves to its URL. */
+  /** Creates an empty database, and resolves with its URL. */
   createDatabase(): Promise<string>
   end(): Promise<void>
 }
 
-/** Runs one statement on a connection of its own, and resolves to its first row. */
+/** Runs one statement on a new connection, and resolves with the first row. */
 export async function queryOne(
   url: string,
   text: string,
@@ -27,7 +27,10 @@ export async function queryOne(
   return rows[0]
 }
 
-/** Takes the programs on the path, or else Debian's. Root runs them as the user postgres. */
+/**
+ * Starts a server using the binaries on the `PATH` or, failing that, Debian's. If this process is root, they run as the
+ * `postgres` user.
+ */
 export async function startPostgres(): Promise<PostgresServer> {
   const debian = '/usr/lib/postgresql'
   const versions = existsSync(debian) ? readdirSync(debian).map((version) => join(debian, version, 'bin')) : []

@@ -3,7 +3,7 @@ import { connect } from 'node:net'
 import { requireAlternative } from './alternatives.js'
 import { until } from './time.js'
 
-/** The part of an ioredis connection that the benchmarks use. */
+/** The subset of the ioredis API that the benchmarks use. */
 export interface Redis {
   publish(channel: string, message: string): Promise<number>
   subscribe(channel: string): Promise<unknown>
@@ -20,7 +20,7 @@ export interface Redis {
   disconnect(): void
 }
 
-/** Connects to a Redis server on loopback. Automatic pipelining helps many commands, and delays a single one. */
+/** Connects to a Redis server on loopback. Auto-pipelining speeds up concurrent commands, but delays a single one. */
 export async function connectRedis(port: number, { enableAutoPipelining = true } = {}): Promise<Redis> {
   const { Redis } = requireAlternative<{ Redis: new (options: object) => Redis }>('ioredis')
   const redis = new Redis({ host: '127.0.0.1', port, enableAutoPipelining })
@@ -46,6 +46,6 @@ export async function rewriteLog(port: number): Promise<void> {
   await until('Redis rewrites its log', isDone, 60_000).finally(() => redis.disconnect())
 }
 
-/** The bytes that a Redis server has allocated. */
+/** Returns the number of bytes that a Redis server has allocated. */
 export const redisUsedMemory = async (redis: Redis): Promise<number> =>
   Number(/^used_memory:(\d+)/m.exec(await redis.info('memory'))?.[1]) || NaN

@@ -5,7 +5,7 @@ import { formatTextTable } from './table.js'
 export { readArguments, type Arguments, type SystemName } from './arguments.js'
 export type { Figure } from './figure.js'
 
-/** Prints figures as JSON lines, or as a table of median (min–max). A missed target sets the exit code. */
+/** Prints figures as JSON lines, or as a table of median (min–max). Sets the exit code to 1 if any target is missed. */
 export function report(title: string, all: readonly Figure[], { json }: Pick<Arguments, 'json'>): void {
   const figures = all.filter(isMeasured)
   if (figures.some((figure) => meetsTarget(figure) === false)) process.exitCode = 1

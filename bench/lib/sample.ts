@@ -1,4 +1,4 @@
-/** Statistics of a repeated measurement. */
+/** Summary statistics for a repeated measurement. */
 export interface SampleStats {
   median: number
   min: number
@@ -6,7 +6,7 @@ export interface SampleStats {
   count: number
 }
 
-/** Computes the statistics of some measurements, or undefined. */
+/** Computes summary statistics, or returns undefined if there are no values. */
 export function summarize(values: readonly number[]): SampleStats | undefined {
   if (values.length === 0) return undefined
   const sorted = values.toSorted((a, b) => a - b)
@@ -18,7 +18,7 @@ export function summarize(values: readonly number[]): SampleStats | undefined {
   }
 }
 
-/** Median of sorted values. */
+/** Returns the median of sorted values. */
 function computeMedian(sorted: readonly number[]): number {
   const half = sorted.length >> 1
   const upper = sorted[half] ?? NaN

@@ -4,19 +4,19 @@ import { startServer, type Server } from './servers.js'
 import { freePorts } from './peers.js'
 import { now } from './time.js'
 
-/** A running serf agent. */
+/** A running Serf agent. */
 export interface SerfAgent {
   readonly name: string
   readonly pid: number
-  /** Joins the cluster of other agents. */
+  /** Joins the cluster through the given agents. */
   join(seeds: readonly string[]): Promise<void>
-  /** Number of members that it considers alive. */
+  /** Returns the number of members that this agent considers alive. */
   countAlive(): Promise<number>
-  /** Whether it considers this member failed. */
+  /** Whether this agent considers the named member to have failed. */
   isFailed(name: string): Promise<boolean>
-  /** Sends a user event, and returns the time before that. */
+  /** Sends a user event, and returns the time just before sending. */
   say(name: string, payload: string): Promise<number>
-  /** Time at which it received the user event; 0: not yet. */
+  /** Returns when this agent received the named user event, or 0 if it hasn't yet. */
   received(name: string): number
   signal(signal: 'SIGKILL' | 'SIGSTOP' | 'SIGCONT'): void
   end(): Promise<void>
@@ -24,13 +24,13 @@ export interface SerfAgent {
 
 const packr = new Packr({ useRecords: false, mapsAsObjects: true })
 
-/** Header of a response in serf's RPC protocol. For some commands, a body follows. */
+/** A response header in Serf's RPC protocol. For some commands, it is followed by a body. */
 interface ResponseHeader {
   Seq: number
   Error: string
 }
 
-/** RPC connection to an agent (serf's "RPC protocol", version 1): a stream of MessagePack objects. */
+/** A connection to an agent using version 1 of Serf's RPC protocol, which is a stream of MessagePack objects. */
 class SerfConnection {
   readonly #socket: Socket
   readonly #waiting = new Map<number, { hasBody: boolean; isStream: boolean; resolve(body: unknown): void }>()
@@ -58,10 +58,10 @@ class SerfConnection {
     return new Promise((resolve) => this.#send(command, body, { hasBody, isStream: false, resolve }))
   }
 
-  /** Subscribes to future records of a type. */
+  /** Subscribes to future records of the given type. */
   stream(type: string, each: (record: unknown) => void): Promise<void> {
     return new Promise((resolve) => {
-      // the first response only confirms the subscription
+      // The first response only confirms the subscription.
       let isSubscribed = false
       const on = {
         hasBody: false,
@@ -120,14 +120,14 @@ class SerfConnection {
   }
 }
 
-/** Decodes all complete objects, and returns the position after them. */
+/** Decodes all complete objects in the buffer, and returns them with the offset at which they end. */
 function decodeComplete(source: Buffer): { values: unknown[]; end: number } {
   const values: unknown[] = []
   try {
     packr.unpackMultiple(source, (value: unknown) => void values.push(value))
     return { values, end: source.length }
   } catch (error) {
-    // the last object is incomplete; msgpackr reports its start
+    // The last object is incomplete, and msgpackr reports where it starts.
     const { lastPosition } = error as { lastPosition?: number }
     if (lastPosition === undefined) throw error
     return { values, end: lastPosition }
@@ -140,7 +140,10 @@ export async function startSerfs(count: number): Promise<SerfAgent[]> {
   return Promise.all(Array.from({ length: count }, (_, i) => startSerf(ports[2 * i] ?? 0, ports[2 * i + 1] ?? 0)))
 }
 
-/** Lets each agent join all before it. Through one seed, an agent can miss another until their next full exchange. */
+/**
+ * Makes each agent join all the agents before it. With a single seed, an agent can miss another until their next full
+ * state exchange.
+ */
 export async function joinAll(agents: readonly SerfAgent[]): Promise<void> {
   const names = agents.map(({ name }) => name)
   for (const [i, agent] of agents.entries()) if (i > 0) await agent.join(names.slice(0, i))

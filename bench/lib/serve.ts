@@ -1,9 +1,9 @@
 /** The child's side of `child.ts`: the parent calls commands by name over the IPC channel of `fork`. */
 
-/** Commands of a child. The parent gets their exact types from `typeof commands`. */
+/** The commands that a child supports. The parent gets their exact types from `typeof commands`. */
 export type Commands = Record<string, (...args: never[]) => unknown>
 
-/** A call of a command, and its result. */
+/** A request from the parent to run a command. */
 export interface CommandRequest {
   id: number
   command: string
@@ -15,7 +15,7 @@ export interface CommandResponse {
   error?: string
 }
 
-/** Executes commands until the parent closes the channel or dies. Then this process ends too. */
+/** Runs commands until the parent closes the channel or dies, and then exits this process. */
 export function serve(commands: Commands): void {
   process.on('message', (message: CommandRequest) => void handleRequest(commands, message))
   process.on('disconnect', () => process.exit())

@@ -7,25 +7,28 @@ import { assignGroupId } from './firewall.js'
 import { freePorts } from './peers.js'
 import { until } from './time.js'
 
-/** A running program of a rival, on loopback, with a temporary folder. */
+/** An alternative's server process, listening on loopback and using a temporary directory. */
 export interface Server {
   readonly pid: number
   readonly port: number
-  /** Sends a signal, unless the program has ended. */
+  /** Sends a signal, unless the process has exited. */
   signal(signal: 'SIGKILL' | 'SIGSTOP' | 'SIGCONT'): void
   end(): Promise<void>
 }
 
-/** Functions that kill the running programs. */
+/** Functions that kill the running servers. */
 const running = new Set<() => void>()
 process.on('exit', () => {
   for (const kill of running) kill()
 })
 
-/** When Redis writes its log to disk: never, once a second, or before each response. */
+/** When Redis syncs its append-only file to disk: never, once per second, or before each response. */
 export type Fsync = 'never' | 'everysec' | 'always'
 
-/** Starts a Redis server on a free port, without a limit for slow subscribers. A given `directory` outlives it. */
+/**
+ * Starts a Redis server on a free port, with no output buffer limit for slow subscribers. If `directory` is given, it
+ * is kept after the server exits.
+ */
 export async function startRedis({
   fsync = 'never',
   directory,
@@ -56,7 +59,7 @@ export async function startNats(): Promise<Server> {
   return startServer('nats-server', port, () => ['--addr', '127.0.0.1', '--port', `${port}`])
 }
 
-/** Starts a program and waits until it listens on this port of loopback. */
+/** Starts a server process, and waits until it listens on the given loopback port. */
 export async function startServer(name: string, port: number, args: (dir: string) => string[]): Promise<Server> {
   const dir = mkdtempSync(join(tmpdir(), `bench-${name}-`))
   const child = spawn(name, args(dir), { stdio: 'ignore', ...assignGroupId() })
@@ -89,14 +92,14 @@ export async function startServer(name: string, port: number, args: (dir: string
     async end() {
       child.kill('SIGTERM')
       const timer = setTimeout(() => child.kill('SIGKILL'), 5_000)
-      child.kill('SIGCONT') // a stopped process does not handle SIGTERM
+      child.kill('SIGCONT') // A frozen process can't handle SIGTERM.
       await exited
       clearTimeout(timer)
     },
   }
 }
 
-/** Whether a process listens on a port. */
+/** Whether anything is listening on a loopback port. */
 const isListening = (port: number): Promise<boolean> =>
   new Promise((resolve) => {
     const socket = connect(port, '127.0.0.1', () => {

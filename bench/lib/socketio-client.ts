@@ -3,7 +3,10 @@ import { connect } from 'node:net'
 import { payloadNumber } from './payload.js'
 import { now } from './time.js'
 
-/** What one client has received: packets, those out of order, the time of the last one, and the delays in ms. */
+/**
+ * What one client has received: the number of packets, how many were out of order, when the last arrived, and the
+ * latencies in ms.
+ */
 export interface ClientStats {
   count: number
   outOfOrder: number
@@ -11,12 +14,12 @@ export interface ClientStats {
   delays: number[]
 }
 
-/** What a packet begins with, up to its number. */
+/** The start of every packet, up to its payload. */
 const packetPrefix = '42["tick","'
 
 /**
- * A Socket.IO client that counts packets `["tick", payload, time]`. It reads only what it needs of the WebSocket's
- * frames, because a client of Socket.IO takes more CPU for a packet than a server.
+ * Connects a minimal Socket.IO client that counts `["tick", payload, time]` packets. It only parses as much of each
+ * WebSocket frame as it needs, because the real client uses more CPU per packet than a server does.
  */
 export async function countPackets(port: number): Promise<ClientStats> {
   const received: ClientStats = { count: 0, outOfOrder: 0, last: 0, delays: [] }
@@ -28,7 +31,7 @@ export async function countPackets(port: number): Promise<ClientStats> {
   }
   const socket = connect(port, '127.0.0.1')
   await once(socket, 'connect')
-  // masked with zeros
+  // Sends a text frame with an all-zero mask.
   const send = (text: string): void => {
     socket.write(`\x81${String.fromCharCode(128 + text.length)}\0\0\0\0${text}`, 'latin1')
   }

@@ -1,6 +1,6 @@
 /**
- * Clusters of this library and its rivals behind one interface, to measure how long all members take to discover each
- * other, and to receive a message.
+ * A common interface to clusters of this library and its alternatives, for measuring how long all members take to
+ * discover each other and to receive a message.
  */
 import type { MoleculerCommands } from '../children/moleculer.js'
 import type { PeersCommands } from '../children/peers.js'
@@ -10,28 +10,31 @@ import { joinAll, startSerfs } from './serf.js'
 import { now, sleep } from './time.js'
 import { readProcessUsage } from './usage.js'
 
-/** A cluster whose members run and can join each other. */
+/** A cluster whose members are running and ready to join each other. */
 export interface SpreadCluster {
   readonly size: number
-  /** Lets all members join. Returns the start time. */
+  /** Makes all members join. Returns the start time. */
   join(): Promise<number>
-  /** Time at which all members knew each other; undefined: not yet. */
+  /** Returns the time at which all members knew each other, or undefined if they don't yet. */
   joinedAt(): Promise<number | undefined>
-  /** Prepares the members to receive the message of this round. */
+  /** Prepares the members to receive this round's message. */
   prepare(round: number): Promise<unknown>
-  /** The first member publishes 100 bytes as a key or an event. Returns the time before that, `quietMs` later. */
+  /**
+   * Makes the first member publish 100 bytes as a key or an event. After waiting `quietMs`, resolves with the time just
+   * before publishing.
+   */
   publish(round: number, quietMs: number): Promise<number>
-  /** Time at which the last of the others received it; undefined: not yet. */
+  /** Returns when the last member received the message, or undefined if some haven't yet. */
   receivedAt(round: number): Promise<number | undefined>
-  /** CPU time of all its processes so far. */
+  /** Returns the total CPU time that the cluster's processes have used so far. */
   cpuMs(): Promise<number>
   end(): Promise<void>
 }
 
-/** Number of processes for the members of a cluster, except for serf. */
+/** Number of processes that a cluster's members are spread over. Serf has one process per member instead. */
 const processCount = 4
 
-/** Peers of this library or of the original, `each` in a process. The message is a key. */
+/** Creates a cluster of this library's peers or the original's, with `each` peers per process. The message is a key. */
 export async function peerCluster(kind: PeerKind, size: number, each = size / processCount): Promise<SpreadCluster> {
   const children: Child<PeersCommands>[] = await spawnChildren(size / each, 'peers')
   await Promise.all(children.map((child) => child.call('load', kind)))
@@ -57,7 +60,7 @@ export async function peerCluster(kind: PeerKind, size: number, each = size / pr
   }
 }
 
-/** Moleculer nodes with the TCP transporter. The message is a broadcast event. */
+/** Creates a cluster of Moleculer nodes with the TCP transporter. The message is a broadcast event. */
 export async function moleculerCluster(size: number): Promise<SpreadCluster> {
   const each = size / processCount
   const children: Child<MoleculerCommands>[] = await spawnChildren(processCount, 'moleculer')
@@ -86,7 +89,7 @@ export async function moleculerCluster(size: number): Promise<SpreadCluster> {
   }
 }
 
-/** Serf agents, with one process each. The message is a user event. */
+/** Creates a cluster of Serf agents, with one process each. The message is a user event. */
 export async function serfCluster(size: number, seeds: 'first' | 'all'): Promise<SpreadCluster> {
   const agents = await startSerfs(size)
   const seed = agents[0]?.name ?? ''
@@ -98,7 +101,7 @@ export async function serfCluster(size: number, seeds: 'first' | 'all'): Promise
       await (seeds === 'all' ? joinAll(agents) : Promise.all(agents.slice(1).map((agent) => agent.join([seed]))))
       return startedAt
     },
-    // agents do not report the time of a change, so this is the time of their response
+    // Agents don't report when a change happened, so use the time of their response.
     joinedAt: async () =>
       (await Promise.all(agents.map((agent) => agent.countAlive()))).every((alive) => alive === size)
         ? now()
@@ -114,7 +117,7 @@ export async function serfCluster(size: number, seeds: 'first' | 'all'): Promise
   }
 }
 
-/** When the last member received the message; undefined: one still lacks it. */
+/** Returns when the last member received the message, or undefined if some haven't yet. */
 function lastReceivedAt(received: readonly { count: number; last: number }[], size: number): number | undefined {
   const total = received.reduce((sum, { count }) => sum + count, 0)
   return total >= size - 1 ? Math.max(...received.map(({ last }) => last)) : undefined

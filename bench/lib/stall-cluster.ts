@@ -10,11 +10,11 @@ import { stallV8Flags } from './stall-monitor.js'
 
 type Peer = Child<StallsCommands>
 
-/** Long enough that no other jump of the clocks counts as sleep. */
+/** Long enough that none of the other clock jumps is mistaken for the machine having slept. */
 export const forgetAfterMs = 30 * 86_400_000
 const waitTimeoutMs = 120_000
 
-/** A writer and two readers, each in a process. The second reader has a listener for every change. */
+/** A writer and two readers, each in its own process. The second reader has a listener for every change. */
 export class StallCluster {
   writer!: Peer
   readers: Peer[] = []
@@ -24,7 +24,7 @@ export class StallCluster {
   #skippedMs = 0
   #isWriterDead = false
 
-  /** `folder` takes the snapshots. */
+  /** The peers write their snapshots to `dir`. */
   constructor(stateKind: StateKind, dir: string) {
     this.#stateKind = stateKind
     this.#dir = dir
@@ -34,7 +34,7 @@ export class StallCluster {
     return this.#isWriterDead ? this.readers : [this.writer, ...this.readers]
   }
 
-  /** Starts a process for the writer, in place of the one before. */
+  /** Starts the writer's process, replacing the previous one, if any. */
   async startWriter(): Promise<void> {
     if (this.#ports.length === 0) this.#ports = await freePorts(3)
     else await this.writer.end()
@@ -47,7 +47,7 @@ export class StallCluster {
     await this.writer.end()
   }
 
-  /** Waits until all peers are idle. Returns the longest turn of each since the last call, by its role. */
+  /** Waits until all peers are idle. Returns each one's longest event loop stall since the last call, keyed by role. */
   async longestStalls(): Promise<Map<string, number>> {
     const roles = ['writer', 'reader', 'reader with listeners'].slice(Number(this.#isWriterDead))
     const turns = await Promise.all(this.all.map((peer) => peer.call('longest')))
@@ -60,7 +60,7 @@ export class StallCluster {
 
   async #start(index: number): Promise<Peer> {
     const child = await spawnChild<StallsCommands>('stalls', { execArgv: stallV8Flags })
-    // Loading the program is no turn of the library.
+    // Discard the stall caused by loading the program, which isn't the library's cost.
     await child.call('longest')
     await child.call('skip', this.#skippedMs)
     const port = this.#ports[index] as number
@@ -74,20 +74,22 @@ export class StallCluster {
     return `127.0.0.1:${this.#ports[index]}`
   }
 
-  /** Sets the clocks of all peers forward. They notice it with their next heartbeat. */
+  /** Advances the peers' clocks, and waits for them to notice at their next heartbeat. */
   async advanceClocks(ms: number, peers = this.all): Promise<void> {
     this.#skippedMs += ms
     await Promise.all(peers.map((peer) => peer.call('skip', ms)))
     await sleep(700)
   }
 
-  /** Waits until both readers can read an entry, or cannot. */
+  /** Waits until entry `n` is readable on both readers or, if `isThere` is false, on neither. */
   untilRead(n: number, isThere = true): Promise<void> {
     const has = (reader: Peer) => reader.call('has', this.#stateKind, this.#name(0), n)
     return this.#untilReaders(`entry ${n} is ${isThere ? 'there' : 'gone'}`, async (r) => (await has(r)) === isThere)
   }
 
-  /** Waits until both readers list the writer among their live or known peers, or do not. */
+  /**
+   * Waits until both readers list the writer among their live or known peers or, if `isListed` is false, neither does.
+   */
   untilWriter(among: 'live' | 'known', isListed: boolean): Promise<void> {
     const lists = async (reader: Peer) => (await reader.call(among)).includes(this.#name(0))
     return this.#untilReaders(
@@ -100,7 +102,7 @@ export class StallCluster {
     return until(what, async () => (await Promise.all(this.readers.map(condition))).every(Boolean), waitTimeoutMs, 100)
   }
 
-  /** Stops the readers until the writer has declared them dead. They continue after `meanwhile`. */
+  /** Freezes the readers until the writer has declared them dead, runs `meanwhile`, and then resumes them. */
   async withoutReaders(meanwhile: () => Promise<void>): Promise<void> {
     for (const reader of this.readers) reader.signal('SIGSTOP')
     await until('the readers are dead', async () => (await this.writer.call('live')).length === 0, waitTimeoutMs, 100)
@@ -108,14 +110,14 @@ export class StallCluster {
     for (const reader of this.readers) reader.signal('SIGCONT')
   }
 
-  /** Reads a whole answer of the first reader. */
+  /** Sends a GET request to the first reader, and reads the whole response. */
   async get(path: string): Promise<void> {
     const response = await fetch(`http://${this.#name(1)}${path.replace(':writer', this.#name(0))}`)
     if (!response.ok) throw new Error(`GET ${path}: ${response.status}`)
     await response.arrayBuffer()
   }
 
-  /** Opens the dashboard of the first reader, until that shows keys. */
+  /** Connects to the first reader's live feed as the dashboard does, and waits until it returns keys. */
   async openDashboard(): Promise<void> {
     const socket = new WebSocket(`ws://${this.#name(1)}/live`, liveProtocol)
     let hasKeys = false

@@ -3,8 +3,9 @@ import { mainThreadClock, MainThreadSampler, readBothClocks } from './thread-tim
 import { sleep } from './time.js'
 
 /**
- * With these flags the main thread marks and moves garbage alone, and only in pauses that Node.js reports. Sweeping
- * stays on its own threads, as in any program. Otherwise the main thread does it much later, and nothing reports that.
+ * V8 flags that make the main thread do all garbage marking and compaction itself, and only during pauses that Node.js
+ * reports. Sweeping stays on background threads as usual, because otherwise the main thread would do it much later,
+ * without it being reported.
  */
 export const stallV8Flags = [
   '--no-incremental-marking',
@@ -15,23 +16,26 @@ export const stallV8Flags = [
   '--no-parallel-pointer-update',
 ]
 
-/** Another thread reads the CPU time of a longer pause. For a shorter one, the kernel's ticks are too coarse. */
+/**
+ * For a GC pause longer than this, the CPU time is read by another thread. Kernel ticks are too coarse for shorter
+ * pauses.
+ */
 const longPauseMs = 20
 
-/** A time on the clock of `performance`. */
+/** An interval on the `performance.now()` clock. */
 interface Span {
   readonly startTime: number
   readonly duration: number
 }
 
-/** A turn or a pause, with its CPU time; NaN if that is unknown. */
+/** An event loop iteration or GC pause with its CPU time, which is NaN if unknown. */
 export interface TimedSpan extends Span {
   readonly cpuMs: number
 }
 
 /**
- * Measures the turns of the event loop in CPU time of the main thread, so other load on the machine hardly matters. A
- * turn is what runs between two calls of a timer. Garbage collection is subtracted.
+ * Measures event loop stalls as the main thread's CPU time between two ticks of a timer, so that background load barely
+ * matters. Garbage collection time is subtracted.
  */
 export class StallMonitor {
   readonly #sampler = new MainThreadSampler()
@@ -59,7 +63,7 @@ export class StallMonitor {
     }
   }
 
-  /** Once the process is idle, returns the longest turn since the last call, in ms; at least 1. */
+  /** Waits until the process is idle, then returns the longest stall since the last call, in ms. The minimum is 1. */
   async longest(): Promise<number> {
     await this.idle()
     const iterations = this.#iterations.splice(0)
@@ -81,8 +85,8 @@ export class StallMonitor {
 }
 
 /**
- * The most CPU time of a turn without its pauses; at least 1. Both lists are in order. A pause of unknown CPU time is
- * subtracted by its share of the elapsed time.
+ * Returns the highest CPU time of any iteration, excluding GC pauses, with a minimum of 1. Both lists must be in
+ * chronological order. A pause with unknown CPU time is subtracted in proportion to its share of the elapsed time.
  */
 export function longestStall(iterations: readonly TimedSpan[], pauses: readonly TimedSpan[]): number {
   let next = 0

@@ -2,7 +2,7 @@ import { meetsTarget, compareWithAlternatives, type Figure } from './figure.js'
 import { alternativeNames, alternatives } from './alternatives.js'
 import type { SampleStats } from './sample.js'
 
-/** Formats figures as a table, without empty columns. */
+/** Arranges figures as a table, omitting empty columns. */
 function buildTable(figures: readonly Figure[]): { head: string[]; rows: string[][] } {
   const columns: [title: string, cell: (figure: Figure) => string][] = [
     ['figure', ({ name }) => name],
@@ -32,7 +32,7 @@ export function formatTextTable(figures: readonly Figure[]): string[] {
   )
 }
 
-/** Names the better of ours and the best rival, and the factor between their medians. */
+/** Names the winner between this library and the best alternative, with the ratio of their medians. */
 export function formatComparison(figure: Figure): string {
   const comparison = compareWithAlternatives(figure)
   if (comparison === undefined) return ''
@@ -53,7 +53,7 @@ function formatSample(measured: SampleStats | undefined): string {
   return count === 1 ? formatNumber(median) : `${formatNumber(median)} (${formatNumber(min)}–${formatNumber(max)})`
 }
 
-/** Formats a number with about three digits. */
+/** Formats a number with about three significant digits. */
 export function formatNumber(value: number): string {
   if (Number.isInteger(value) || Math.abs(value) >= 1_000) return Math.round(value).toLocaleString('en-US')
   const size = Math.abs(value)

@@ -5,28 +5,34 @@ import { Worker } from 'node:worker_threads'
 import { childrenDir } from './directories.js'
 import { cpuMs } from './time.js'
 
-/** The CPU time of the main thread at a time on the clock of `performance`, both in ms. */
+/** The main thread's CPU time (`cpuMs`) at a `performance.now()` timestamp (`at`), both in ms. */
 export interface Reading {
   readonly at: number
   readonly cpuMs: number
 }
 
-/** Whether the system tells the CPU time of one thread. Otherwise it is that of the process, with all its threads. */
+/** Whether the OS reports CPU time per thread. If not, the whole process's CPU time is used. */
 const hasThreadTime = process.platform === 'linux'
 
-/** Reads the CPU time of the main thread. In another thread, it can be behind by a tick of the kernel. */
+/**
+ * Returns a function that reads the main thread's CPU time. When called from another thread, the value can lag by one
+ * kernel tick.
+ */
 export function mainThreadClock(): () => number {
   if (!hasThreadTime) return cpuMs
   const file = openSync(`/proc/self/task/${process.pid}/schedstat`, 'r')
   const text = Buffer.alloc(64)
   return () => {
-    // This call makes the kernel bring the figure of the calling thread up to date.
+    // This call makes the kernel update the calling thread's CPU time.
     process.cpuUsage()
     return Number.parseInt(text.toString('latin1', 0, readSync(file, text, 0, text.length, 0))) / 1e6
   }
 }
 
-/** Reads both clocks at one moment. A pause between them would count for one turn, and be subtracted from the next. */
+/**
+ * Reads the elapsed time and the CPU time together, retrying if there was a delay between them. Such a delay would be
+ * added to one event loop iteration and subtracted from the next.
+ */
 export function readBothClocks(threadMs: () => number): Reading {
   for (;;) {
     const reading = { at: performance.now(), cpuMs: threadMs() }
@@ -34,7 +40,7 @@ export function readBothClocks(threadMs: () => number): Reading {
   }
 }
 
-/** The CPU time at any moment, from the readings before and after it. NaN outside of them. */
+/** Interpolates the CPU time at `at` from the readings on either side. Returns NaN if it is outside their range. */
 export function cpuMsAt(readings: readonly Reading[], at: number): number {
   const next = readings.findIndex((reading) => reading.at >= at)
   const [before, after] = [readings[next - 1], readings[next]]
@@ -42,11 +48,14 @@ export function cpuMsAt(readings: readonly Reading[], at: number): number {
   return before.cpuMs + ((after.cpuMs - before.cpuMs) * (at - before.at)) / (after.at - before.at)
 }
 
-/** A second thread that reads the CPU time of the main thread, also while that collects garbage. */
+/** Samples the main thread's CPU time from a worker thread, which keeps running during garbage collection. */
 export class MainThreadSampler {
   readonly #worker = new Worker(join(childrenDir, 'onlooker.js'), { execArgv: [] })
 
-  /** The CPU time at some moments since the last call; see {@link cpuMsAt}. */
+  /**
+   * Returns the CPU time at each of the given timestamps, which must be later than the previous call (see
+   * {@link cpuMsAt}).
+   */
   async cpuMsAt(moments: readonly number[]): Promise<number[]> {
     this.#worker.postMessage(moments, [])
     const [cpuTimes] = (await once(this.#worker, 'message')) as [number[]]

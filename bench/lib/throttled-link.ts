@@ -1,6 +1,6 @@
 /**
- * A narrow link between two processes. Each has a network namespace of its own, and the script's namespace has the
- * bridge between them. No route leads out, and the kernel removes each namespace after its process.
+ * A low-bandwidth link between two processes. Each has its own network namespace, and the bridge between them is in the
+ * script's namespace. There is no route to the outside, and the kernel removes each namespace after its process exits.
  */
 import { execFileSync, spawnSync } from 'node:child_process'
 import { interfaceBytes } from './interface-bytes.js'
@@ -11,23 +11,29 @@ const subnet = '10.77.0.0/24'
 export const hosts = ['10.77.0.1', '10.77.0.2'] as const
 
 export interface ThrottledLink {
-  /** Drops all packets on the way, so that the kernels of both ends learn nothing. */
+  /** Silently drops all packets in transit, so that neither end's kernel notices. */
   cut(): void
   restore(): void
   /** The number of bytes delivered to the second process so far, including packet headers. */
   deliveredBytes(): number
-  /** Closing sockets keep a namespace after its process has ended, and it would answer for the next link's hosts. */
+  /**
+   * Removes the link. This is needed because closing sockets keep a namespace alive after its process exits, and it
+   * would respond to the next link's addresses.
+   */
   remove(): void
 }
 
 const addBridge = 'ip link add bridge0 up type bridge'
-/** A queue at the sender's own interface would slow its sockets directly, as the queue of a router cannot. */
+/**
+ * Builds the command that throttles a bridge port. Queueing at the sender's own interface would slow its sockets
+ * directly, which a router's queue can't do.
+ */
 const rateLimitCommand = (port: string, bitsPerSecond: number): string =>
   `tc qdisc add dev ${port} root tbf rate ${bitsPerSecond}bit burst 10000 latency 50ms`
 
 const shell = (commands: string): void => void execFileSync('sh', ['-ec', commands])
 
-/** Says why this process cannot have the link, or returns undefined. */
+/** Returns the reason why this process can't create the link, or undefined if it can. */
 export function linkUnavailableReason(): string | undefined {
   if (process.getuid?.() !== 0) return 'its link needs root'
   const trial = `${addBridge}
@@ -38,20 +44,23 @@ export function linkUnavailableReason(): string | undefined {
   return 'its link needs network namespaces, veth, bridge and tbf, with ip and tc: apt-get install iproute2'
 }
 
-/** Restarts the script in a network of its own, so that the machine's interfaces stay as they are. */
+/** Restarts the script in its own network namespace, leaving the machine's interfaces untouched. */
 export async function startNetwork(): Promise<void> {
   const reason =
     linkUnavailableReason() ?? ((await enterNetworkNamespace('root')) ? undefined : 'it got no network namespace')
   if (reason !== undefined) throw new Error(`the benchmark cannot run: ${reason}`)
 }
 
-/** Connects two children that have the option `ownNetwork`, after {@link startNetwork}. They get the {@link hosts}. */
+/**
+ * Links two children that were started with `ownNetwork`, and assigns them the addresses in {@link hosts}. Call
+ * {@link startNetwork} first.
+ */
 export function connect(pids: readonly [number, number], bitsPerSecond: number): ThrottledLink {
   shell(addBridge)
   for (const [i, pid] of pids.entries()) {
     const port = `port${pid}`
-    // Without `gso_max_segs`, up to 64 kB would pass the queue as one packet. CUBIC is Linux's default, which
-    // some machines replace.
+    // Without `gso_max_segs`, up to 64 kB would pass through the queue as one packet. CUBIC is set explicitly because
+    // some machines override that Linux default.
     shell(`ip link add ${port} type veth peer name eth0 netns ${pid}
       ip link set ${port} master bridge0 up
       ${rateLimitCommand(port, bitsPerSecond)}

@@ -1,22 +1,24 @@
 /**
- * Milliseconds of the machine's monotonic clock. All processes of a machine share its origin, so times of different
- * processes can be compared.
+ * Returns the machine's monotonic time in milliseconds. All processes on a machine share its origin, so their
+ * timestamps are comparable.
  */
 export const now = (): number => Number(process.hrtime.bigint()) / 1e6
 
-/** CPU time of this process so far. Unlike elapsed time, it hardly depends on other load. */
+/**
+ * Returns the CPU time that this process has used so far. Unlike elapsed time, it barely depends on background load.
+ */
 export function cpuMs(): number {
   const { user, system } = process.cpuUsage()
   return (user + system) / 1_000
 }
 
-/** Duration of an operation: elapsed time, and CPU time of this process. */
+/** The duration of an operation, as elapsed time and as this process's CPU time. */
 export type Elapsed = {
   ms: number
   cpuMs: number
 }
 
-/** Starts a measurement. The returned function returns the duration so far. */
+/** Starts a measurement, and returns a function that reads the duration so far. */
 export function stopwatch(): () => Elapsed {
   const startedAt = { ms: now(), cpuMs: cpuMs() }
   return () => ({ ms: now() - startedAt.ms, cpuMs: cpuMs() - startedAt.cpuMs })
@@ -25,8 +27,8 @@ export function stopwatch(): () => Elapsed {
 export const sleep = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
 
 /**
- * Calls `send`, and resolves to the time before it, but `quietMs` later. A child's immediate answer would wake its
- * parent, and delay a side that sends at the end of the turn.
+ * Calls `send`, waits `quietMs`, and resolves with the time just before the call. If a child responded immediately, it
+ * would wake its parent and delay any system that sends at the end of the event loop iteration.
  */
 export async function sendAndStayQuiet(send: () => void, quietMs: number): Promise<number> {
   const quiet = sleep(quietMs)
@@ -36,7 +38,7 @@ export async function sendAndStayQuiet(send: () => void, quietMs: number): Promi
   return startedAt
 }
 
-/** Calls `ask` repeatedly until it returns true. Throws after `timeoutMs`. */
+/** Polls `condition` until it returns true. Throws after `timeoutMs`. */
 export async function until(
   what: string,
   condition: () => boolean | Promise<boolean>,

@@ -2,7 +2,7 @@ import diagnostics from 'node:diagnostics_channel'
 import { Socket as DatagramSocket } from 'node:dgram'
 import type { Socket } from 'node:net'
 
-/** Traffic that this process has sent: payload, without IP, UDP and TCP headers. */
+/** The traffic that this process has sent, excluding IP, UDP and TCP headers. */
 export interface SentTraffic {
   datagrams: number
   datagramBytes: number
@@ -10,8 +10,8 @@ export interface SentTraffic {
 }
 
 /**
- * Starts to count the traffic of all UDP and TCP sockets of this process. It counts at the sockets, so it treats all
- * libraries alike.
+ * Starts counting the traffic on all of this process's UDP and TCP sockets. Counting at the socket level treats all
+ * libraries equally.
  */
 export function countTraffic(): SentTraffic {
   const open = new Set<Socket>()
@@ -45,7 +45,10 @@ export function countTraffic(): SentTraffic {
   return sent
 }
 
-/** Size of a datagram from the arguments `(message, port, …)` or `(message, offset, length, port, …)` of `send`. */
+/**
+ * Returns a datagram's size, given the arguments to `send`: either `(message, port, …)` or
+ * `(message, offset, length, port, …)`.
+ */
 function datagramBytes([message, , length, port]: unknown[]): number {
   if (typeof length === 'number' && typeof port === 'number') return length
   const parts = Array.isArray(message) ? (message as Uint8Array[]) : [message as Uint8Array]

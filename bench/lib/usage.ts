@@ -1,13 +1,16 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { sleep } from './time.js'
 
-/** CPU time of a process so far, and its private memory. */
+/** The CPU time that a process has used so far, and its private memory. */
 export interface ProcessUsage {
   cpuMs: number
   privateBytes: number
 }
 
-/** Reads the usage of a process from /proc; NaN: the system has none. CPU time excludes threads that have ended. */
+/**
+ * Reads a process's resource usage from /proc, or returns NaN values if that isn't available. The CPU time excludes
+ * threads that have exited.
+ */
 export function readProcessUsage(pid: number): ProcessUsage {
   try {
     const threads = readdirSync(`/proc/${pid}/task`)
@@ -22,7 +25,7 @@ export function readProcessUsage(pid: number): ProcessUsage {
   }
 }
 
-/** Heap and external memory of this process after a garbage collection, which needs `--expose-gc`. */
+/** Returns this process's heap and external memory after a garbage collection. Requires `--expose-gc`. */
 export async function usedBytes(): Promise<number> {
   const collect = globalThis.gc
   if (collect === undefined) throw new Error('needs --expose-gc')

@@ -7,7 +7,7 @@ export interface Writes {
   readonly keys: number
 }
 
-/** Throws unless the map holds exactly what all writes from 0 to the end of this range leave behind. */
+/** Throws unless the map holds exactly the result of all writes from 0 to the end of this range. */
 export function verify(map: Pick<Map<string, unknown>, 'size' | 'get'>, { first, count, keys }: Writes): void {
   const end = first + count
   const size = Math.min(keys, end)

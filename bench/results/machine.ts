@@ -1,11 +1,11 @@
 import { cpus, loadavg, release, totalmem } from 'node:os'
 import { sleep } from '../lib/time.js'
 
-/** What else the machine did around a measurement. */
+/** The machine's background load around the time of a measurement. */
 export interface BackgroundLoad {
-  /** The load average of the minute before. It includes the previous measurement. */
+  /** The load average over the preceding minute, which includes the previous measurement. */
   average: number
-  /** The percentage of all cores that was in use in the second before, and in the second after. */
+  /** CPU utilization across all cores, in percent, in the second before and the second after the measurement. */
   busy: [before: number, after: number]
 }
 
@@ -15,7 +15,7 @@ export function describeMachine(): string {
   return `${cores}, ${Math.round(totalmem() / 2 ** 30)} GB, ${system}, Node.js ${process.version}`
 }
 
-/** Runs a measurement, and looks at the other load while none of its processes runs. */
+/** Runs a measurement, and samples the background load before and after, while none of its processes is running. */
 export async function withLoad<T>(measure: () => Promise<T>): Promise<[T, BackgroundLoad]> {
   const [average, before] = [Number(loadavg()[0]?.toFixed(1)), await busyPercent()]
   return [await measure(), { average, busy: [before, await busyPercent()] }]

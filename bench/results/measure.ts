@@ -7,13 +7,13 @@ import { describeMachine, withLoad } from './machine.js'
 import type { Row } from './rows.js'
 import type { Result, Results } from './stored.js'
 
-/** The slowest script takes about three minutes on two idle cores. */
+/** Timeout for one script. The slowest takes about three minutes on two idle cores. */
 const scriptTimeoutMs = 480_000
 
-/** Rows that one run of a script measures. */
+/** The rows that a single run of a script measures. */
 export type RowGroup = readonly [Row, ...Row[]]
 
-/** The rivals of a part share a run, which measures this library once. A rival that fails leaves the rounds. */
+/** Groups rows by script and part, so that their alternatives share one run and this library is only measured once. */
 export function groupRows(rows: readonly Row[]): RowGroup[] {
   const groups = new Map<string, RowGroup>()
   for (const row of rows) {
@@ -24,7 +24,9 @@ export function groupRows(rows: readonly Row[]): RowGroup[] {
   return [...groups.values()]
 }
 
-/** Measures rows beside their rivals. A failure becomes their result. */
+/**
+ * Measures a group of rows against their alternatives. A failure is recorded as the row's result rather than thrown.
+ */
 export async function measureGroup(group: RowGroup, commit: string, flags: readonly string[]): Promise<Results> {
   const [{ script, part }] = group
   const obstacle = group[0].skipReason?.()
@@ -50,7 +52,7 @@ export async function measureGroup(group: RowGroup, commit: string, flags: reado
   return Object.fromEntries(group.map((row) => [row.id, resultOf(row)]))
 }
 
-/** Picks the figure of a row from the output of its script, or from the reason why there is none. */
+/** Extracts a row's figure from its script's output, or returns the reason why there is none. */
 export function extractOutcome(row: Row, output: readonly Figure[] | string): Pick<Result, 'figure' | 'failure'> {
   if (typeof output === 'string') return { failure: output }
   const figure = output.find(({ id }) => id === (row.figureId ?? row.part))
@@ -61,7 +63,10 @@ export function extractOutcome(row: Row, output: readonly Figure[] | string): Pi
   return { figure: { name, unit, ...(better && { better }), ours, rivals: { [row.rival]: theirs } } }
 }
 
-/** Resolves to the figures of a script, or to the reason of its failure. The script ends with this process. */
+/**
+ * Runs a script, and resolves with its figures or with the reason why it failed. The script is terminated if this
+ * process exits.
+ */
 async function runScript(script: string, argv: readonly string[]): Promise<Figure[] | string> {
   const child = spawn(process.execPath, ['--import', 'tsx', `bench/${script}.ts`, '--json', ...argv], {
     cwd: join(benchDir, '..'),
@@ -77,12 +82,12 @@ async function runScript(script: string, argv: readonly string[]): Promise<Figur
   process.off('exit', end)
   if (child.killed) return `no result within ${scriptTimeoutMs / 60_000} minutes`
   if (code !== 0) return `bench/${script}.ts ended with ${code ?? child.signalCode}`
-  // the packages of rivals can print lines too
+  // Filter the output, because the alternatives' packages can also print to stdout.
   const lines = output.split('\n').filter((line) => line.startsWith('{"bench":'))
   return lines.map((line) => JSON.parse(line) as Figure)
 }
 
-/** The commit of the sources, and whether the library differs from it. */
+/** Returns the current commit hash, with a suffix if lib/ has uncommitted changes. */
 export function currentCommit(): string {
   const git = (...argv: string[]) => spawnSync('git', argv, { cwd: benchDir, encoding: 'utf8' }).stdout.trim()
   const changes = git('status', '--porcelain', '--', '../lib') === '' ? '' : ' with changes'

@@ -17,9 +17,11 @@ export interface Note {
   readonly topic: keyof typeof topics
   /** Rows of one topic that have the same title share a paragraph. */
   readonly title: string
-  /** What the two systems do differently, and which one that favors. */
+  /** How the two systems' setups differ, and which system that favors. */
   readonly setup: string
-  /** What users get in return for a loss. It is shown only if telepathine loses, which can happen in any row. */
+  /**
+   * What users get in return if telepathine is slower. It is only shown for a loss, but any row can turn out to be one.
+   */
   readonly tradeOff: string
 }
 

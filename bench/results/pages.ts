@@ -1,4 +1,4 @@
-/** Writes bench/RESULTS.md and the figures of README.md, both from the same results. */
+/** Generates bench/RESULTS.md and the figures in README.md from the same results. */
 import { compareWithAlternatives, maxTieRatio } from '../lib/figure.js'
 import { alternatives, type Alternative } from '../lib/alternatives.js'
 import type { SampleStats } from '../lib/sample.js'
@@ -13,7 +13,7 @@ const threeDigits = new Intl.NumberFormat('en-US', { minimumSignificantDigits: 3
 
 type MeasuredRow = Row & Result
 
-/** The text of bench/RESULTS.md. */
+/** Returns the contents of bench/RESULTS.md. */
 export function renderResultsPage(results: Results): string {
   const all = measuredRows(results)
   const origins = groupBy(all, ({ commit, machine }) => `commit ${commit}; ${machine}`)
@@ -64,7 +64,7 @@ ${usedAlternatives.join('\n')}
 `
 }
 
-/** Replaces the text between the two marks in README.md. */
+/** Replaces the text between the two markers in README.md. */
 export function updateReadmeFigures(readme: string, results: Results): string {
   const [from, to] = [readme.indexOf(startMarker), readme.indexOf(endMarker)]
   if (from < 0 || to < from) throw new Error(`README.md must have the marks ${startMarker} and ${endMarker}`)
@@ -102,7 +102,10 @@ function renderRemarks(all: readonly MeasuredRow[]): string {
   return [...new Set(all.flatMap(({ remark }) => remark ?? []))].map((remark) => `\n${remark}\n`).join('')
 }
 
-/** Names the rows unless all have the same origin, which is so after one whole run. */
+/**
+ * Renders a commit and machine, with the rows measured there. After a full run, all rows share one origin and aren't
+ * listed individually.
+ */
 function renderOrigin(origin: string, same: readonly MeasuredRow[], all: readonly MeasuredRow[]): string {
   const which = same.length === all.length ? 'All rows' : same.map(({ id }) => `\`${id}\``).join(', ')
   return `- ${which}: ${origin}.`

@@ -5,21 +5,24 @@ import * as notes from './notes.js'
 
 /** One row of bench/RESULTS.md: a benchmark script's figure, compared with one alternative. */
 export interface Row extends notes.Note {
-  /** Its name on the command line. */
+  /** The row's name on the command line. */
   readonly id: string
   readonly label: string
   readonly rival: AlternativeName
   readonly script: string
   readonly part: string
-  /** The `id` of the figure; by default the name of the part. */
+  /** The `id` of the figure to use. Defaults to the name of the part. */
   readonly figureId?: string
   /** Returns the reason if this machine can't run the row. A skipped row doesn't fail the run. */
   readonly skipReason?: () => string | undefined
-  /** Whether README.md shows it too. */
+  /** Whether the row also appears in README.md. */
   readonly isInReadme?: true
 }
 
-/** The rows of `npm run bench`. Each compares with an alternative for the same job, or with a raw TCP stream. */
+/**
+ * The rows of `npm run bench`. Each compares this library with an alternative for the same task, or with a raw TCP
+ * stream.
+ */
 export const rows: readonly Row[] = [
   {
     id: 'spread',

@@ -4,25 +4,25 @@ import type { Figure } from '../lib/figure.js'
 import { benchDir } from '../lib/directories.js'
 import type { BackgroundLoad } from './machine.js'
 
-/** The last measurement of a row. It has a figure or a failure. */
+/** The latest measurement of a row, which has either a figure or a failure. */
 export interface Result {
-  /** When it began. */
+  /** When the measurement started. */
   date: string
   seconds: number
   commit: string
   machine: string
   load?: BackgroundLoad
-  /** The rival's packages and programs, with their versions. */
+  /** The alternative's packages and executables, with their versions. */
   versions: string
   figure?: Figure
   failure?: string
-  /** The failure is only that this machine cannot run the row. */
+  /** Set if the row was skipped because this machine can't run it. `failure` then has the reason. */
   isLeftOut?: true
-  /** What readers must know about figures that another method has measured. */
+  /** A caveat for readers, if the figure was measured with a different method. */
   remark?: string
 }
 
-/** The content of bench/results.json, by the `id` of each row. */
+/** The contents of bench/results.json, keyed by row `id`. */
 export type Results = Partial<Record<string, Result>>
 
 export function readResults(): Results {

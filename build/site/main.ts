@@ -1,4 +1,6 @@
-/** `npm run site`: writes the guides and the API reference to site/, as one website. It fails at a warning. */
+/**
+ * `npm run site`: writes the guides and the API reference to site/ as a single website. Any warning fails the build.
+ */
 import { cpSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join, posix } from 'node:path'
@@ -32,7 +34,7 @@ import {
 
 type RenderRule = (tokens: readonly { info: string; content: string }[], i: number, ...rest: unknown[]) => string
 
-/** The used part of markdown-it, which typedoc installs without types. */
+/** The subset of markdown-it's API that is used here. TypeDoc installs it without types. */
 interface MarkdownParser {
   readonly renderer: { readonly rules: { fence: RenderRule } }
   readonly utils: { escapeHtml(text: string): string }
@@ -41,8 +43,8 @@ interface MarkdownParser {
 const outputDir = 'site'
 const mermaid = 'assets/mermaid.js'
 /**
- * typedoc passes the search field's value to lunr, which throws at `peer:stop` and finds all pages for `--json`. It
- * also looks for each word inside other words, so an `is` would find all pages too.
+ * Sanitizes the search query. TypeDoc passes it straight to lunr, which throws on `peer:stop` and matches every page
+ * for `--json`. It also matches each word inside other words, so short words such as `is` are removed too.
  */
 const literalSearch = String.raw`<script>{
   const { get, set } = Object.getOwnPropertyDescriptor(HTMLInputElement.prototype, 'value')
@@ -53,16 +55,21 @@ const literalSearch = String.raw`<script>{
 }</script>`
 const pages = readPages()
 const groups = parseSidebarGroups(pages.get(home)!.markdown)
-/** typedoc has no option to expand a sidebar group, but restores each one from storage, which may be blocked. */
+/**
+ * TypeDoc has no option to expand a sidebar group, but it restores each group's state from `localStorage`, which may be
+ * blocked.
+ */
 const expandFirstGroup = `<script>try {
   localStorage[${JSON.stringify(`tsd-accordion-${groups[0]![0]}`)}] ??= 'true'
 } catch {}</script>`
 const documents = new Map<string, DocumentReflection>()
-/** The addresses of the documents and of their sections. */
+/** The URLs of the documents and their sections. */
 const urls = new Map<Reflection, string>()
 const images = new Set<string>()
 
-/** Gives a page the path of its file, so that `docs/start.md#install` becomes `docs/start.html#install`. */
+/**
+ * Gives each page the same path as its source file, so that `docs/start.md#install` becomes `docs/start.html#install`.
+ */
 class SiteRouter extends KindRouter {
   protected override getIdealBaseName(reflection: Reflection): string {
     return urls.get(reflection)?.replace(/\.html$/, '') ?? super.getIdealBaseName(reflection)
@@ -127,7 +134,7 @@ if (app.logger.hasErrors() || app.logger.hasWarnings()) process.exitCode = 1
 else console.log(`Open ${outputDir}/index.html in a browser.`)
 
 function addDocuments(parent: ProjectReflection): void {
-  // Only a project with a readme gets index.html for it.
+  // TypeDoc only uses index.html for the readme if the project has one, so add a placeholder.
   parent.readme = [{ kind: 'text', text: '' }]
   for (const [path, { title }] of pages) {
     if (path === home) continue
@@ -138,7 +145,10 @@ function addDocuments(parent: ProjectReflection): void {
   }
 }
 
-/** The links can be written only once the router has given the API its addresses. */
+/**
+ * Fills in the documents' content. This has to wait until the router has assigned the API's URLs, because the links
+ * need them.
+ */
 function fillDocuments(): void {
   for (const [path, { markdown }] of pages) {
     const text = replaceLinks(path, markdown, (link) => {
@@ -158,7 +168,7 @@ function siteUrl(path: string, anchor?: string): string {
   return anchor === undefined ? `${page}.html` : `${page}.html#${anchor}`
 }
 
-/** What a link to a page of docs/api names, such as `work.md#api-dispatcher-stop`. */
+/** Returns the reflection that a link into docs/api refers to, such as `work.md#api-dispatcher-stop`. */
 function resolveApiLink(path: string, anchor = 'api'): Reflection {
   const name = posix.basename(path, '.md')
   if (name === 'README') return project
@@ -171,13 +181,16 @@ function resolveApiLink(path: string, anchor = 'api'): Reflection {
   throw new Error(`the API has no ${path}#${anchor}`)
 }
 
-/** Makes each section of a guide a result of its own, so that a search leads to the place and not just the page. */
+/**
+ * Indexes each section of a guide separately, so that a search result leads to the section rather than just the page.
+ */
 function indexSections(event: IndexEvent): void {
   const names = event.searchResults.filter((each) => !each.isDocument())
   const sections = [...pages].flatMap(([path, { title, markdown }]) => {
     if (!path.endsWith('.md')) return []
     const slugger = new Slugger(app.options.getValue('sluggerConfiguration'))
-    // A result shows its parent's name. Its own must be the bare heading, which typedoc compares with the query.
+    // A result shows its parent's name, so put the page title there. The result's own name must be just the heading,
+    // which TypeDoc compares with the query.
     const page = new DocumentReflection(shortTitle(title), project, [], {})
     return splitSections(markdown).map(({ heading, text }, i) => {
       const section = new DocumentReflection(heading, i === 0 ? project : page, [{ kind: 'text', text }], {})
@@ -191,14 +204,14 @@ function indexSections(event: IndexEvent): void {
   event.searchFields = event.searchResults.map(() => ({}))
 }
 
-/** A title without the part behind its colon. */
+/** Removes the part of a title after the colon. */
 function shortTitle(title: string): string {
   return title.replace(/: .*/, '')
 }
 
 function addScripts(page: PageEvent): void {
   const { contents = '', url } = page
-  // Mermaid has 2.5 MB, so only pages with a diagram load it. It can measure text only while the page is shown.
+  // Mermaid is 2.5 MB, so only pages with a diagram load it. It can only measure text while the page is visible.
   const diagrams = `<script defer src="${posix.relative(posix.dirname(url), mermaid)}"></script>
 <script>document.body.style.display = ''</script>`
   const scripts = literalSearch + expandFirstGroup + (contents.includes('<div class="mermaid">') ? diagrams : '')

@@ -1,14 +1,14 @@
-/** Finds the site's pages and its sidebar by following the links of README.md. */
+/** Discovers the site's pages and sidebar by following the links in README.md. */
 import { readFileSync } from 'node:fs'
 import { posix } from 'node:path'
 
-/** A file of the project, as a page. */
+/** A file in the repository, rendered as a page. */
 export interface Page {
   readonly title: string
   readonly markdown: string
 }
 
-/** A link whose `path` counts from the top of the project. */
+/** A Markdown link, whose `path` is relative to the repository root. */
 export interface Link {
   readonly text: string
   readonly path: string
@@ -18,15 +18,15 @@ export interface Link {
 export const home = 'README.md'
 export const isImage = (path: string): boolean => /\.(png|svg)$/.test(path)
 export const isApi = (path: string): boolean => path.startsWith('docs/api/')
-/** The site leaves out the library's sources. A link to them becomes plain text. */
+/** The site omits the library's source files, so links to them become plain text. */
 export const isLibrary = (path: string): boolean => path.startsWith('lib/')
 
-/** Matches a fenced block or a piece of code too, so that a link inside them stays as it is. */
+/** Matches links. It also matches fenced blocks and inline code, so that links inside them are left unchanged. */
 const linkPattern = /^```[^]*?^```$|`[^`]+`|\[((?:`[^`]+`|[^\]`[])*)\]\(([^)\s]+)\)/gm
 const headingPattern = /^```[^]*?^```$|^#+ (.+)$/gm
 const languages: Readonly<Record<string, string>> = { '': 'text', service: 'ini' }
 
-/** README.md and all files that its links lead to, directly or not, by their paths. */
+/** Returns README.md and all files that it links to, directly or indirectly, keyed by path. */
 export function readPages(): Map<string, Page> {
   const pages = new Map<string, Page>()
   const paths = new Set([home])
@@ -40,7 +40,9 @@ export function readPages(): Map<string, Page> {
   return pages
 }
 
-/** A file that is not Markdown becomes one block of code, because a browser would download it. */
+/**
+ * Reads a page. A file that isn't Markdown is wrapped in a code block, because a browser would otherwise download it.
+ */
 function readPage(path: string): Page {
   const text = readFileSync(path, 'utf8').replaceAll('\r\n', '\n')
   if (path.endsWith('.md')) {
@@ -54,7 +56,10 @@ function readPage(path: string): Page {
   }
 }
 
-/** typedoc's anchors differ from GitHub's: they lack a heading's code, and have no double hyphens. */
+/**
+ * Adjusts a heading so that its GitHub anchor still works. TypeDoc's anchors omit inline code and collapse double
+ * hyphens.
+ */
 function preserveGitHubAnchor(heading: string): string {
   const plain = heading.replaceAll('`', '')
   const anchor = plain
@@ -64,7 +69,7 @@ function preserveGitHubAnchor(heading: string): string {
   return anchor.includes('--') ? `<a id="${anchor}"></a>\n\n${plain}` : plain
 }
 
-/** Replaces each link to a file of the project by the result of `write`. */
+/** Replaces each link to a file in the repository with the result of `write`. */
 export function replaceLinks(from: string, markdown: string, write: (link: Link) => string): string {
   return markdown.replaceAll(linkPattern, (all, text: string, target: string | undefined) => {
     if (target === undefined || /^(\w+:|#)/.test(target)) return all
@@ -79,7 +84,10 @@ function extractLinks(from: string, markdown: string): Link[] {
   return links
 }
 
-/** The sidebar groups: the rows of the README's "Documentation" table, with "Features" second. Pages appear once. */
+/**
+ * Returns the sidebar groups: the rows of the README's "Documentation" table, with "Features" inserted second. Each
+ * page only appears once.
+ */
 export function parseSidebarGroups(readme: string): [title: string, links: Link[]][] {
   const [features = '', more = ''] = ['Features', 'Documentation'].map((title) =>
     readme.split(/^## /m).find((section) => section.startsWith(`${title}\n`)),
@@ -93,7 +101,7 @@ export function parseSidebarGroups(readme: string): [title: string, links: Link[
   ])
 }
 
-/** The text below each heading of a page, in their order. */
+/** Splits a page into sections, one per heading, in order. */
 export function splitSections(markdown: string): { heading: string; text: string }[] {
   const headings = [...markdown.matchAll(headingPattern)].filter(([, heading]) => heading !== undefined)
   return headings.map(({ 1: heading = '', index }, i) => ({

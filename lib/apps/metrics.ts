@@ -2,11 +2,11 @@ import { counter, byLabel, type Family, gauge } from '../metrics/families.js'
 import { namesWithoutCounts } from '../metrics/zeros.js'
 import { appStates, type Standing } from './rollout/app-state.js'
 
-/** Apps that are shown apart at the most. */
+/** Maximum number of apps that get their own label value. The rest are grouped under `_other`. */
 const maxAppLabels = 64
 const otherAppLabel = '_other'
 
-/** What is measured of the worker apps here: the state of each, and how often each failed. */
+/** Creates the metric families for this peer's worker apps: the number of apps in each state, and failures per app. */
 export function createAppMetrics(
   states: ReadonlyMap<string, Standing['state']>,
   failures: ReadonlyMap<string, number>,

@@ -4,16 +4,18 @@ import type { Route } from '../http/routes.js'
 import type { VersionSummary } from './bundle/catalog.js'
 import { archiveLimits, maxManifestLength, type SignedManifest } from './bundle/manifest.js'
 
-/** The media type of a deployment: a line of JSON, the signed manifest, then the archive. */
+/**
+ * The media type of a deployment, which consists of the signed manifest as one line of JSON, followed by the archive.
+ */
 export const deploymentMediaType = 'application/vnd.telepathine.app'
 
-/** Options of a request that starts an app. */
+/** The options in a request to start an app. */
 interface RunOptions {
   peers?: number
   hash?: string
 }
 
-/** The part of an `AppHost` that HTTP requests use. Objects are sent as they are. */
+/** The part of `AppHost` that the HTTP routes use. The objects that it returns are sent to the client unchanged. */
 export interface AppHostApi {
   readonly cluster: string
   apps(): readonly object[]
@@ -91,7 +93,10 @@ export function appRoutes(host: AppHostApi, summarizeVersions: (dir: string) => 
   ]
 }
 
-/** Routes of disruptor. There `/start` and `/stop` affected one peer; here all affect the cluster. */
+/**
+ * Creates disruptor's legacy routes. In disruptor, `/start` and `/stop` affected a single peer, but here every route
+ * affects the whole cluster.
+ */
 export function legacyRoutes(host: AppHostApi): Route[] {
   const route = (path: string, answer: string, act: (app: string) => void): Route => ({
     method: 'POST',
@@ -131,7 +136,7 @@ async function deploy(host: AppHostApi, exchange: Exchange): Promise<void> {
     const { signed, rest } = await readManifestLine(chunks)
     const archive = prependChunk(rest, chunks)
     const hash = await host.deploy(signed, archive)
-    // an archive that the peer already has is still sent, and must be read to the end
+    // The client sends the archive even if this peer already has it, so the body must be read to the end.
     for await (const _ of archive) continue
     exchange.json(201, { hash })
   } finally {
@@ -139,7 +144,7 @@ async function deploy(host: AppHostApi, exchange: Exchange): Promise<void> {
   }
 }
 
-/** Reads the first line of a deployment. */
+/** Reads the signed manifest from the first line of a deployment. */
 async function readManifestLine(chunks: AsyncIterator<Buffer>): Promise<{ signed: SignedManifest; rest: Buffer }> {
   const invalidBodyError = new HTTPError(
     400,

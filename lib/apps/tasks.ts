@@ -2,15 +2,15 @@ import { raceTimeout } from '../common/async/wait.js'
 import { type Clock } from '../common/time/clock.js'
 import { TelepathineError } from '../common/errors.js'
 
-/** The caller's side of a task. */
+/** The caller's options for a task. */
 export interface TaskOptions {
-  /** Whether the caller accepts several answers. If not, the first one completes the task. */
+  /** Whether the caller accepts multiple responses. If not, the first response completes the task. */
   readonly streams: boolean
   /** Aborts when the caller no longer needs the task. */
   readonly signal: AbortSignal
-  /** Unix time in milliseconds at which the caller gives up; undefined: never. */
+  /** When the caller times out, as Unix time in milliseconds. Undefined if there is no timeout. */
   readonly deadline?: number | undefined
-  /** Sends one of several answers to the caller. Rejects if too many are unread. */
+  /** Sends one streamed response to the caller. Rejects if too many responses are unread. */
   readonly emit: (value: unknown) => Promise<void>
 }
 
@@ -20,14 +20,14 @@ interface RunningTask {
   readonly resolve: (value: unknown) => void
   readonly reject: (error: unknown) => void
   readonly abort: () => void
-  /** Cancels the timer that ends a silent stream. */
+  /** Cancels the stream's idle timeout. */
   cancelIdle: (() => void) | undefined
-  /** Resolves once the stream's answers so far have been accepted or refused. */
+  /** Resolves once all of the stream's responses so far have been accepted or rejected. */
   pendingEmit: Promise<void> | undefined
   isCancelled: boolean
 }
 
-/** The running tasks of an app. Assigns answers to them. Bounded by the app's concurrency. */
+/** Tracks an app's running tasks, and routes responses to them. Bounded by the app's concurrency. */
 export class RunningTasks {
   readonly #tasks = new Map<number, RunningTask>()
   readonly #clock: Clock
@@ -37,8 +37,8 @@ export class RunningTasks {
   #onEmpty: (() => void) | undefined
 
   /**
-   * @param idleMs milliseconds without a further answer that end a stream; 0: never
-   * @param cancelled called for a task that the app can give up; `idle` if a pause has ended its stream
+   * @param idleMs a stream ends after this many milliseconds without another response. 0 disables the timeout.
+   * @param onCancel called when the app can abandon a task. The reason is `idle` if the idle timeout ended its stream.
    */
   constructor(clock: Clock, idleMs: number, onCancel: (id: number, reason: 'idle' | 'aborted') => void) {
     this.#clock = clock
@@ -46,7 +46,7 @@ export class RunningTasks {
     this.#onCancel = onCancel
   }
 
-  /** Identifiers of the running tasks, the oldest first. */
+  /** The IDs of the running tasks, oldest first. */
   get ids(): readonly number[] {
     return [...this.#tasks.keys()]
   }
@@ -63,7 +63,7 @@ export class RunningTasks {
     return this.#tasks.has(id)
   }
 
-  /** Starts a task. `send` passes it to the app. Resolves to the answer, or for a stream to the value of its end. */
+  /** Starts a task, using `send` to pass it to the app. Resolves to the response, or to the final value of a stream. */
   add(options: TaskOptions, send: (id: number) => void): Promise<unknown> {
     const aborted = (): TelepathineError => new TelepathineError('ERR_ABORTED', 'the caller gave up')
     if (options.signal.aborted) return Promise.reject(aborted())
@@ -85,7 +85,7 @@ export class RunningTasks {
     })
   }
 
-  /** Handles an answer of the app. An answer to a task that has ended is dropped. */
+  /** Handles a response from the app. Responses to tasks that have already finished are dropped. */
   handleResponse(id: number, value: unknown): void {
     const task = this.#tasks.get(id)
     if (!task) return
@@ -95,7 +95,7 @@ export class RunningTasks {
     task.pendingEmit = (task.pendingEmit ?? Promise.resolve()).then(() => this.#emit(task, value))
   }
 
-  /** Handles a value of a generator, which waits for its caller. Silence does not end such a stream. */
+  /** Handles a value from a generator. Generators wait for their caller, so the idle timeout doesn't apply to them. */
   handleYield(id: number, value: unknown, onAccepted: () => void): void {
     const task = this.#tasks.get(id)
     if (!task) return
@@ -104,31 +104,33 @@ export class RunningTasks {
       .catch((error: unknown) => this.#cancel(task, error))
   }
 
-  /** Keeps silence from ending a stream before its next answer. */
+  /** Suspends a stream's idle timeout until its next response. */
   suspendIdleTimeout(id: number): void {
     this.#tasks.get(id)?.cancelIdle?.()
   }
 
-  /** Completes a task. A stream that has lost an answer fails instead. */
+  /** Completes a task. If one of a stream's responses couldn't be delivered, the task fails instead. */
   end(id: number, value: unknown): void {
     this.#settle(id, (task) => task.resolve(value))
   }
 
-  /** Fails a task. */
   fail(id: number, error: unknown): void {
     this.#settle(id, (task) => task.reject(error))
   }
 
-  /** Resolves when no task runs, or after `graceMs`. */
+  /** Resolves once no tasks are running, or after `graceMs`. */
   async done(graceMs: number): Promise<void> {
     if (this.#tasks.size === 0) return
     await raceTimeout(this.#clock, graceMs, new Promise<void>((resolve) => (this.#onEmpty = resolve)))
   }
 
-  /** Resolves after a refusal that comes at once has taken effect, so that no later answer hides the gap. */
+  /**
+   * Sends a streamed response. Waits just long enough for an immediate rejection to cancel the task, so that later
+   * responses aren't delivered after a missing one.
+   */
   async #emit(task: RunningTask, value: unknown): Promise<void> {
     if (task.isCancelled) return
-    // the app cannot be paused, so a caller that reads too slowly loses the task
+    // The app can't be paused, so the task is cancelled if the caller reads too slowly.
     const pendingEmit = task.options.emit(value).catch((error: unknown) => this.#cancel(task, error))
     await Promise.race([pendingEmit, Promise.resolve()])
   }
@@ -139,7 +141,9 @@ export class RunningTasks {
     else if (task) settle(task)
   }
 
-  /** If this process was held up, the timer fires before the waiting answers are read. */
+  /**
+   * Ends an idle stream, but reads pending responses first, because after a stall the timer fires before they are read.
+   */
   #endIfIdle(task: RunningTask): void {
     task.cancelIdle = this.#clock.soon(() => {
       this.#onCancel(task.id, 'idle')
@@ -150,7 +154,7 @@ export class RunningTasks {
   #cancel(task: RunningTask, error: unknown): void {
     task.isCancelled = true
     task.reject(error)
-    // the callback reads the tasks, so this one must be gone by then
+    // Remove the task first, because the callback inspects the running tasks.
     if (this.#remove(task.id)) this.#onCancel(task.id, 'aborted')
   }
 

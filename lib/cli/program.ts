@@ -28,7 +28,7 @@ import { stop } from './commands/stop.js'
 import { top } from './commands/top.js'
 import { warnAboutIgnoredOptions } from './common/ignored-options.js'
 
-/** The commands in the order of the help. Each has a file of its own in this folder. */
+/** All commands, in the order that `--help` lists them. Each has its own file in `commands/`. */
 const commands: readonly ((program: Command) => void)[] = [
   peer,
   start,
@@ -60,7 +60,7 @@ const commands: readonly ((program: Command) => void)[] = [
 const manifestURL = new URL(import.meta.resolve('telepathine/package.json'))
 const manifest = JSON.parse(readFileSync(manifestURL, 'utf8')) as { version: string }
 
-/** The command `telepathine` with all its subcommands. */
+/** The `telepathine` command, with all its subcommands. */
 export const program = new Command('telepathine')
   .description('Run, inspect and manage a cluster of Node.js processes.')
   .version(manifest.version)
@@ -70,7 +70,7 @@ export const program = new Command('telepathine')
 for (const add of commands) add(program)
 for (const command of program.commands) command.hook('preAction', warnAboutIgnoredOptions)
 
-/** Removes the prefix `error:` of Commander, and joins its second line, which may contain a suggestion. */
+/** Removes Commander's `error:` prefix and joins the lines, since the second may contain a suggestion. */
 function toSingleLine(text: string): string {
   return text
     .replace(/^error: /, '')

@@ -1,7 +1,7 @@
 import { type ErrorCode, TelepathineError } from './errors.js'
 import { redactError, redactValue, minSecretLength } from './secrets.js'
 
-/** The error for an argument that breaks its rule, as in `port must be an integer from 0 to 65535, got 70000`. */
+/** Creates the error for an invalid argument, such as `port must be an integer from 0 to 65535, got 70000`. */
 export function invalidArgument(
   name: string,
   value: unknown,
@@ -21,7 +21,7 @@ export function redactedError(code: ErrorCode, message: string, options?: { caus
   return redactError(new TelepathineError(code, message, options))
 }
 
-/** A refused value for an error message: recognisable, short, and without secrets. */
+/** Formats an invalid value for an error message, so that it is recognizable, short and free of secrets. */
 export function describeValue(value: unknown): string {
   switch (typeof value) {
     case 'string':
@@ -35,19 +35,22 @@ export function describeValue(value: unknown): string {
   }
 }
 
-/** Describes a value where no string belongs. A string is then often a misplaced secret, unless it is too short. */
+/**
+ * Describes a value that shouldn't be a string. A string there is often a misplaced secret, so only its length is
+ * shown, unless it is too short to be one.
+ */
 export function describePossibleSecret(value: unknown): string {
   const isLong = typeof value === 'string' && value.length >= minSecretLength.token
   return isLong ? `a string of ${value.length} characters` : describeValue(value)
 }
 
-/** The start of a text. It is redacted first, because a truncated secret is no longer recognizable. */
+/** Truncates a string. It is redacted first, because a truncated secret is no longer recognizable. */
 export function excerpt(text: string, maxLength = 100): string {
   const redacted = redactValue(text.slice(0, maxRedactLength))
   return redacted.length > maxLength ? `${redacted.slice(0, maxLength)}…` : redacted
 }
 
-/** Bounds the time that a huge value takes. */
+/** Only this many characters are redacted, which limits the time spent on a huge value. */
 const maxRedactLength = 16_384
 
 /** Whether a value is a promise, or anything else with `then`. */

@@ -8,7 +8,7 @@ interface DebugPackage {
   enable(patterns: string): void
 }
 
-/** Loads the package `debug`. The build replaces this file with a copy of that package; see `build/plugins.ts`. */
+/** Loads the `debug` package. The build replaces this file with a copy of that package. See `build/plugins.ts`. */
 export function loadDebug(): DebugPackage {
   return createRequire(import.meta.url)('debug') as DebugPackage
 }

@@ -1,8 +1,8 @@
 import { warnOnce } from './warnings.js'
 
 /**
- * Warns once that an option has no effect in its combination. It is no error, because such programs work. The text
- * must not include values, which can be secret.
+ * Warns once that an option has no effect in combination with the other options. It isn't an error, because the
+ * application still works. The message must not include option values, which can be secret.
  *
  * @param when completes the sentence, as in `without a queue`
  */

@@ -2,34 +2,34 @@ import { describeValue, describePossibleSecret, excerpt, redactedError, invalidA
 import type { TelepathineError } from './errors.js'
 import { warnOnce } from './warnings.js'
 
-/** Options after their defaults were added. */
+/** An options type with all defaults filled in. */
 export type WithDefaults<T> = { [Name in keyof T]-?: Exclude<T[Name], undefined> }
 
-/** A copy without the options that are `undefined`, which count as left out. */
+/** Returns a copy without the options that are `undefined`, which are treated as omitted. */
 export function omitUndefined<T extends object>(options: T): Partial<WithDefaults<T>> {
   return Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined)) as Partial<
     WithDefaults<T>
   >
 }
 
-/** How an {@link OptionReader} differs from the usual one. */
+/** Customizes an {@link OptionReader}. */
 export interface OptionReaderConfig {
-  /** Where the options were written, such as `package.json`. Errors begin with it. */
+  /** Where the options came from, such as `package.json`. It is used as a prefix in error messages. */
   readonly source?: string
-  /** Path of a nested object in messages, such as `http`. */
+  /** The path of a nested options object, such as `http`, for use in messages. */
   readonly path?: string
   /**
-   * The call that takes the options, if a release ignored unknown ones there. They then cause a warning instead of an
-   * error, because programs may pass them.
+   * The name of the call that takes the options. Set it if an earlier release ignored unknown options there, so that
+   * they cause a warning instead of an error that would break existing applications.
    */
   readonly warnsIn?: string
-  /** Whether an array is refused, even an empty one. */
+  /** Whether to reject an array, even an empty one. */
   readonly rejectsArrays?: boolean
-  /** Converts a further spelling of a name to the declared one. */
+  /** Converts an alternative spelling of an option name to the declared one. */
   readonly normalizeName?: (name: string) => string
 }
 
-/** Reads the names of one kind of options object. The functions below check the values. */
+/** Validates and normalizes the names in an options object. The functions below validate the values. */
 export class OptionReader<T extends object> {
   readonly #names: readonly string[]
   readonly #config: OptionReaderConfig
@@ -40,11 +40,11 @@ export class OptionReader<T extends object> {
   }
 
   /**
-   * Returns the options under their declared names; the units `Ms` and `MS` are alike. If all names are the declared
-   * ones, it returns the same object and allocates nothing.
+   * Returns the options under their declared names, treating the suffixes `Ms` and `MS` as equivalent. If all names are
+   * already the declared ones, it returns the same object without allocating.
    *
-   * @throws TelepathineError `ERR_OPTION` for a value that is no object, an unknown name, or two spellings of a name
-   * with different values
+   * @throws TelepathineError `ERR_OPTION` for a non-object, an unknown name, or two spellings of a name with different
+   *   values
    */
   read(options: unknown): T {
     if (typeof options !== 'object' || options === null || (this.#config.rejectsArrays && Array.isArray(options))) {
@@ -62,7 +62,7 @@ export class OptionReader<T extends object> {
     if (warnsIn === undefined || options === null) {
       throw this.#error(`${name} must be an object, got ${describePossibleSecret(options)}`)
     }
-    // as a listener of a signal, a method receives the signal's name
+    // A method that is used as a signal listener receives the signal's name as its argument.
     if (typeof options === 'string' && /^SIG[A-Z]/.test(options)) return {} as T
     warnOnce(warnsIn, `${name} of ${warnsIn} must be an object, got ${describePossibleSecret(options)}; it is ignored`)
     return {} as T
@@ -163,9 +163,9 @@ function isSame(a: unknown, b: unknown): boolean {
   return a.length === b.length && a.every((item, i) => item === b[i])
 }
 
-/** The known name that is most like a given one. */
+/** Returns the known name that is most similar to the given one. */
 export function closestName(given: string, names: readonly string[]): string {
-  // a name may come from the network, and the distance takes time for each letter
+  // Truncate the name, because it may come from the network and the cost of the edit distance grows with its length.
   const name = given.slice(0, maxNameLength)
   return names.reduce((best, other) => (editDistance(name, other) < editDistance(name, best) ? other : best))
 }
@@ -176,7 +176,7 @@ function resembles(given: string, known: string): boolean {
   return a.includes(b) || b.includes(a) || editDistance(a, b) * 2 <= Math.max(a.length, b.length)
 }
 
-/** How many letters must be changed, added or taken out to make one word of the other (Levenshtein), capitals aside. */
+/** Returns the case-insensitive Levenshtein distance between two strings. */
 function editDistance(a: string, b: string): number {
   let row = Array.from({ length: b.length + 1 }, (_, j) => j)
   for (let i = 1; i <= a.length; i++) {

@@ -2,14 +2,14 @@ import { existsSync } from 'node:fs'
 import { TelepathineError } from './errors.js'
 
 /**
- * Finds a file of this package that runs in a thread or process of its own.
+ * Locates a file in this package that runs in its own thread or process.
  *
- * The package contains this function in one of the bundled files, all of which are as deep as this file. See
- * `build/bundle.ts`.
+ * In the built package, this function is in one of the bundled files, all of which are at the same directory depth as
+ * this file. See `build/bundle.ts`.
  *
- * @param path below `lib`, with the ending that the file has in the package
- * @param module URL of this module; undefined in a CommonJS bundle
- * @throws TelepathineError `ERR_OPTION` in a bundle, which does not contain the file
+ * @param path the path relative to `lib`, with the extension that the file has in the built package
+ * @param module this module's URL, or undefined in a CommonJS bundle
+ * @throws TelepathineError `ERR_OPTION` if telepathine was bundled into an application, which leaves the file out
  */
 export function resolveProgramURL(path: string, module: string | undefined = import.meta.url): URL {
   const file = module?.endsWith('.ts') ? path.replace(/\.js$/, '.ts') : path

@@ -1,4 +1,7 @@
-/** The name of the runtime, unless it is Node.js. Bun and Deno report a version of Node.js too. */
+/**
+ * Returns the name of the runtime, or undefined for Node.js. Bun and Deno report a Node.js version too, so their own
+ * version fields are checked.
+ */
 export function nonNodeRuntime(): 'Bun' | 'Deno' | undefined {
   if (process.versions['bun'] !== undefined) return 'Bun'
   return process.versions['deno'] === undefined ? undefined : 'Deno'

@@ -7,23 +7,32 @@
 /** Minimum length of a secret. */
 export const minSecretLength = { network: 16, token: 8 } as const
 
-/** The body may be truncated, or have escaped line breaks. */
+/** Matches a PEM block, even if its body is truncated or has escaped line breaks. */
 const pemBlock =
   /(-----BEGIN [A-Z\d ]{1,40}-----)[\w\s+/=\\:,%-]+?(?:-----END [A-Z\d ]{1,40}-----|(?![\w\s+/=\\:,%-]))/g
-/** A URL after its scheme, up to the next URL. Resolving it as a path leaves only one slash. */
+/**
+ * Matches a URL after its scheme, up to the next URL. It allows a single slash, which is what resolving a URL as a path
+ * leaves.
+ */
 const url = /(?<=(\w{2,8}))(:\/\/(?!\/)|:\/(?=[^\s/:]+:))(\S+?)(?=:\/\/|\s|$)/g
-/** A plain `key` is usually the name of an entry. */
+/** Matches the names of secret fields. A plain `key` is excluded, because it usually refers to an entry's key. */
 const secretName = /token|secret|passw(?:or)?d|network|(?:api|access|network|private|secret)[_-]?key/
 const assignment = /(?:=|\\?": ?\[?(?=\\?"))(?:\\?["'])?/
-/** `--token=…`, `DB_PASSWORD=…` and `"networkKey": "…"`. */
+/** Matches assignments such as `--token=…`, `DB_PASSWORD=…` and `"networkKey": "…"`. */
 const secretField = new RegExp(`((?:${secretName.source})${assignment.source})[^\\s…]\\S*`, 'gi')
-/** 256 bits take 43 characters in base64. */
+/** Matches base64 that is long enough to be a key: 256 bits take 43 characters. */
 const base64Run = /(?<![\w+/-])[\w+/-]{43,}={0,2}/g
 /** Changes of case that are common in random text and rare in names, even in camel case. */
 const caseChange = /[a-z][\d_-]{0,4}[A-Z](?![a-z]{2})|[A-Z][\d_-]{0,4}[A-Z][a-z]|[A-Z]\d{1,4}[a-z]/g
-/** A key of 128 bits or more, or a hash. Its first digits are enough to identify a hash. */
+/**
+ * Matches a hexadecimal key of 128 bits or more, or a hash. The first digits are kept, because they are enough to
+ * identify a hash.
+ */
 const hexValue = /^(\W{0,2}[\da-f]{7})[\da-f]{25,}(\W{0,3})$/i
-/** The login in `user:password@host:port`. Without a port, it can't be told from a key such as `user:<email>`. */
+/**
+ * Matches the credentials in `user:password@host:port`. Without a port, they can't be distinguished from a key such as
+ * `user:<email>`.
+ */
 const bareLogin = /^[^\s/:@]+:(?!\/\/)\S+(?=@[\w.-]+:\d+(?:\/|$))/
 /** Matches any text that {@link redact} would change. */
 const mayHaveSecret = /-----|:\/|=|":|[\w+/-]{43}/
@@ -37,7 +46,7 @@ const maxRegistered = 256
 /** Replaces keys, PEM blocks, URL logins and queries, values such as `token=…`, and registered secrets with `…`. */
 export function redact(text: string): string {
   const known = redactRegistered(text)
-  // An overloaded peer creates many errors, and few of them contain anything that needs a closer look.
+  // Use a fast path, because an overloaded peer creates many errors, and few of them could contain a secret.
   if (!mayHaveSecret.test(known)) return known
   return known
     .replace(pemBlock, '$1…')
@@ -139,7 +148,10 @@ function redactKeys(run: string): string {
   return run.replace(isBase64 ? /.+/ : /[^/]+/g, (part) => (isKeyShaped(part) ? '…' : part))
 }
 
-/** Misses about 2 in 100,000 random keys. Hashes and UUIDs have one case, and job tokens are too short. */
+/**
+ * Whether a string looks like a random key. It misses about 2 in 100,000 keys. Hashes and UUIDs don't match because
+ * they use a single case, and job tokens are too short.
+ */
 function isKeyShaped(text: string): boolean {
   // A longer name may contain a short random part, as temporary directories do.
   return text.length >= 43 && (text.match(caseChange)?.length ?? 0) >= (text.length > 44 ? 4 : 2)

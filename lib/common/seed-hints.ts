@@ -1,19 +1,20 @@
 /**
- * Lets `queue.peers()` inform the peer whose seed function calls it. A seed function returns only addresses, and may
- * filter or join them, so the hint travels beside the result.
+ * Extra information that `queue.peers()` passes to the peer whose seed function calls it. It is delivered through a
+ * side channel, because a seed function returns only addresses, which it may have filtered or merged.
  */
 
 export interface SeedHint {
-  /** The peers that the queue lists. A name comes once for each process that has it. */
+  /** The peers that the queue lists. A name appears once for each process that uses it. */
   readonly peers: readonly string[]
-  /** Resolves to the local address of a connection to a server that all peers use; to undefined if there is none. */
+  /** Resolves to the local address of a connection to a server that all peers use, or to undefined if there is none. */
   localAddress(): Promise<string | undefined>
 }
 
 /**
- * What the latest calls of the seed function have shown. `unlisted`: it asks a queue that does not list this peer.
- * `shared`: that queue lists another live process under this peer's name.
- * `failed` also stands for a first call that is under way.
+ * The outcome of recent calls to the seed function:
+ * - `unlisted`: It queries a queue that doesn't list this peer.
+ * - `shared`: That queue lists another live process under this peer's name.
+ * - `failed`: It failed, or its first call is still in flight.
  */
 export type SeedResult = 'addresses' | 'empty' | 'unlisted' | 'shared' | 'failed'
 

@@ -1,6 +1,6 @@
 import { checks } from './pure/checks.js'
 
-/** Turns the self-check mode on if the environment has `TELEPATHINE_CHECKS=1`. The protocol cannot read it itself. */
+/** Enables self-check mode if `TELEPATHINE_CHECKS=1` is set. The protocol code can't read the environment itself. */
 export function enableSelfCheckFromEnv(env = process.env): void {
   if (env['TELEPATHINE_CHECKS'] === '1') checks.isOn = true
 }

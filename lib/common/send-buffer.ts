@@ -1,39 +1,40 @@
 import { type BorrowedBytes, asTransientBytes } from './pure/borrowed.js'
 import { awaited, type Clock } from './time/clock.js'
 
-/** Takes the place of a removed message, so that its memory is free before the list is compacted. */
+/** A placeholder for removed messages, so that their memory is freed before the array is compacted. */
 const removed = new Uint8Array(0)
 
 /** Options of a {@link SendBuffer}. */
 export interface SendBufferOptions {
-  /** Most bytes of all messages. */
+  /** Maximum total size of all messages, in bytes. */
   readonly maxBytes: number
-  /** Counted for each message beside its length. Default 0. */
+  /** The overhead added to each message's length. Default: 0. */
   readonly overheadBytes?: number
-  /** Number of the first message. Default 1. */
+  /** The sequence number of the first message. Default: 1. */
   readonly first?: number
 }
 
 interface FlushWaiter {
-  /** The wait is over when all messages below this number are removed. */
+  /** The waiter is released once all messages with a lower sequence number have been removed. */
   readonly before: number
   end(): void
 }
 
 /**
- * The messages for one receiver that it has not acknowledged: first the sent ones, then those still to be sent. They
- * are numbered in order. A message leaves the buffer by an acknowledgement, or is returned to the sender.
+ * Buffers the messages that one receiver hasn't acknowledged: first those already sent, then those waiting to be sent.
+ * Messages have consecutive sequence numbers, and stay in the buffer until they are acknowledged or the sender takes
+ * them back.
  */
 export class SendBuffer {
   readonly #maxBytes: number
   readonly #overheadBytes: number
   readonly #messages: Uint8Array[] = []
   readonly #waiters = new Set<FlushWaiter>()
-  /** Number of the message at index 0. */
+  /** The sequence number of the message at index 0. */
   #base: number
   /** Index of the oldest message. */
   #head = 0
-  /** Index of the first message to be sent. */
+  /** The index of the first unsent message. */
   #next = 0
   #bytes = 0
   #sentBytes = 0
@@ -60,17 +61,17 @@ export class SendBuffer {
     return this.#next < this.#messages.length
   }
 
-  /** Number of the oldest message. */
+  /** The sequence number of the oldest message. */
   get first(): number {
     return this.#base + this.#head
   }
 
-  /** Number of the first message that {@link SendBuffer.nextBatch} returns. */
+  /** The sequence number of the first message that {@link SendBuffer.nextBatch} will return. */
   get firstUnsent(): number {
     return this.#base + this.#next
   }
 
-  /** Number of the next message to be added. */
+  /** The sequence number of the next message to be added. */
   get end(): number {
     return this.#base + this.#messages.length
   }
@@ -83,8 +84,8 @@ export class SendBuffer {
   }
 
   /**
-   * Adds messages that never change, without a copy, so that the buffers of several receivers share their memory.
-   * Returns false, and adds none, if they do not all fit.
+   * Adds immutable messages without copying them, so that several receivers' buffers can share their memory. Returns
+   * false, and adds none, if they don't all fit.
    */
   addShared(messages: readonly Uint8Array[]): boolean {
     let bytes = this.#bytes
@@ -95,9 +96,9 @@ export class SendBuffer {
   }
 
   /**
-   * Returns the next messages to send, and counts them as sent. A single message may exceed either limit.
+   * Returns the next messages to send, and marks them as sent. A single message may exceed either limit.
    *
-   * @param windowBytes most bytes that are sent and not acknowledged
+   * @param windowBytes the maximum number of sent but unacknowledged bytes
    */
   nextBatch(batchBytes: number, windowBytes = Infinity): readonly Uint8Array[] {
     const from = this.#next
@@ -111,18 +112,21 @@ export class SendBuffer {
     return this.#messages.slice(from, this.#next)
   }
 
-  /** Counts all messages as not sent. */
+  /** Marks all messages as unsent. */
   rewind(): void {
     this.#next = this.#head
     this.#sentBytes = 0
   }
 
-  /** Removes this number of the oldest messages, but only sent ones. */
+  /** Removes the `count` oldest messages, but never any that are unsent. */
   acknowledge(count: number): void {
     this.#remove(Math.min(count, this.#next - this.#head))
   }
 
-  /** Removes the messages up to a number, also those that were sent before {@link SendBuffer.rewind}. */
+  /**
+   * Removes all messages up to and including a sequence number, even those that {@link SendBuffer.rewind} marked as
+   * unsent.
+   */
   acknowledgeThrough(number: number): void {
     this.#remove(Math.min(number + 1 - this.first, this.size))
   }
@@ -137,7 +141,10 @@ export class SendBuffer {
     return this.#take(this.#messages.length)
   }
 
-  /** Resolves when the present messages have left the buffer, after `ms`, or at {@link SendBuffer.endWaits}. */
+  /**
+   * Resolves when all currently buffered messages have been removed, after `ms`, or when
+   * {@link SendBuffer.releaseWaiters} is called.
+   */
   flushed(clock: Clock, ms: number): Promise<void> {
     if (this.isEmpty) return Promise.resolve()
     return awaited(

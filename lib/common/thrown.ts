@@ -1,6 +1,6 @@
-/** Reads what was thrown, which can be any value. */
+/** Helpers for inspecting a thrown value, which can be of any type. */
 
-/** The message of an error, or the value as text. Never throws. */
+/** Returns an error's message, or any other value converted to a string. Never throws. */
 export function errorMessage(thrown: unknown): string {
   try {
     return String(thrown instanceof Error ? thrown.message : thrown)
@@ -9,12 +9,12 @@ export function errorMessage(thrown: unknown): string {
   }
 }
 
-/** Most inner errors that one reason reads, as causes may form a circle. */
+/** Maximum number of nested errors to read, because causes may form a cycle. */
 const maxInnerErrors = 16
 
 /**
- * The message of an error, for people. An empty message, as of a refused connection's AggregateError, is replaced by
- * the reasons of the inner errors or the cause, or else by the code or the name. Never throws.
+ * Returns a human-readable message for an error. If the message is empty, as in a refused connection's
+ * `AggregateError`, it falls back to the nested errors or the cause, and then to the code or name. Never throws.
  */
 export function errorReason(thrown: unknown): string {
   let left = maxInnerErrors
@@ -29,12 +29,12 @@ export function errorReason(thrown: unknown): string {
   try {
     return read(thrown)
   } catch {
-    // a proxy or a getter may throw when it is read
+    // A proxy or getter may throw when it is read.
     return errorMessage(thrown)
   }
 }
 
-/** The error itself, or an error that has the value as its cause. */
+/** Returns the value if it is an `Error`, and otherwise wraps it in one as its cause. */
 export function toError(thrown: unknown): Error {
   return thrown instanceof Error ? thrown : new Error(errorMessage(thrown), { cause: thrown })
 }

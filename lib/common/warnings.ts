@@ -1,4 +1,7 @@
-/** The one channel for losses and warnings. Each reaches the logger, the metrics, the dashboard and the process. */
+/**
+ * The single path for reporting losses and warnings. Each report reaches the logger, the metrics, the dashboard and the
+ * process's warnings.
+ */
 import { dropOldest } from './pure/bounded.js'
 import { errorCodes, type ErrorCode } from './errors.js'
 import { escapeControls, escapeControlsInLines } from './escapes.js'
@@ -6,7 +9,7 @@ import { redact } from './secrets.js'
 import { errorCodeOf, errorReason } from './thrown.js'
 import { systemClock, type Clock } from './time/clock.js'
 
-/** What can be lost: the label `what` of the metric `telepathine_losses_total`. */
+/** The kinds of things that can be lost, as used in the `what` label of the `telepathine_losses_total` metric. */
 export type LossKind =
   | 'writes'
   | 'requests'
@@ -24,49 +27,55 @@ export type LossKind =
 /** A loss or a warning. */
 export interface Report {
   readonly code: ErrorCode
-  /** Reports with the same subject and code share a line. */
+  /** Reports with the same subject and code are combined into one log line. */
   readonly subject: string
   /** What has happened. Other peers and the dashboard see this text too. */
   readonly cause: string
   /** What the user can do. May be absent if the cause states the rule that was broken. */
   readonly remedy?: string | undefined
-  /** Makes the report a loss. A warning gets one line; a loss gets lines until their counts cover all that was lost. */
+  /**
+   * If set, the report is a loss. A warning is logged once, whereas losses are logged until the counts add up to
+   * everything lost.
+   */
   readonly reportLostMessages?: LossKind | undefined
-  /** How many things were lost; default 1. */
+  /** The number of things lost. Default: 1. */
   readonly count?: number | undefined
-  /** The text of an error. It may be private, so it stays in this process. */
+  /** An error message. It may be sensitive, so it never leaves this process. */
   readonly detail?: string | undefined
-  /** The process warning shows this error with its stack, in place of the text. */
+  /** If set, the process warning shows this error and its stack instead of the report's text. */
   readonly error?: Error | undefined
   /**
-   * Whether the program has already got an event or a rejection for this report. If so, no process warning is printed.
+   * Whether the application has already been notified by an event or a rejection. If so, no process warning is printed.
    */
   readonly isHandled?: boolean | undefined
 }
 
-/** The end of the channel at one peer. */
+/** Receives reports on behalf of one peer. */
 export interface ReportSink {
   /** Called for each report. */
   count(report: Report): void
-  /** Called at a bounded rate. The count covers the reports of that subject since their last line. */
+  /** Called at a limited rate. The report's count includes all reports for that subject since it was last logged. */
   log(report: Report): void
 }
 
-/** After a line, further losses of its subject are summed up for so long. */
+/** After a loss is logged, additional losses with the same subject are aggregated for this long. */
 export const throttleWindowMs = 10_000
-/** Most subjects with a line of their own within `quietMs`. Further subjects share one line for each code. */
+/**
+ * Maximum number of subjects that are logged individually per `throttleWindowMs`. Additional subjects share one line
+ * per code.
+ */
 const maxSubjects = 100
-/** Remembered warnings. Beyond this number, warnings can repeat. */
+/** Maximum number of warnings remembered for deduplication. Beyond it, warnings can repeat. */
 const maxWarned = 1_000
 
 /** Subjects of the warnings that this process has printed. */
 const printedSubjects = new Set<string>()
 
-/** Bounds the rate of the reports of one peer, or of those that belong to no peer. */
+/** Deduplicates and throttles the reports of one peer, or the reports that don't belong to any peer. */
 export class Reporter {
   readonly #clock: Clock
   readonly #sink: ReportSink
-  /** The subjects with a line in this quiet time, and the sum of their reports since. */
+  /** The subjects logged in the current throttle window, each with the aggregate of its reports since then. */
   readonly #throttled = new Map<string, Report | undefined>()
   readonly #warned = new Set<string>()
   #windowEndsAt = -Infinity
@@ -94,7 +103,8 @@ export class Reporter {
       return this.#write(report)
     }
     this.#throttled.set(key, { ...report, count: count + (this.#throttled.get(key)?.count ?? 0) })
-    // A stopped peer writes the sum in the next turn, because its process may end before a timer fires.
+    // A stopped peer logs the aggregate in the next event loop iteration, because its process may exit before a timer
+    // fires.
     this.#cancel ??= this.#isStopped
       ? this.#clock.soon(() => this.#startWindow())
       : this.#clock.after(this.#windowEndsAt - now, () => this.#startWindow())
@@ -104,20 +114,20 @@ export class Reporter {
     this.#isStopped = false
   }
 
-  /** Writes the sums now, because the process may end. */
+  /** Logs the aggregated reports immediately, because the process may be about to exit. */
   stopped(): void {
     this.#isStopped = true
     this.flush()
     processReporter.flush()
   }
 
-  /** Writes the sums now. The next report of each subject gets its line at once. */
+  /** Logs the aggregated reports immediately, and lets the next report for each subject through without a delay. */
   flush(): void {
     this.#startWindow()
     this.#throttled.clear()
   }
 
-  /** Drops the sums, and lets all warnings have a line again. */
+  /** Discards the aggregated reports, and allows every warning to be logged again. */
   reset(): void {
     this.#throttled.clear()
     this.#warned.clear()
@@ -143,7 +153,7 @@ export class Reporter {
   }
 }
 
-/** The running peers of this process, on real time. */
+/** The sinks of this process's running peers that use the real clock. */
 const peerSinks = new Set<ReportSink>()
 /** Reports kept for the next peer that starts, because they may concern that peer's options. */
 const earlyReports = new Map<Report, number>()
@@ -163,12 +173,15 @@ const allPeers: ReportSink = {
 
 const processReporter = new Reporter(systemClock, allPeers)
 
-/** Reports to all running peers of the process. A report about one peer goes to its `port.reporter`. Never throws. */
+/**
+ * Reports to all running peers in the process. For a report about one peer, use its `port.reporter` instead. Never
+ * throws.
+ */
 export function reportToAll(report: Report): void {
   processReporter.report(report)
 }
 
-/** Passes the reports that belong to no peer to `sink`, until the returned function is called. */
+/** Passes reports that don't belong to any peer to `sink`, until the returned function is called. */
 export function subscribeToProcessReports(sink: ReportSink): () => void {
   const missed = [...earlyReports].filter(([, at]) => systemClock.now() - at < throttleWindowMs)
   earlyReports.clear()
@@ -180,12 +193,12 @@ export function subscribeToProcessReports(sink: ReportSink): () => void {
   return () => void peerSinks.delete(sink)
 }
 
-/** Reports a probable mistake in a call, once for each `subject`. `cause` states the rule. */
+/** Warns about a probable misuse of the API, once for each `subject`. `cause` states the rule. */
 export function warnOnce(subject: string, cause: string, code: ErrorCode = 'ERR_OPTION'): void {
   reportToAll({ code, subject, cause })
 }
 
-/** Reports an error without a listener, once for each origin. */
+/** Reports an error that has no listener, once for each stack trace. */
 export function warnUnhandledError(error: Error, reporter = processReporter): void {
   const { name, message } = error
   const frames = stackFrames(error)
@@ -209,17 +222,20 @@ export function resetWarnings(): void {
   processReporter.reset()
 }
 
-/** Cause, detail and remedy in one sentence, without secrets. */
+/** Formats the cause, detail and remedy as one sentence, with secrets redacted. */
 export function formatReport({ cause, detail, remedy }: Pick<Report, 'cause' | 'detail' | 'remedy'>): string {
   return redact(`${cause}${detail === undefined ? '' : `: ${detail}`}${remedy === undefined ? '' : `; ${remedy}`}`)
 }
 
-/** The end of a line, for people and programs that add up the losses. */
+/** Formats the code and loss count that end a log line, so that people and tools can add up the losses. */
 export function formatReportSuffix({ code, reportLostMessages, count = 1 }: Report): string {
   return reportLostMessages === undefined ? `(${code})` : `(${code}, lost ${reportLostMessages}: ${count})`
 }
 
-/** Prints a process warning, and counts nothing. Escapes control characters, because a text may quote an input. */
+/**
+ * Prints a process warning without counting it. Control characters are escaped, because the message may quote untrusted
+ * input.
+ */
 export function printWarning(report: Report): void {
   const { code, reportLostMessages, error } = report
   if (error === undefined) {

@@ -16,7 +16,7 @@ import { WorkView } from './pages/work.js'
 
 const views = ['cluster', 'state', 'events', 'work', 'queues'] as const
 
-/** The whole page: a header, one of the views, and the details of the selected peer. */
+/** The root component: a header, the current view, and the details of the selected peer. */
 export function App({ feed }: { readonly feed: Feed }) {
   const [hash, query = ''] = useHash().split('?')
   const view = views.find((name) => name === hash) ?? 'cluster'
@@ -126,7 +126,7 @@ function Header({ view }: { readonly view: string }) {
   )
 }
 
-/** Warns that the page has no connection, and how old its data is. */
+/** Warns that the connection is lost, and shows how old the data is. */
 function ConnectionAlert() {
   const { feed } = useShared()
   const { status } = useFeed('status')
@@ -146,7 +146,7 @@ function ConnectionAlert() {
   )
 }
 
-/** Keyboard shortcuts of the whole page. All but Escape are off while an input has the focus. */
+/** Installs the global keyboard shortcuts. While an input has focus, only Escape works. */
 function useKeyboard({ escape, help }: { readonly escape: () => void; readonly help: () => void }): void {
   useEffect(() => {
     const onKeyDown = (event: KeyboardEvent): void => {

@@ -1,6 +1,6 @@
 /**
- * Replaces a browser language that `Intl` rejects, such as `en-US@posix` in a browser without a locale. Import this
- * before uPlot, which passes the language to `Intl` while it loads.
+ * Overrides the browser's language if `Intl` rejects it, as with `en-US@posix` in a browser without a locale. Import
+ * this before uPlot, which passes the language to `Intl` on load.
  */
 try {
   Intl.getCanonicalLocales(navigator.language)

@@ -1,7 +1,7 @@
-/** The name under which the browser stores the selected theme. */
+/** The `localStorage` key for the selected theme. */
 const storageKey = 'telepathine.theme'
 
-/** The colours of the page. `auto` follows the system. */
+/** The page's color theme. `auto` follows the system setting. */
 export type Theme = 'auto' | 'light' | 'dark'
 
 const themes: readonly Theme[] = ['auto', 'light', 'dark']
@@ -11,7 +11,7 @@ export function currentTheme(): Theme {
   return themes.find((theme) => theme === storedTheme()) ?? 'auto'
 }
 
-/** Applies the theme of the previous visit. */
+/** Applies the theme saved on a previous visit. */
 export function restoreTheme(): void {
   applyTheme(currentTheme())
 }
@@ -23,7 +23,7 @@ export function nextTheme(): Theme {
   try {
     localStorage.setItem(storageKey, next)
   } catch {
-    // storage is disabled: the theme lasts until the page is closed
+    // Storage is disabled, so the theme only lasts until the page is closed.
   }
   applyTheme(next)
   return next
@@ -31,7 +31,7 @@ export function nextTheme(): Theme {
 
 let selectedTheme: Theme | undefined
 
-/** The theme selected on this page or on the previous visit. */
+/** Returns the theme selected on this page or, failing that, on a previous visit. */
 function storedTheme(): string | null {
   try {
     return selectedTheme ?? localStorage.getItem(storageKey)

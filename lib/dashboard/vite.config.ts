@@ -2,12 +2,12 @@ import { join } from 'node:path'
 import { defineConfig } from 'vite'
 
 /**
- * Builds the page into the folder that `lib/http/page-files.ts` reads. The page has no inline scripts or styles and
- * loads nothing from other servers, as its content security policy demands.
+ * Builds the dashboard into the directory that `lib/http/page-files.ts` reads. As its Content Security Policy requires,
+ * the page has no inline scripts or styles and loads nothing from other servers.
  */
 export default defineConfig({
   root: import.meta.dirname,
-  // relative, so that a proxy can show the page below any path
+  // Use relative URLs, so that a proxy can serve the page under any path.
   base: './',
   experimental: {
     renderBuiltUrl: (name, { hostType }) => (hostType === 'html' ? `dashboard/${name}` : { relative: true }),

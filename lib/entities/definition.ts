@@ -4,10 +4,10 @@ import { checkInteger, OptionReader } from '../common/options.js'
 import { checkDuration } from '../common/time/times.js'
 import type { CloseReason, Entity, EntityDefinition, EntityType } from './types.js'
 
-/** A method or a hook. */
+/** An entity method or hook. */
 export type EntityFunction = (entity: Entity, ...args: unknown[]) => unknown
 
-/** A checked definition, with its defaults. */
+/** A validated entity definition, with the defaults filled in. */
 export interface ResolvedDefinition {
   readonly name: string
   readonly state: (key: string) => unknown
@@ -29,12 +29,13 @@ const reader = new OptionReader<EntityDefinition<unknown, object>>([
   'methods',
 ])
 
-/** `await` and `JSON.stringify` would call these on a stub. */
+/** Method names that aren't allowed, because `await` and `JSON.stringify` would call them on a stub. */
 const reservedNames = new Set(['then', 'toJSON'])
 
 const definitions = new WeakMap<object, ResolvedDefinition>()
 
-// a default of `Methods` that names `State` would fix it before the compiler has read `state: (key) => …`
+// The default for `Methods` must not refer to `State`, or the compiler would fix `State` before inferring it from
+// `state: (key) => …`.
 /**
  * Defines an entity type. Pass the result to {@link Entities} on every peer that hosts or calls these entities.
  *

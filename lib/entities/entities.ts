@@ -69,7 +69,7 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
   readonly #shutdown: LayerShutdown
   readonly #unregister: () => void
   readonly #unobserve: () => void
-  /** Undefined while the peer does not run. */
+  /** Undefined while the peer isn't running, or if it doesn't host this type. */
   #host: EntityHost | undefined
   #isHosting: boolean
   #withdrawn: Promise<void> | undefined
@@ -97,10 +97,11 @@ export class Entities<Methods = EntityMethods, Event = unknown> {
     const engine = settings.isHost ? router.durable?.engine : undefined
     const values = engine && requireCapability(engine, 'values', 'an entity host')
     warnAboutIgnoredOptions(options, values !== undefined)
-    // Without a queue, a state moves to its next host inside a call, so it must fit the payload limit.
+    // Without a queue, state is sent to the next host in a call, so it must fit within the payload limit.
     if (values === undefined)
       settings.maxStateBytes = Math.min(settings.maxStateBytes, parts.settings.maxPayloadBytes >> 2)
-    // `Calls` applies `maxPending` itself, so that searches, listeners and hand-overs are never refused for that limit.
+    // `EntityCaller` enforces `maxPending` itself, so that owner lookups, listeners and handoffs are never rejected
+    // because of that limit.
     const caller = new Caller(router, { ...parts.settings, maxPending: Infinity })
     const placement = new Placement(router.registry, name)
     const routes = new ShardRouter(port, caller, name, placement)

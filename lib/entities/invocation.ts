@@ -10,12 +10,12 @@ import type { EntityCall } from './types.js'
 const emptyArray: readonly never[] = []
 
 /**
- * One use of an entity, from its arrival: a method or a hook, the opening of a kept entity, or an operator's deletion.
- * The calls that it makes are nested in it. Its changes take effect when it succeeds.
+ * One operation on an entity, from the moment it arrives: a method call, a hook, opening a keep-open entity or an admin
+ * deletion. Any calls that it makes are nested in it, and its changes take effect only if it succeeds.
  */
 export class Invocation implements HandlerContext, CallTimes {
   readonly action: EntityFunction | 'keep' | 'delete'
-  /** The ids of the turns that wait for this one. */
+  /** The IDs of the invocations that are waiting for this one, which are used to detect call cycles. */
   readonly chain: readonly string[]
   args: readonly unknown[] = emptyArray
   /** Size of the encoded arguments. */
@@ -24,27 +24,30 @@ export class Invocation implements HandlerContext, CallTimes {
   unreadMs = 0
   startedAt = 0
   dueAt = Infinity
-  /** Whether the turn's code has run and ended. */
+  /** Whether the invocation's method or hook has finished. */
   isFinished = false
   hasThrown = false
   isAborted = false
   nestedCalls: HandlerContext['nestedCalls']
-  /** Set when the turn makes its first call to an entity. */
+  /** Assigned when the invocation first calls an entity. */
   id: string | undefined
-  /** Called when the method begins, because a turn that waits may still move to another host. */
+  /**
+   * Starts the trace. It isn't called until the method starts, because a waiting invocation may still move to another
+   * host.
+   */
   startTrace: (() => ServeTrace | undefined) | undefined
   trace: ServeTrace | undefined
-  /** Ends the step that the turn waits for. */
+  /** Called when the invocation is aborted, to end whatever it is currently waiting for. */
   onAbort: (() => void) | undefined
-  /** Called when the stored state has been read for this turn. */
+  /** Called once the stored state has been read for this invocation. */
   onLoad: (() => void) | undefined
-  /** The turn's copy of the state, made on first access. */
+  /** The invocation's copy of the state, which is created on first access. */
   copy: { value: unknown } | undefined
-  /** The copy given to code that ran during the turn, but outside its async context. */
+  /** The copy given to code that ran during the invocation, but outside its async context. */
   outOfContextState: OutOfContextState | undefined
-  /** The encoded initial state, set once the turn has deleted the stored state. */
+  /** The encoded initial state, which is set once the invocation has deleted the stored state. */
   initial: Uint8Array | undefined
-  /** Whether the entity is kept open after the turn; undefined leaves that unchanged. */
+  /** Whether to keep the entity open after this invocation, or undefined to leave the setting unchanged. */
   isKept: boolean | undefined
   events: Uint8Array[] | undefined
   eventBytes = 0
@@ -52,7 +55,7 @@ export class Invocation implements HandlerContext, CallTimes {
   #controller: AbortController | undefined
   #reason: unknown
 
-  /** @param served undefined if no caller waits for the turn */
+  /** @param served the incoming call, or undefined if no caller is waiting for this invocation */
   constructor(action: Invocation['action'], chain: readonly string[] = emptyArray, served?: Call) {
     this.action = action
     this.chain = chain
@@ -70,13 +73,19 @@ export class Invocation implements HandlerContext, CallTimes {
     return { from: this.#served.from, deadline: this.#served.deadline, signal: this.#controller.signal }
   }
 
-  /** `error` is undefined on success. The reason of an abort replaces it, as an aborted turn stores nothing. */
+  /**
+   * Ends the trace. `error` is undefined on success. If the invocation was aborted, the abort reason is recorded
+   * instead, because nothing was stored.
+   */
   endTrace(error: unknown): void {
     this.trace?.ended(this.isAborted ? this.#reason : error)
     this.trace = this.startTrace = undefined
   }
 
-  /** Drops the turn's arguments and changes. A timer set in the turn's async context would keep them in memory. */
+  /**
+   * Drops the invocation's arguments and changes, because a timer set in its async context would otherwise keep them in
+   * memory.
+   */
   clear(): void {
     this.args = emptyArray
     this.copy = this.outOfContextState = this.initial = this.events = undefined

@@ -1,6 +1,7 @@
 /**
- * A limit that the keys of a type share, and that no busy key can use up for the other keys. Up to the limit, any key
- * gets what it asks for. Beyond it, a key gets an equal share of what is left of a reserve of the same size.
+ * A limit that all keys of an entity type share, but that one hot key can't exhaust for the others. Below the limit,
+ * any key gets what it asks for. Above it, each key gets an equal share of what remains of a reserve that is as large
+ * as the limit.
  */
 export class KeyLimit {
   total = 0
@@ -23,7 +24,7 @@ export class KeyLimit {
     return (own + amount) * keys <= Math.min(this.#limit, 2 * this.#limit - this.total)
   }
 
-  /** @param amount negative to release an amount */
+  /** @param amount the amount to acquire, or a negative amount to release */
   add(key: string, amount: number): void {
     const own = this.getUsage(key) + amount
     this.total += amount

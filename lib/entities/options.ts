@@ -1,4 +1,4 @@
-/** Checks the options of entities and fills in defaults. Each function throws a TelepathineError. */
+/** Validates entity options and fills in the defaults. The functions throw a `TelepathineError` for invalid values. */
 import { invalidArgument } from '../common/arguments.js'
 import { warnIgnoredOption } from '../common/ignored-option.js'
 import { checkFlag, checkInteger, checkSignal, OptionReader } from '../common/options.js'
@@ -8,7 +8,10 @@ import type { EntitiesOptions, EntityCallOptions, EntityKeysOptions, ListenOptio
 
 const maxKeyBytes = 512
 export const maxPageKeys = 1_000
-/** An engine's value holds up to 768 KiB, which must also cover the fields stored with the state. */
+/**
+ * The highest allowed `maxStateBytes`. An engine value holds up to 768 KiB, which must also cover the fields stored
+ * with the state.
+ */
 const maxStateBytes = 760 << 10
 
 const entitiesOptions = new OptionReader<EntitiesOptions>([
@@ -39,7 +42,7 @@ export function entitiesSettings(given: EntitiesOptions) {
   }
 }
 
-/** Warns about options that apply only to a host, or only to the other way of storing state. */
+/** Warns about options that have no effect, because they apply only to hosts, only with a queue or only without one. */
 export function warnAboutIgnoredOptions(given: EntitiesOptions, hasQueue: boolean): void {
   const { host, ...options } = entitiesOptions.read(given)
   if (host === false) {
@@ -59,7 +62,7 @@ export function warnAboutIgnoredOptions(given: EntitiesOptions, hasQueue: boolea
 }
 
 export interface CallLimits {
-  /** Infinity for no limit. */
+  /** The timeout, or `Infinity` for no limit. */
   readonly timeoutMs: number
   readonly signal: AbortSignal | undefined
   readonly detached: boolean
@@ -95,7 +98,7 @@ export function keysSettings(given: EntityKeysOptions): { readonly after: string
 
 export function checkKey(key: unknown): string {
   if (typeof key === 'string' && key !== '' && !/\p{Surrogate}/u.test(key)) {
-    // A UTF-16 unit takes at most three bytes, so short keys need no count of their bytes.
+    // A UTF-16 code unit takes at most three bytes in UTF-8, so there is no need to count the bytes of a short key.
     if (3 * key.length <= maxKeyBytes || Buffer.byteLength(key) <= maxKeyBytes) return key
   }
   throw invalidArgument('key', key, `a well-formed string of 1 to ${maxKeyBytes} bytes`, 'ERR_KEY')

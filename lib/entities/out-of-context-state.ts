@@ -5,18 +5,20 @@ type Fields = Record<string, unknown>
 const mutators = /^(set.*|add|delete|clear|pop|shift|splice|sort|reverse)$/
 
 /**
- * The state for code that runs beside a method, outside its async context. That may be a timer, which must not see the
- * method's changes, or a callback that the method awaits, whose changes must not get lost. So the copy notices writes.
+ * A copy of the state for code that runs during a method but outside its async context. That code may be a timer, which
+ * must not see the method's changes, or a callback that the method awaits, whose changes must not be silently lost. The
+ * copy therefore detects writes.
  *
- * A frozen copy would drop the writes of non-strict code without an error, and a proxy cannot be cloned.
+ * A frozen copy would silently ignore writes from non-strict code, and a proxy can't be cloned.
  */
 export class OutOfContextState {
   readonly value: unknown
-  /** Whether the copy lacked a change of the method when other code got it. */
+  /** Whether this copy was missing one of the method's changes when the other code accessed it. */
   isStale = false
   #isWritten = false
   /**
-   * Fields that only the method's copy has. This copy has them as hidden fields, so that a `delete` can be detected.
+   * The properties that exist only in the method's copy. They are added to this copy as non-enumerable properties, so
+   * that a `delete` can be detected.
    */
   readonly #hidden = new Map<object, Set<string>>()
 
@@ -24,14 +26,17 @@ export class OutOfContextState {
     this.value = value
   }
 
-  /** Whether a write has tried to undo a change of the method. All other writes show in the value. */
+  /** Whether a write has tried to undo one of the method's changes. All other writes are visible in `value`. */
   get isWritten(): boolean {
     const isRemoved = ([object, names]: [object, Set<string>]) =>
       [...names].some((name) => !Object.hasOwn(object, name))
     return this.#isWritten || [...this.#hidden].some(isRemoved)
   }
 
-  /** Watches the parts that differ in the method's copy: a write of their earlier value would leave no trace. */
+  /**
+   * Intercepts writes to the parts that differ from the method's copy (`changed`), because writing back their old
+   * values would otherwise be undetectable.
+   */
   watch(changed: unknown): void {
     if (!this.isWritten) this.#watch(this.value, changed)
   }

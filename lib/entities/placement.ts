@@ -2,40 +2,44 @@ import { hash32, mix32 } from '../common/pure/hash.js'
 import type { Endpoint, ServiceRegistry } from '../work/routing/service-registry.js'
 import { getServiceNames } from './wire.js'
 
-/** Queues store owners by shard, so neither this number nor {@link shardOf} may change. */
+/** Queues store ownership by shard, so neither this number nor {@link shardOf} may ever change. */
 export const shardCount = 1_024
 
 export function shardOf(key: string): number {
   return hash32(key, 0) % shardCount
 }
 
-/** The order in which hosts without a queue list their keys. */
+/** Defines the order in which hosts without a queue list their keys. */
 export function compareKeys(a: string, b: string): number {
   return shardOf(a) - shardOf(b) || Number(a > b) - Number(a < b)
 }
 
-/** What a host without a queue advertises as its store. */
+/** The store ID that a host without a queue advertises. */
 export const noQueue = ''
 
-/** What a host advertises as its `since` once it has seen that the hosts of another queue have the entities. */
+/**
+ * The `since` value that a host advertises when it is on standby, because hosts with a different queue are serving the
+ * entities.
+ */
 export const standbyMarker = Number.MAX_SAFE_INTEGER
 
 /**
- * The hosts of one type as gossip shows them, and the host that it proposes for each shard (rendezvous hashing).
+ * Tracks the hosts of one entity type through gossip, and assigns each shard to one of them by rendezvous hashing.
  *
- * Hosts with different stores would show different states. So only the hosts of one store count: the queue that has
- * been in use for the longest time without a break. A host without a lease gets no shards, but its queue counts.
- * A queue whose hosts stand by is not in use, so it cannot outrank the successor of a host that has just stopped.
- * The copy of a database is another store, if its hosts and those of the original know their places.
+ * Hosts with different stores would have different state, so shards are assigned only to hosts of the *active store*:
+ * the queue that has been in continuous use the longest. A host without a lease gets no shards, but its queue is still
+ * considered to be in use. A queue whose hosts are on standby isn't in use, so it can't outrank the successor of a host
+ * that has just stopped. A copy of a database is treated as a different store if the hosts of both the copy and the
+ * original know their `place`.
  */
 export class Placement {
-  /** This peer's name while it finishes its work in a stop. The peer keeps the shards if no other host exists. */
+  /** This peer's name while it is finishing its work during shutdown. It keeps the shards if there is no other host. */
   fallbackHost: string | undefined
   readonly #registry: ServiceRegistry
   readonly #services: ReturnType<typeof getServiceNames>
   readonly #seed: number
   #endpoints: readonly Endpoint[] | undefined
-  /** The hash of each host's name. */
+  /** The hosts that accept shards, each with the hash of its name. */
   #hosts = new Map<string, number>()
   #store = noQueue
   #place = ''
@@ -47,47 +51,50 @@ export class Placement {
     this.#seed = hash32(type, 0)
   }
 
-  /** All live hosts, whatever their store. The array is replaced when they change. */
+  /** All live hosts, regardless of their store. The array is replaced whenever they change. */
   get endpoints(): readonly Endpoint[] {
     return this.#registry.endpoints(this.#services.hosts)
   }
 
-  /** The live peers that answer for the type: the hosts, and those that stop or have yet to reach their queue. */
+  /**
+   * The live peers that handle requests for this type. This includes hosts that are stopping or haven't connected to
+   * their queue yet.
+   */
   get servers(): readonly Endpoint[] {
     return this.#registry.endpoints(this.#services.calls)
   }
 
-  /** The store whose hosts get the shards, unless they all stand by. */
+  /** The ID of the queue whose hosts are assigned shards, unless all of them are on standby. */
   get store(): string {
     this.#update()
     return this.#store
   }
 
-  /** Whether a host accepts shards. */
+  /** Whether any host is accepting shards. */
   get hasHost(): boolean {
     this.#update()
     return this.#hosts.size > 0
   }
 
-  /** The earliest `since` among the live hosts of the store that counts; Infinity without such a host. */
+  /** The earliest `since` among the live hosts that use the active store, or `Infinity` if there are none. */
   get since(): number {
     const adverts = this.endpoints.map(parseHostAdvert)
     return Math.min(...adverts.filter((each) => this.usesActiveStore(each)).map(({ since }) => since))
   }
 
-  /** Whether a host uses the store that counts. Only such hosts get shards. */
+  /** Whether a host uses the active store. Only such hosts are assigned shards. */
   usesActiveStore({ store, place }: HostAdvert): boolean {
     return store === this.store && mayBeSame(place, this.#place)
   }
 
-  /** The live hosts whose store differs from that of a host. */
+  /** Returns the live hosts whose store differs from the one in the given advertisement. */
   hostsWithOtherStore({ store, place }: HostAdvert): (HostAdvert & { readonly peer: string })[] {
     return this.endpoints
       .map(parseHostAdvert)
       .filter((other) => other.store !== store || !mayBeSame(other.place, place))
   }
 
-  /** Whether a peer advertises a store, whichever that is. */
+  /** Whether a peer advertises itself as a host, with any store. */
   has(peer: string): boolean {
     return this.endpoints.some((each) => each.peer === peer)
   }
@@ -102,7 +109,7 @@ export class Placement {
     return this.#hosts.size === 0 ? peer === this.fallbackHost : this.#hosts.has(peer)
   }
 
-  /** The host that should own a shard; undefined while there is no host. */
+  /** Returns the host that should own a shard, or undefined if there are no hosts. */
   getAssignedHost(shard: number): string | undefined {
     this.#update()
     return this.#hosts.size === 0 ? this.fallbackHost : (this.#assignments[shard] ??= this.#choose(shard))
@@ -135,9 +142,14 @@ export class Placement {
 
 export interface HostAdvert {
   readonly store: string
-  /** Differs between the copies of a database. Empty if it is unknown, as in release 1.2.0. */
+  /**
+   * Distinguishes copies of a database from each other. Empty if it is unknown, as it is for hosts on release 1.2.0.
+   */
   readonly place: string
-  /** Since when the store is in use, in Unix time. A host adopts it from earlier hosts, so it outlasts a deploy. */
+  /**
+   * When the store came into use, as Unix time in milliseconds. A host adopts this value from earlier hosts, so it
+   * survives a deploy.
+   */
   readonly since: number
   /** Whether the host accepts shards. */
   readonly isReady: boolean

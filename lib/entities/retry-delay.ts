@@ -1,4 +1,7 @@
-/** The pause before the next try of a step that has failed for `waitedMs`. It adds a quarter to the wait at most. */
+/**
+ * Returns the delay before retrying an operation that has been failing for `waitedMs`: a quarter of that time, from 2
+ * to 250 ms.
+ */
 export function getRetryDelayMs(waitedMs: number): number {
   return Math.min(Math.max(2, waitedMs / 4), 250)
 }

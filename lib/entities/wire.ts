@@ -1,11 +1,11 @@
-/** The messages between the peers of one type of entities. They are inputs and results of ordinary calls. */
+/** The messages that peers exchange for one entity type. They are sent as the inputs and results of ordinary calls. */
 import type { ErrorCode } from '../common/errors.js'
 import { entityServicePrefix } from '../work/routing/entity-stats.js'
 import type { ErrorRecord } from '../work/wire/error-record.js'
 
 /**
- * `calls` takes all messages. `hosts` takes none: a peer advertises it once it has a store, and withdraws it before it
- * hands its shards over.
+ * Returns the internal service names for an entity type. `calls` receives all messages. `hosts` receives none and only
+ * marks the peer as a host: the peer advertises it once it has a store, and withdraws it before handing off its shards.
  */
 export function getServiceNames(type: string): { readonly calls: string; readonly hosts: string } {
   return { calls: entityServicePrefix + type, hosts: `\0entity-host ${type}` }
@@ -13,15 +13,16 @@ export function getServiceNames(type: string): { readonly calls: string; readonl
 
 export const RequestKind = { call: 0, locate: 1, listen: 2, isFree: 3, transfer: 4, keys: 5 } as const
 
-/** The methods that each type has for operators. Hosts of 1.2.0 answer that they lack them. */
+/** The built-in admin methods of every entity type. Hosts on release 1.2.0 respond that they don't have them. */
 export const AdminMethod = { read: '\0read', delete: '\0delete' } as const
 
-/** A state on its way to another host: key, version, whether it is kept open, and the encoded state. */
+/** An entity's state in transit to another host: its key, version, keep-open flag and encoded state. */
 export type TransferredState = readonly [string, number, boolean, Uint8Array]
 
 /**
- * `token` names one ownership of a shard. Once a host has refused a call of that ownership it refuses all later ones,
- * so none overtakes another. `chain` lists the running calls that wait for this one.
+ * A method call. `token` identifies one period of ownership of the shard. Once a host has rejected a call with that
+ * token, it rejects all later ones too, so that no call can overtake another. `chain` lists the running calls that are
+ * waiting for this one.
  */
 export type CallRequest = readonly [
   kind: typeof RequestKind.call,
@@ -34,13 +35,22 @@ export type CallRequest = readonly [
 
 export type EntityRequest =
   | CallRequest
-  /** Answered by the token, by the name of another host to ask, or by undefined. */
+  /** Finds a shard's owner. The response is the ownership token, the name of another host to ask, or undefined. */
   | readonly [kind: typeof RequestKind.locate, shard: number, isNested: boolean]
-  /** A stream: `true` when the listener is connected, and then encoded events. It ends where events may be missing. */
+  /**
+   * Subscribes to events. The stream yields `true` once the listener is connected, followed by the encoded events. It
+   * ends whenever events may have been missed.
+   */
   | readonly [kind: typeof RequestKind.listen, key: string, token: number]
-  /** Without a queue: whether the sender may begin the shard empty. `view` is a hash of the peers that it asks. */
+  /**
+   * Used without a queue, to ask whether the sender may create the shard empty. `view` is a hash of the peers that the
+   * sender is asking.
+   */
   | readonly [kind: typeof RequestKind.isFree, shard: number, view: number]
-  /** Without a queue: the states of a shard from index `at` on. Answered by whether they were accepted. */
+  /**
+   * Used without a queue, to transfer a shard's states, starting at index `at`. The response is whether they were
+   * accepted.
+   */
   | readonly [
       kind: typeof RequestKind.transfer,
       shard: number,
@@ -49,37 +59,43 @@ export type EntityRequest =
       total: number,
       states: TransferredState[],
     ]
-  /** Answered by a `Reply` with the next stored keys; with none if the host has the other kind of store. */
+  /**
+   * Lists keys. The response is an `EntityReply` with the next stored keys, which is empty if the host has the other
+   * kind of store.
+   */
   | readonly [kind: typeof RequestKind.keys, after: string, limit: number, isInMemory: boolean]
 
 export const ReplyKind = { result: 0, movedReply: 1, threw: 2, failed: 3 } as const
 
-/** A result that is no object may also be sent by itself. */
+/** The response to an entity call. A primitive result may also be sent directly, without this wrapper. */
 export type EntityReply =
   | readonly [kind: typeof ReplyKind.result, result: unknown]
-  /** The call was not begun. The caller looks for the owner again. */
+  /** The call wasn't started, and the caller should look up the owner again. */
   | readonly [kind: typeof ReplyKind.movedReply]
   | readonly [kind: typeof ReplyKind.threw, error: ErrorRecord]
   | readonly [kind: typeof ReplyKind.failed, code: ErrorCode, message: string, maybeExecuted: boolean]
 
 export const movedReply: EntityReply = [ReplyKind.movedReply]
 
-/** The reply for a call that was not begun, and must not be repeated. */
+/** Creates the reply for a call that wasn't started and must not be retried. */
 export function rejectedReply(code: ErrorCode, message: string): EntityReply {
   return [ReplyKind.failed, code, message, false]
 }
 
-/** The reply for a call whose method has run. */
+/** Creates the error reply for a call whose method has run. */
 export function failed(code: ErrorCode, message: string): EntityReply {
   return [ReplyKind.failed, code, message, true]
 }
 
-/** Names an entity in messages. */
+/** Returns the name of an entity for use in error messages. */
 export function entityLabel(type: string, key: string): string {
   return `${type} ${JSON.stringify(key)}`
 }
 
-/** Names a method in traces. The key is left out, because it may be private and has many values. */
+/**
+ * Returns the name of a method for use in traces. The key is omitted, because it may be sensitive and has high
+ * cardinality.
+ */
 export function methodTraceName(type: string, method: string): string {
   return `${type}.${method.replace('\0', '')}`
 }

@@ -3,31 +3,31 @@ import type { DirectoryIdentity } from './directory-identity.js'
 import { SyncJournal } from './sync-journal.js'
 import { pickAncestry, type FileRecord, type FileVersion, hashContents, pickPermissions, versionOf } from './record.js'
 
-/** The version of a file that was synced last. */
+/** The most recently synced version of a file. */
 export interface BaseVersion extends FileVersion {
-  /** The permissions that this disk showed for it. Some file systems do not store what they are given. */
+  /** The file's actual permissions on this disk, which can differ because some file systems don't store permissions. */
   readonly onDisk?: Permissions | undefined
-  /** The folder in which it was synced. Journals of 1.2.0 do not name it. */
+  /** The directory in which the file was synced. Journals written by 1.2.0 don't include it. */
   readonly home?: DirectoryIdentity | undefined
   /**
-   * Whether the file of another folder wins at any age, as in a rollback. True for a version that came with its folder,
-   * and for a local creation or deletion.
+   * Whether a file from a different directory wins over this version regardless of its age, as in a rollback. True for
+   * a version that came with its directory, and for a local creation or deletion.
    */
   readonly yields?: boolean | undefined
 }
 
-/** A file in the journal. Release 1.2.0 writes only `deletedAt` or `latest`, and ignores the other fields. */
+/** A file's entry in the journal. Release 1.2.0 writes only `deletedAt` or `latest`, and ignores the other fields. */
 interface JournalEntry extends Partial<Omit<BaseVersion, 'time'>> {
-  /** Time of its deletion, unix ms; undefined while it exists. */
+  /** When the file was deleted, in Unix ms. Undefined if it exists. */
   readonly deletedAt?: number
-  /** Time of its version, unix ms. */
+  /** The version's timestamp, in Unix ms. */
   readonly latest?: number
 }
 
-/** Stands for contents that a journal of 1.2.0 does not name. No file has this hash. */
+/** A placeholder for the hash in journals written by 1.2.0, which don't record one. It never matches a real hash. */
 const unknownHash = '?'
 
-/** The last synced version of each file of a {@link FileSync}, including remembered deletions. */
+/** Stores the last synced version of each file in a {@link FileSync}, including deletions. */
 export class BaseVersions {
   readonly journal: SyncJournal<JournalEntry>
 
@@ -35,7 +35,7 @@ export class BaseVersions {
     this.journal = journal
   }
 
-  /** Rejects as {@link SyncJournal.open} does. */
+  /** Opens the journal. Rejects with the same errors as {@link SyncJournal.open}. */
   static async open(dir: string, keyPrefix: string, stateDirectory: string | undefined): Promise<BaseVersions> {
     const isEntry = ({ deletedAt, latest }: JournalEntry) => Number.isSafeInteger(deletedAt ?? latest)
     return new BaseVersions(await SyncJournal.open<JournalEntry>(dir, `sync ${keyPrefix}`, stateDirectory, isEntry))
@@ -53,7 +53,10 @@ export class BaseVersions {
     return { time: latest, hash, onDisk, home, yields, ...pickPermissions(entry), ...pickAncestry(entry) }
   }
 
-  /** Completes an entry of 1.2.0. That release gave each synced file the time of its version. */
+  /**
+   * Fills in the hash of an entry written by 1.2.0. The matching version is found by timestamp, because that release
+   * set each synced file's mtime to its version's timestamp.
+   */
   async upgrade(name: string, file: FileOnDisk | undefined, remote: () => FileRecord | undefined): Promise<void> {
     const base = this.get(name)
     if (base?.hash !== unknownHash) return
@@ -64,7 +67,7 @@ export class BaseVersions {
       await this.set(name, { time: file.time, hash: hashContents(file.data), ...onDisk, onDisk })
   }
 
-  /** Stores a version, or forgets the file. Never rejects. */
+  /** Stores a version, or removes the file's entry if `base` is undefined. Never rejects. */
   async set(name: string, base: BaseVersion | undefined): Promise<void> {
     if (!base) return this.journal.set(name, undefined)
     const { time, hash, ...rest } = base

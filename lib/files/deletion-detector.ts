@@ -4,49 +4,53 @@ import { dirname, join } from 'node:path'
 import { ignoreMissing } from './shared-directory.js'
 import { joinName, readDirEntries, type WatchedTree } from './watched-tree.js'
 
-/** What the disk shows of a file. Only `absent` may spread as a deletion. */
+/** The result of looking for a file on disk. Only `absent` may be replicated as a deletion. */
 export type FileObservation = { readonly kind: 'present' | 'absent' } | HiddenFile
 
-/** A file that is not visible, but may exist. */
+/** A file that isn't visible, but may still exist. */
 export interface HiddenFile {
   readonly kind: 'unknown'
-  /** The link or folder that hides the file. The empty name is the root. */
+  /** The symlink or directory that hides the file. The empty string means the root. */
   readonly at: string
-  /** Continues a sentence whose subject is `at`. */
+  /** The rest of an error message that starts with the name in `at`, such as `shows no file`. */
   readonly reason: string
 }
 
-/** Where a file was last present. */
+/** Where a file was last seen. */
 interface LastKnownLocation {
-  /** The identity of each folder from the root down to the file. */
+  /** The identity of each directory from the root down to the file. */
   readonly dirs: readonly string[]
-  /** The file system of the last folder. An overlay gives files another number than folders. */
+  /**
+   * The device number of the file's directory. The file's own isn't used, because it differs on an overlay file system.
+   */
   readonly device: bigint | undefined
-  /** For a link: its text, the real path of its target, and the identity of that target's folder. */
+  /** Set for a symlink: its contents, its target's real path, and the identity of the target's directory. */
   readonly link: { readonly text: string; readonly target: string; readonly dir: string } | undefined
-  /** Whether the system has since reported the removal of this very name. */
+  /** Whether the operating system has since reported the removal of this exact name. */
   isUnlinked: boolean
 }
 
 /**
- * Decides whether a missing file was deleted, for {@link FileInput} and {@link FileSync}.
+ * Determines whether a missing file was deleted, for {@link FileInput} and {@link FileSync}.
  *
- * An unmounted volume looks like an empty folder, so a deletion needs evidence from the file's own file system:
+ * An unmounted volume looks like an empty directory, so a deletion requires one of these kinds of evidence from the
+ * file's own file system:
  *
- * - a folder in which the file was known lacks it now,
- * - the system has reported its removal, or
- * - another folder in that place holds files, as after a build or a restart, and lacks this one.
+ * - The directory in which the file was seen no longer contains it.
+ * - The operating system reported the file's removal.
+ * - A different directory at the same path, for example after a build or a restart, contains other files but not this
+ *   one.
  */
 export class DeletionDetector {
   readonly #tree: WatchedTree
-  /** Bounded by the number of files, because callers {@link forget} the deleted ones. */
+  /** Bounded by the number of files, because callers {@link untrack} the deleted ones. */
   readonly #locations = new Map<string, LastKnownLocation>()
 
   constructor(tree: WatchedTree) {
     this.#tree = tree
   }
 
-  /** Looks for a file, and remembers where it is. Throws the system's error if a folder cannot be examined. */
+  /** Looks for a file and records its location. Throws a file system error if a directory can't be accessed. */
   observe(name: string): FileObservation {
     const known = this.#locations.get(name)
     const { dirs, dir, at, stats } = this.#walkPath(name)
@@ -66,7 +70,7 @@ export class DeletionDetector {
     return hiddenFile(dir, 'appears to have no files')
   }
 
-  /** Whether a folder with files has taken the place of the one that held a missing file. */
+  /** Whether a missing file's directory has been replaced by a different one that contains files. */
   isParentReplaced(name: string): boolean {
     const known = this.#locations.get(name)
     const { dirs, dir } = this.#walkPath(name)
@@ -75,7 +79,7 @@ export class DeletionDetector {
     return known?.dirs[dirs.length - 1] !== identityOf(nearest) && this.#containsFile(dir)
   }
 
-  /** Whether the root shows no file, or cannot be read. */
+  /** Whether the root contains no files, or can't be read. */
   get isEmpty(): boolean {
     try {
       return !this.#containsFile('')
@@ -84,25 +88,26 @@ export class DeletionDetector {
     }
   }
 
-  /** Whether a file has disappeared whose deletion has not been handled yet. */
+  /** Whether any file has disappeared without its deletion having been handled yet. */
   get hasMissingFile(): boolean {
     return [...this.#locations.keys()].some((name) => !existsSync(this.#path(name)))
   }
 
-  /** Notes a system event that has created, moved or removed a name. */
+  /** Handles a file system event that reports that a name was created, moved or removed. */
   handleRename(name: string): void {
     const known = this.#locations.get(name)
     if (known) known.isUnlinked = !existsSync(this.#path(name))
   }
 
-  /** Call it once the deletion of a file has been handled. */
+  /** Stops tracking a file. Call this once its deletion has been handled. */
   untrack(name: string): void {
     this.#locations.delete(name)
   }
 
   /**
-   * Lists the names at or below a name that are not absent. A name with a final `/` stands for all names below it.
-   * Receivers compare their copies with this list, because a new process does not know the earlier files.
+   * Lists the files at or below `name` that exist or may exist. An entry that ends in `/` covers everything in that
+   * directory. Receivers compare their copies with this list, because a new process doesn't know which files existed
+   * earlier.
    */
   async listNames(name: string): Promise<string[]> {
     if (this.#tree.singleFileName !== undefined) return [this.#tree.singleFileName]
@@ -111,7 +116,7 @@ export class DeletionDetector {
     return names
   }
 
-  /** Resolves to whether it has found a file. */
+  /** Appends to `names` recursively, and resolves to whether any file was found. */
   async #collectNames(name: string, names: string[]): Promise<boolean> {
     let hasFile = false
     try {
@@ -128,14 +133,17 @@ export class DeletionDetector {
         if (entry.isFile() || (await this.#collectNames(child, names))) hasFile = true
       }
     } catch {
-      // the watch reports the error; the name may be a file or a folder
+      // The watcher reports the error. The name could be either a file or a directory.
       if (name !== '') names.push(name)
     }
     if (!hasFile) names.push(`${name}/`)
     return hasFile
   }
 
-  /** Goes from the root towards a name while there are folders. `at` is the entry of `folder` at which it has ended. */
+  /**
+   * Walks from the root toward `name` for as long as the path consists of directories. `at` is the entry in `dir` where
+   * the walk stopped.
+   */
   #walkPath(name: string): { dirs: BigIntStats[]; dir: string; at: string; stats: BigIntStats | undefined } {
     const dirs: BigIntStats[] = []
     let [dir, at, stats] = ['', '', statIfExists(this.#tree.rootPath, statSync)]
@@ -156,7 +164,7 @@ export class DeletionDetector {
     return { kind: 'present' }
   }
 
-  /** Stops at the first file, so that the cost of a deletion does not grow with its folder. */
+  /** Stops at the first file, so that the cost of a deletion doesn't grow with the size of its directory. */
   #containsFile(dir: string): boolean {
     const entries = opendirSync(this.#path(dir))
     try {
@@ -166,7 +174,7 @@ export class DeletionDetector {
         try {
           if (this.#isFile(name) || (this.#walkPath(name).stats?.isDirectory() && this.#containsFile(name))) return true
         } catch {
-          // an entry that cannot be read, such as lost+found, is no evidence
+          // An unreadable entry, such as lost+found, proves nothing.
         }
       }
       return false
@@ -199,7 +207,7 @@ function readLinkInfo(path: string): LastKnownLocation['link'] {
   }
 }
 
-/** Whether the target of an unchanged link is missing from the folder in which it was known. */
+/** Whether a symlink is unchanged, but its target is missing from the directory in which it was last seen. */
 function hasLostTarget(path: string, link: LastKnownLocation['link']): boolean {
   if (!link || readlinkSync(path) !== link.text || statIfExists(link.target, lstatSync)) return false
   const dir = statIfExists(dirname(link.target), statSync)
@@ -210,7 +218,7 @@ function identityOf({ dev, ino }: BigIntStats): string {
   return `${dev} ${ino}`
 }
 
-/** Undefined for a missing path. */
+/** Returns undefined if the path doesn't exist. */
 function statIfExists(path: string, read: typeof statSync): BigIntStats | undefined {
   try {
     return read(path, { bigint: true, throwIfNoEntry: false })

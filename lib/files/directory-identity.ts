@@ -1,20 +1,25 @@
-/** Which folder is at a path. Knowledge about a file holds only for the folder in which it was gained. */
+/**
+ * Identifies the directory at a path. What is known about a file is valid only for the directory it was observed in.
+ */
 import { type Stats, statSync } from 'node:fs'
 import { join } from 'node:path'
 
-/** The folder that held a file, or else the nearest folder above its name. */
+/** Identifies the directory that contained a file or, if that didn't exist, the nearest ancestor that did. */
 export interface DirectoryIdentity {
-  /** Folders between the root and this one, including it. */
+  /** The number of levels below the root. The root itself has depth 0. */
   readonly depth: number
   readonly device: number
   readonly inode: number
-  /** Creation of the folder, unix ms; 0 if the file system does not store it. */
+  /** When the directory was created, in Unix ms, or 0 if the file system doesn't record that. */
   readonly bornAt: number
-  /** Last change of the folder or the file, by the clock of the file system, unix ms. */
+  /** When the directory or the file last changed, in Unix ms, according to the file system's clock. */
   readonly changedAt: number
 }
 
-/** The home of a name now, at most `depthMax` below the root. Undefined if the root cannot be examined. */
+/**
+ * Identifies a file's nearest existing ancestor directory that is at most `maxDepth` levels below the root. Returns
+ * undefined if even the root can't be accessed.
+ */
 export function identifyParentDir(root: string, name: string, maxDepth = Infinity): DirectoryIdentity | undefined {
   const parts = name.split('/')
   for (let depth = Math.min(parts.length - 1, maxDepth); depth >= 0; depth--) {
@@ -26,14 +31,15 @@ export function identifyParentDir(root: string, name: string, maxDepth = Infinit
   return undefined
 }
 
-/** Device numbers can change at a reboot, so they count only without a time of creation. */
+/** Device numbers can change after a reboot, so they are compared only if there is no creation time. */
 export function isSameDirectory(a: DirectoryIdentity | undefined, b: DirectoryIdentity | undefined): boolean {
   return a !== undefined && a.inode === b?.inode && a.bornAt === b.bornAt && (a.bornAt > 0 || a.device === b.device)
 }
 
 /**
- * Whether a folder may have missed the changes in `before`, as a volume that returns. A folder that was created after
- * them on the same file system is a deliberate replacement, as by a build.
+ * Whether `now` is a different directory that may have missed the changes made in `before`, such as a remounted volume.
+ * A directory created after those changes on the same file system is instead a deliberate replacement, for example by a
+ * build.
  */
 export function isForeignDirectory(now: DirectoryIdentity | undefined, before: DirectoryIdentity | undefined): boolean {
   if (!now || !before || isSameDirectory(now, before)) return false
@@ -44,7 +50,7 @@ function tryStat(path: string): Stats | undefined {
   try {
     return statSync(path, { throwIfNoEntry: false })
   } catch {
-    // the read of the file reports the error
+    // Reading the file will report the error.
     return undefined
   }
 }

@@ -4,37 +4,41 @@ import { warnOnce } from '../common/warnings.js'
 
 const defaultDirMode = 0o755
 
-/** A folder as it was first seen, or last set here. */
+/** A directory's mode when it was first seen, or when it was last set by this peer. */
 interface KnownMode {
   readonly mode: number
-  /** `made`: it has its mode from this object. `changed`: the user has changed the mode since it was first seen. */
+  /**
+   * `found` if the mode was already there, `made` if this object set it, or `changed` if the user has since changed it.
+   */
   readonly by: 'found' | 'made' | 'changed'
 }
 
-/** The permission bits of a root and of each folder down to a file. None on Windows. */
+/** Returns the permission bits of the root and of each directory down to a file. Returns an empty array on Windows. */
 export function ancestorModes(root: string, name: string): number[] {
   return process.platform === 'win32' ? [] : ancestorPaths(root, name).map(readDirMode)
 }
 
 /**
- * Keeps the folders around copies no more readable than those around their originals. The calls are synchronous, so
- * that overlapping writes cannot undo each other's restrictions.
+ * Ensures that the directories containing synced copies are no more readable than those containing the originals. All
+ * calls are synchronous, so that concurrent writes can't undo each other's restrictions.
  */
 export class DirectoryModes {
   readonly #root: string
-  /** By path. Bounded by the number of folders. */
+  /** Keyed by path. Bounded by the number of directories. */
   readonly #known = new Map<string, KnownMode>()
 
   constructor(root: string) {
     this.#root = root
   }
 
-  /** Notes a folder that was created here. Its mode comes from the umask, so it does not travel. */
+  /** Records that this peer created a directory. Its mode comes from the umask, so it isn't sent to other peers. */
   markCreated(path: string): void {
     this.#known.set(path, { mode: readDirMode(path), by: 'made' })
   }
 
-  /** The modes to share with a file whose last version had the modes `before`. */
+  /**
+   * Returns the directory modes to publish with a file. `before` holds the modes published with its previous version.
+   */
   getModesToShare(name: string, before: readonly number[] | undefined): number[] {
     if (process.platform === 'win32') return [...(before ?? [])]
     return ancestorPaths(this.#root, name).map((path, depth) => {
@@ -43,25 +47,28 @@ export class DirectoryModes {
       const { by } = first.mode === mode ? first : ({ by: 'changed' } as const)
       this.#known.set(path, { mode, by })
       if (before === undefined || by === 'changed') return mode
-      // each peer has a root of its own, so only a change of it travels
+      // Each peer has its own root, so the root's mode is propagated only when the user changes it.
       return (before[depth] ?? defaultDirMode) & (by === 'made' || depth === 0 ? defaultDirMode : mode)
     })
   }
 
-  /** Restricts the folders above a file. Lifts only restrictions that the sharer has lifted since `before`. */
+  /**
+   * Restricts the permissions of a file's ancestor directories. A restriction is lifted only if the sending peer has
+   * lifted it since `before`.
+   */
   apply(name: string, wanted: readonly number[], before: readonly number[] = []): void {
     if (process.platform === 'win32') return
     for (const [depth, path] of ancestorPaths(this.#root, name).entries()) {
       const stats = lstatSync(path)
-      // two peers that cannot apply each other's change would otherwise repeat their own for ever
+      // Otherwise, two peers that can't apply each other's change would keep republishing their own forever.
       if (this.#known.get(path)?.by === 'changed') this.#known.set(path, { mode: readDirMode(path), by: 'found' })
       const allowed = (wanted[depth] ?? defaultDirMode) | 0o700
-      // a class of users that may not enter the original may not write to the copy either
+      // If the group or others can't enter the original directory, they must not be able to write to the copy.
       const writers = (allowed & 0o011) << 1
       const lifted = allowed & ~(before[depth] ?? defaultDirMode) & 0o055
       const mode = (stats.mode & (0o7000 | allowed | writers)) | lifted
       if (!stats.isDirectory() || mode === (stats.mode & 0o7777)) continue
-      // the user has made the root for the programs that read it
+      // Don't change a root that the user created, because its mode was chosen for the programs that read it.
       if (depth > 0 || this.#known.get(path)?.by === 'made') this.#set(path, mode)
       else if (lifted === 0) warnTooPermissive(path, mode)
     }
@@ -72,7 +79,7 @@ export class DirectoryModes {
       chmodSync(path, mode)
       this.markCreated(path)
     } catch {
-      // the folder belongs to another user
+      // The directory belongs to another user.
       warnTooPermissive(path, mode)
     }
   }

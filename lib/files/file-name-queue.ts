@@ -1,11 +1,15 @@
 import { outsideRequest } from '../common/async/context.js'
 
-/** Names in a batch. Most of the cost of a small file is to wake a thread for each call, and a batch shares that. */
+/**
+ * Maximum number of names in a batch. Most of the cost of a small file is waking a thread for each file system call,
+ * and a batch amortizes that.
+ */
 const batchSize = 32
 
 /**
- * Processes file names in order: one at a time, or in batches during a backlog. A name that already waits is not added
- * again, because the work reads the state of the file when it starts. Bounded by the number of names.
+ * Processes file names in order, one at a time, or in concurrent batches when there is a backlog. A name that is
+ * already queued isn't added again, because the file's state is read only when processing starts. Bounded by the number
+ * of names.
  */
 export class FileNameQueue {
   readonly #waiting = new Set<string | (() => void)>()
@@ -15,47 +19,50 @@ export class FileNameQueue {
   #closed = false
 
   /**
-   * @param work processes a name; must not reject
-   * @param mayOverlap whether a name may be part of a batch
+   * @param processName processes one name, and must not reject
+   * @param mayOverlap whether a name can be processed concurrently with others
    */
   constructor(processName: (name: string) => Promise<void>, mayOverlap: (name: string) => boolean = () => false) {
     this.#process = processName
     this.#mayOverlap = mayOverlap
   }
 
-  /** Schedules a name. */
+  /** Adds a name to the queue. */
   add(name: string): void {
     if (this.#closed) return
     this.#waiting.add(name)
     this.#running ??= outsideRequest(() => this.#run())
   }
 
-  /** Whether a name waits. */
+  /** Whether a name is waiting in the queue. */
   has(name: string): boolean {
     return this.#waiting.has(name)
   }
 
-  /** Resolves when the queue is empty and the work is done. */
+  /** Resolves once the queue is empty and all processing has finished. */
   async idle(): Promise<void> {
     while (this.#running) await this.#running
   }
 
-  /** Resolves when the names that wait now are done. Later ones may keep the queue busy for ever. */
+  /**
+   * Resolves once the currently queued names have been processed. It doesn't wait for later ones, which could keep the
+   * queue busy forever.
+   */
   async flush(): Promise<void> {
     if (!this.#running) return
     await new Promise<void>((resolve) => this.#waiting.add(resolve))
   }
 
-  /** Accepts no more names, and resolves when the waiting ones are done. */
+  /** Stops accepting names, and resolves once the queued ones have been processed. */
   async close(): Promise<void> {
     this.#closed = true
     await this.idle()
   }
 
   async #run(): Promise<void> {
-    // runs after the caller's code, so that repeated calls of `add` are merged
+    // Yield to the caller first, so that repeated calls to `add` are coalesced.
     await Promise.resolve()
-    // the last names of a backlog run alone, so no batch outlasts the loop
+    // The last names in a backlog are processed one at a time, so no batch is still running when the loop ends.
     const batch = new Map<unknown, Promise<void>>()
     for (const name of this.#waiting) {
       const canBatch = () => typeof name === 'string' && this.#waiting.size > batchSize && this.#mayOverlap(name)

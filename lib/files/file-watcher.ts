@@ -8,77 +8,83 @@ import { DeletionDetector } from './deletion-detector.js'
 import { RootGuard } from './root-guard.js'
 import { WatchedTree } from './watched-tree.js'
 
-/** Editors replace a file by removing it first. A file that returns within this time does not count as deleted. */
+/**
+ * Some editors replace a file by removing it first, so a file that reappears within this time isn't treated as deleted.
+ */
 const replaceWindowMs = 100
-/** Interval for changes that the system does not report: of the root, of mounts, and of the targets of links. */
+/** How often to poll for changes that generate no events: changes to the root, to mounts, and to symlink targets. */
 const pollIntervalMs = 250
-/** Polls between two full scans, which find changes on file systems without events. */
+/** The number of polls between full scans, which detect changes on file systems that don't generate events. */
 const pollsPerScan = 240
-/** Events between two polls from which some may have been dropped: half of what Linux holds. */
+/**
+ * If this many events arrive between two polls, some may have been dropped. It is half the size of the Linux event
+ * queue.
+ */
 const burstThreshold = 8_192
-/** Checks in a row that find a file changed, after which it is reported as busy. */
+/** A file is reported as busy after this many consecutive checks find that it has changed. */
 const checksUntilBusy = 25
-/** Longest pause between two checks during `close`. */
+/** Maximum delay between two checks during `close`. */
 const maxClosingSettleMs = 1_000
 
-/** The settings of a {@link Watch}, and the receivers of its reports. */
+/** Options and callbacks for a {@link FileWatcher}. */
 export interface FileWatcherOptions {
   readonly followsLinks?: boolean
-  /** Whether the watch may create a temporary file in the root, to find out whether it was recreated. */
+  /** Whether the watcher may create a temporary file in the root to find out whether the root was recreated. */
   readonly mayProbe?: boolean
   /**
-   * A file was created, changed or deleted, and has not changed for `settleMs`.
+   * Called when a file was created, changed or deleted, and has then been stable for `settleMs`.
    *
-   * @param deletedAt for a missing file, the time at which the watch noticed its last change, unix ms
+   * @param deletedAt if the file is missing, when the watcher noticed its last change, in Unix ms
    */
   onSettled(name: string, deletedAt?: number): void
-  /** The system returned an error, the root is missing, or a file does not settle. */
+  /** Called on a file system error, if the root is missing, or if a file keeps changing. */
   onError(error: Error): void
-  /** Another folder has taken the place of the root. Reports about its files follow. */
+  /** Called when a different directory has replaced the root. Its files are reported afterwards. */
   onRootReplaced?(): void
 }
 
-/** A name that may still change. */
+/** A file that may still be changing. */
 interface UnsettledFile {
-  /** State at the last check; null before the first. */
+  /** The file's state at the last check, or null before the first check. */
   state: FileState | undefined | null
   checks: number
-  /** Time at which the last change was noticed, unix ms. */
+  /** When the last change was noticed, in Unix ms. */
   changedAt: number
-  /** Whether an event came during the check, which may then have read the state before it. */
+  /** Whether an event arrived during the check, in which case the check may have read an outdated state. */
   isStale: boolean
   cancel: (() => void) | undefined
 }
 
 /**
- * Watches a file, or all files of a folder and its subfolders. Names are relative paths with `/` separators.
+ * Watches a single file, or all files in a directory tree. Names are relative paths with `/` separators.
  *
- * A file is reported once its size and time have not changed for `settleMs`, so unfinished files are not reported. The
- * watch follows the path: it continues when the folder is replaced, or when a link in the path gets another target.
+ * A file is reported only once its size and timestamps have been stable for `settleMs`, so partially written files
+ * aren't reported. The watcher follows the path, so it keeps working if the directory is replaced or a symlink in the
+ * path is repointed.
  */
 export class FileWatcher {
-  /** A report about a missing file does not mean that it was deleted: this object decides that. */
+  /** Determines whether a file that was reported as missing was actually deleted. */
   readonly deletionDetector: DeletionDetector
   readonly #tree: WatchedTree
   readonly #options: FileWatcherOptions
   readonly #poller: NodeJS.Timeout
   #settleMs: number
-  /** Like the other collections, bounded by the number of files. */
+  /** Like the other collections here, this is bounded by the number of files. */
   readonly #unsettled = new Map<string, UnsettledFile>()
-  /** State of each file in its last report, and of each linked folder. */
+  /** The last reported state of each file, and of each symlinked directory. */
   readonly #settled = new Map<string, FileState>()
-  /** Names for which `open` or `close` waits. */
+  /** The names that `open` or `close` is waiting for. */
   readonly #awaited = new Set<string>()
   #onAllSettled: () => void = () => undefined
   #phase: 'opening' | 'running' | 'closing' | 'closed' = 'opening'
   #isScanning = false
-  /** The root at the last look; undefined while it is missing. */
+  /** The root's stats at the last check, or undefined while the root is missing. */
   #rootStats: Stats | undefined
-  /** Whether the root has shown a birthtime that is neither 0 nor its ctime. */
+  /** Whether the root has ever had a real birthtime, meaning one that is neither 0 nor equal to its ctime. */
   #hasBirthTime = false
-  /** Unlike the tree's watchers, it survives scans and lasts until `close` has finished. */
+  /** Unlike the tree's watchers, the guard survives scans and stays open until `close` has finished. */
   #guard: RootGuard | undefined
-  /** {@link Tree.events} when the guard was created. */
+  /** The value of {@link WatchedTree.eventCount} when the guard was created. */
   #eventsAtGuard = 0
   #lastRootCheck: Promise<void> = Promise.resolve()
   #isPolling = false
@@ -86,7 +92,7 @@ export class FileWatcher {
   #eventsAtLastPoll = WatchedTree.eventCount
   /** Whether the last poll followed a burst of events. */
   #hadBurst = false
-  /** Files that existed when `close` was called. A later deletion is not reported. */
+  /** The files that existed when `close` was called. If they are deleted later, that isn't reported. */
   #filesAtClose = new Set<string>()
 
   private constructor(path: string, isDirectory: boolean, settleMs: number, options: FileWatcherOptions) {
@@ -98,13 +104,13 @@ export class FileWatcher {
       onError: (error) => options.onError(error),
     })
     this.deletionDetector = new DeletionDetector(this.#tree)
-    // also keeps the process alive
+    // This timer also keeps the process alive.
     this.#poller = setInterval(() => void this.#poll(), pollIntervalMs)
   }
 
   /**
-   * Starts to watch. Resolves when all existing files have been reported, except those that are being written. Rejects
-   * with `ENOENT` for a missing path.
+   * Starts watching. Resolves once all existing files have been reported, except for any that are still being written.
+   * Rejects with `ENOENT` if the path doesn't exist.
    */
   static async open(path: string, settleMs: number, options: FileWatcherOptions): Promise<FileWatcher> {
     const self = new FileWatcher(path, (await stat(path)).isDirectory(), settleMs, options)
@@ -113,24 +119,24 @@ export class FileWatcher {
     return self
   }
 
-  /** The reported files below a name; none unless it is a folder. */
+  /** Returns the reported files below `name`, or an empty array if it isn't a directory. */
   filesBelow(name: string): string[] {
     return [...this.#tree.namesBelow(name)].filter((below) => this.#settled.has(below))
   }
 
-  /** Real path of the root; for a single file, of its folder. */
+  /** The root's real path. When watching a single file, the root is the file's directory. */
   get root(): string {
     return this.#tree.realRoot
   }
 
-  /** See {@link Tree.locate}. */
+  /** See {@link WatchedTree.locate}. */
   locate(name: string): Promise<string | undefined> {
     return this.#tree.locate(name)
   }
 
   /**
-   * Whether a file that was read (undefined: missing) is in the state that was last reported. If not, it is being
-   * changed, and will be reported again.
+   * Returns whether a file that was just read matches its last reported state. Pass undefined for a missing file. If it
+   * doesn't match, the file is still changing, and will be reported again.
    */
   confirmSettled(name: string, file: FileOnDisk | undefined): boolean {
     const settled = this.#settled.get(name)
@@ -139,23 +145,25 @@ export class FileWatcher {
     return false
   }
 
-  /** Reports a name once it has settled, even if the system reports no change. */
+  /** Reports a name once it has settled, even if there is no file system event for it. */
   scheduleCheck(name: string): void {
     if (this.#phase !== 'closed' && !this.#unsettled.has(name)) this.#startChecking(name)
   }
 
-  /** Looks whether the root is still the same folder. */
+  /** Checks whether the root is still the same directory. */
   checkRoot(): Promise<void> {
     return this.#refreshRoot()
   }
 
-  /** Must be called in the turn in which the user closes. Notes which files exist. */
+  /** Records which files currently exist. Must be called synchronously when the user calls `close`. */
   snapshotForClose(): void {
     const names = [...this.#settled.keys(), ...this.#unsettled.keys()]
     this.#filesAtClose = new Set(names.filter((name) => existsSync(join(this.#tree.rootPath, name))))
   }
 
-  /** Reports the changes up to now, and stops. A file that is still being written is reported as an error. */
+  /**
+   * Reports all changes so far, and then stops watching. A file that is still being written is reported as an error.
+   */
   async close(): Promise<void> {
     if (this.#phase !== 'running') return
     this.#phase = 'closing'
@@ -188,7 +196,7 @@ export class FileWatcher {
     if (this.#isPolling || this.#phase !== 'running') return
     this.#isPolling = true
     this.#hadBurst = this.#isInBurst
-    // one scan after a burst is enough
+    // Postpone the scan until the burst is over, because a single scan is enough.
     if (this.#hadBurst) this.#pollsToScan = 2
     this.#eventsAtLastPoll = WatchedTree.eventCount
     const isDue = --this.#pollsToScan === 0
@@ -199,7 +207,7 @@ export class FileWatcher {
     this.#isPolling = false
   }
 
-  /** Looks at the root, and scans it if it is another one or if `mustScan`. Never rejects. */
+  /** Checks the root, and scans it if it has been replaced or `mustScan` is set. Never rejects. */
   #refreshRoot({ mustScan = false, isSuspect = false } = {}): Promise<void> {
     return (this.#lastRootCheck = this.#lastRootCheck.then(async () => {
       if (this.#phase === 'closed') return
@@ -208,7 +216,7 @@ export class FileWatcher {
       let oldGuard: RootGuard | undefined
       try {
         const base = await realpath(tree.rootPath)
-        // Renewed before the stat, so that the new guard notices any replacement that the stat misses.
+        // Renew the guard before the stat, so that the new guard notices any replacement that the stat misses.
         if (this.#mayRootBeReplaced) oldGuard = this.#renewGuard(base)
         const root = await stat(join(base, sep))
         this.#hasBirthTime ||= root.birthtimeMs > 0 && root.birthtimeMs !== root.ctimeMs
@@ -216,7 +224,7 @@ export class FileWatcher {
         const isSameInode = base === tree.realRoot && root.dev === before?.dev && root.ino === before.ino
         const isKnown = isSameInode && ((await this.#probeRoot(oldGuard)) ?? this.#isSameRoot(before, root, hadEvent))
         if (isKnown && root.mode !== before.mode) {
-          // each file's record contains the mode of the root
+          // Recheck every file, because each file's record includes the root's mode.
           this.#rootStats = root
           for (const name of this.#settled.keys()) this.scheduleCheck(name)
         }
@@ -243,28 +251,30 @@ export class FileWatcher {
   }
 
   /**
-   * A new folder can reuse the inode, and then only its birthtime differs. That of the same folder can move too: some
-   * systems return ctime for it, and an overlay copies the folder. So it counts only with another sign of a change.
+   * A new directory can reuse the old one's inode, leaving only the birthtime different. But the same directory's
+   * birthtime can also change, because some systems report the ctime instead, and overlay file systems copy
+   * directories. A different birthtime is therefore trusted only together with another sign of a change.
    */
   #isSameRoot(before: Stats, now: Stats, hadEvent: boolean): boolean {
     if (now.birthtimeMs === before.birthtimeMs) return true
-    // a look can come before the event
+    // The mode is compared too, because this check can run before the event arrives.
     if (hadEvent || now.mode !== before.mode) return false
     return !(this.#mayHaveMissedEvents && this.#hasBirthTime)
   }
 
   /**
-   * Without birthtimes, a new folder can have the same stats as the old one, and only a probe can distinguish them. It
-   * can disturb other programs, so it runs only if a deletion is at stake. Resolves to undefined without a verdict.
+   * Without birthtimes, a new directory can have the same stats as the old one, and only a probe file can distinguish
+   * them. Probing can disturb other programs, so it is done only if a file is missing. Resolves to undefined if the
+   * result is inconclusive.
    */
   async #probeRoot(oldGuard: RootGuard | undefined): Promise<boolean | undefined> {
     if (!oldGuard || this.#hasBirthTime || !this.deletionDetector.hasMissingFile) return undefined
     return this.#guard?.isSameAs(oldGuard)
   }
 
-  /** Whether the guard has seen an event about the root, or may have missed one. */
+  /** Whether the guard has seen an event for the root, or may have missed one. */
   get #mayRootBeReplaced(): boolean {
-    // While closing, an event that is still pending would come too late.
+    // While closing, a pending event would arrive too late.
     if (this.#phase === 'closing') return true
     return (
       this.#guard?.hadEvent === true ||
@@ -295,7 +305,7 @@ export class FileWatcher {
     const unsettled = this.#unsettled.get(name)
     if (unsettled && isCertain) unsettled.changedAt = Date.now()
     if (unsettled) unsettled.isStale ||= isCertain
-    // known files are compared after the scan
+    // Known files are compared after the scan.
     else if (isCertain || !this.#settled.has(name)) this.#startChecking(name, { isFound: !isCertain })
   }
 
@@ -318,8 +328,9 @@ export class FileWatcher {
   }
 
   /**
-   * Checks a file repeatedly until two checks in a row find the same state. During the first scan, the age of a file is
-   * enough. Later it is not: a file that is being truncated can be empty and still have its old time.
+   * Checks a file repeatedly until two consecutive checks find the same state. During the first scan, an old enough
+   * mtime is sufficient. Later it isn't, because a file that is being truncated can be empty and still have its old
+   * mtime.
    */
   async #check(name: string, unsettled: UnsettledFile, trustsAge = false): Promise<void> {
     unsettled.isStale = false
@@ -337,7 +348,7 @@ export class FileWatcher {
     unsettled.cancel = setLongTimeout(systemClock, waitMs, () => void this.#check(name, unsettled))
   }
 
-  /** Handles a name that is or was a folder. */
+  /** Handles a name that is, or used to be, a directory. */
   async #rescan(name: string, state: FileState | undefined): Promise<void> {
     const before = [...this.#tree.namesBelow(name)]
     if (state?.isDirectory) await this.#tree.scan(name)
@@ -363,7 +374,7 @@ export class FileWatcher {
     this.#options.onError(new TelepathineError('ERR_BUSY', message))
   }
 
-  /** Resolves to undefined for a file that is missing or cannot be examined. */
+  /** Resolves to undefined if the file is missing or can't be accessed. */
   async #readState(name: string): Promise<FileState | undefined> {
     const stats = await this.#tree.stat(name).catch(() => undefined)
     if (!stats) return undefined
@@ -382,14 +393,14 @@ export class FileWatcher {
   }
 }
 
-/** State of a file without its contents. */
+/** A file's metadata, used to detect changes. */
 interface FileState {
   readonly size: number
-  /** Modification time, unix ms. */
+  /** The modification time, in whole Unix ms. */
   readonly time: number
-  /** Modification time in the precision of the system. */
+  /** The modification time at the file system's full precision. */
   readonly exactTime: number
-  /** Shows an edit that has restored the modification time. */
+  /** The ctime, which reveals edits that preserve the modification time. */
   readonly changeTime: number
   readonly inode: number
   readonly device: number
@@ -398,7 +409,7 @@ interface FileState {
   readonly isDirectory: boolean
 }
 
-/** Whether two states are equal. `null` stands for an unknown state. */
+/** Whether two states are equal. `null` means that the state is unknown. */
 function isSameState(a: FileState | undefined, b: FileState | undefined | null): boolean {
   if (!a || !b) return a === b
   if (a.device !== b.device || (a.isFile && a.changeTime !== b.changeTime)) return false

@@ -2,58 +2,62 @@ import { hostname } from 'node:os'
 import type { PeerPort } from '../peer/port.js'
 import { hashContents } from './record.js'
 
-/** What a listing says about a name. */
+/** The status of a name in a listing. */
 export const ListingStatus = {
-  /** The input has deleted a file that an ended peer still has. */
+  /** The input has deleted a file that a departed peer still publishes. */
   deleted: 0,
-  /** The file exists, even if it cannot be shared. A name that ends in `/` is a folder whose files are unknown. */
+  /**
+   * The file exists, even if it can't be published. A name that ends in `/` is a directory whose contents are unknown.
+   */
   present: 1,
   /**
-   * A folder that was found empty and has files now. It says nothing about the files of earlier runs. Release 1.2.0
-   * ignores this value; with `present` it would ignore every deletion in the folder.
+   * A directory that was found empty but now has files. This implies nothing about files from earlier runs. Release
+   * 1.2.0 ignores this value, whereas `present` would make it ignore every deletion in the directory.
    */
   partial: 2,
 } as const
 
-/** One run of a {@link FileInput}. */
+/** Identifies one run of a {@link FileInput}. */
 export interface Origin {
-  /** The same for inputs that replace each other. */
+  /** A hash of the `source` option, which is the same for inputs that replace each other. */
   readonly source: string
-  /** Stands for the path. */
+  /** A hash of the input's path. */
   readonly pathHash: string
-  /** Start of the run, unix ms. */
+  /** When the run started, in Unix ms. */
   readonly since: number
 }
 
-/** Reads the text form of an origin; undefined if it is malformed. */
+/** Parses an origin from its string form. Returns undefined if it is malformed. */
 export function parseOrigin(text: string | undefined): Origin | undefined {
   const [, source, pathHash, since] = /^([^.]{12})\.([^.]{12})\.(\d{1,16})$/.exec(text ?? '') ?? []
   return source === undefined || pathHash === undefined ? undefined : { source, pathHash, since: Number(since) }
 }
 
-/** The beginning of the adverts of all listings for a key prefix. */
+/** Returns the prefix shared by the advert keys of all listings for a key prefix. */
 export function advertPrefix(keyPrefix: string): string {
   return `files ${shortHash(keyPrefix)} `
 }
 
-/** A short text that stands for another one. */
+/** Returns a short, URL-safe hash of a string. */
 export function shortHash(text: string, length = 12): string {
   return hashContents(Buffer.from(text)).slice(0, length).replaceAll('/', '_').replaceAll('+', '-')
 }
 
-/** The listings of one peer. They outlast their inputs, as the keys of the files do. */
+/** One peer's listings. Like the keys of the files, they outlive their inputs. */
 class PeerListings extends Map<string, Listing> {}
 
 /**
- * The names in the folder of a {@link FileInput}, as adverts of its peer.
+ * Publishes the names of the files in a {@link FileInput}'s directory, as adverts on its peer.
  *
- * A key also vanishes when its peer restarts, or when it exceeds a receiver's limit. So receivers take a file for
- * deleted only if a complete listing lacks it. Each name is one advert, `files <prefix> <origin> <digest>`, with a byte
- * of {@link Listed} and the name. The advert without a digest follows the first scan, and says that the listing is
- * complete. A change of a file does not rewrite its advert, which would move it behind that mark in the log.
+ * A file's key also disappears when its peer restarts, or when it exceeds a receiver's limit. Receivers therefore treat
+ * a file as deleted only if it is missing from a complete listing.
+ *
+ * Each name has its own advert, `files <prefix> <origin> <hash>`, whose value is a {@link ListingStatus} byte followed
+ * by the name. After the first scan, an advert without a hash marks the listing as complete. Changing a file doesn't
+ * rewrite its advert, because that would move the advert after the marker in the log.
  */
 export class Listing {
-  /** The {@link Origin} as text. */
+  /** The {@link Origin}, encoded as a string. */
   readonly origin: string
   readonly #port: PeerPort
   readonly #advertKey: string
@@ -65,7 +69,7 @@ export class Listing {
     this.#advertKey = advertPrefix(keyPrefix) + origin
   }
 
-  /** The listing of an absolute path. A new input on the same peer continues that of the last one. */
+  /** Returns the listing for an absolute path. A new input on the same peer reuses the previous input's listing. */
   static of(port: PeerPort, keyPrefix: string, path: string, source = `${hostname()} ${path}`): Listing {
     const all = port.getOrCreate(PeerListings, () => new PeerListings())
     const id = `${shortHash(source)}.${shortHash(path)}`
@@ -74,12 +78,16 @@ export class Listing {
     return listing
   }
 
-  /** Names with their {@link Listed}. */
+  /** Maps each name to its {@link ListingStatus}. */
   get entries(): ReadonlyMap<string, number> {
     return this.#entries
   }
 
-  /** Publishes an entry, or withdraws it. @throws TelepathineError `ERR_TOO_LARGE` */
+  /**
+   * Publishes an entry, or removes it if `listed` is undefined.
+   *
+   * @throws TelepathineError `ERR_TOO_LARGE`
+   */
   set(name: string, listed: number | undefined): void {
     if (this.#entries.get(name) === listed) return
     const value = listed === undefined ? undefined : Buffer.concat([Buffer.of(listed), Buffer.from(name)])
@@ -88,7 +96,11 @@ export class Listing {
     else this.#entries.set(name, listed)
   }
 
-  /** Publishes that all existing files are listed. @throws TelepathineError `ERR_TOO_LARGE` */
+  /**
+   * Publishes the marker that says that all existing files have been listed.
+   *
+   * @throws TelepathineError `ERR_TOO_LARGE`
+   */
   markComplete(): void {
     this.#port.advertise(this.#advertKey, Buffer.of(1))
   }

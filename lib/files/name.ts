@@ -1,29 +1,30 @@
-/** Prefix of the temporary names of unfinished files, which are never shared. */
+/** Name prefix for temporary files that are still being written. They are never shared. */
 export const tempFilePrefix = '.telepathine-partial-'
-/** Prefix of the names of journals. They are never shared or overwritten, so they can lie in a shared folder. */
+/** Name prefix for journals. They are never shared or overwritten, so they can be stored in a shared directory. */
 export const journalPrefix = '.telepathine-ledger-'
 
 const maxSegmentBytes = 255
 const maxNameBytes = 1_024
-/** The limit of Linux. */
+/** The maximum path length on Linux. */
 const maxPathBytes = 4_096
 const forbiddenChars = /[\u0000-\u001f\u007f<>:"|?*\\]/
 const loneSurrogate = /\p{Surrogate}/u
 const windowsDeviceName = /^(con|prn|aux|nul|com[0-9¹²³]|lpt[0-9¹²³]|conin\$|conout\$)\s*(\.|$)/i
 
 /**
- * Returns why a relative path with `/` separators cannot name a file in a folder of this machine: it leads out of the
- * folder, or the system does not allow it. Undefined for a valid path.
+ * Validates a relative path with `/` separators for use on this machine. Returns the reason if the path escapes its
+ * directory or the operating system doesn't allow it, and undefined if it is valid.
  */
 export function pathError(path: string, platform: NodeJS.Platform = process.platform): string | undefined {
   return platform === 'win32' ? fileNameError(path) : basicPathError(path, maxPathBytes)
 }
 
 /**
- * Returns why a relative path with `/` separators cannot be the name of a shared file. Undefined for a valid name.
+ * Validates a relative path with `/` separators as the name of a shared file. Returns the reason if it is invalid, and
+ * undefined otherwise.
  *
- * The rules of the strictest common system apply on every system. Otherwise the folders of two peers could never become
- * equal. Drive letters, devices and `..` must not lead out of the folder on any system.
+ * The rules of the strictest common operating system apply everywhere, because two peers' directories could otherwise
+ * never converge. Drive letters, device names and `..` must not escape the directory on any system.
  */
 export function fileNameError(name: string): string | undefined {
   const issue = basicPathError(name, maxNameBytes)
@@ -51,7 +52,7 @@ function basicPathError(path: string, maxBytes: number): string | undefined {
   return undefined
 }
 
-/** The folders that contain a name, from the root down. The root is the empty name. */
+/** Returns a file's ancestor directories, starting with the root, whose name is the empty string. */
 export function ancestorDirs(name: string): string[] {
   return name.split('/').map((_, depth, parts) => parts.slice(0, depth).join('/'))
 }

@@ -1,20 +1,26 @@
-/** The keys of files do not name their folder, so only the prefix keeps two folders apart. */
+/**
+ * Detects overlapping key prefixes. A file's key doesn't identify its directory, so only the prefix separates the files
+ * of two directories.
+ */
 import type { PeerPort } from '../peer/port.js'
 
-/** A folder that a peer shares, receives, or both. */
+/** A directory that a peer sends from, receives into, or both. */
 export interface DirectoryUsage {
   readonly path: string
   readonly kind: 'input' | 'output' | 'sync'
 }
 
-/** The key prefix of each open folder of one peer. */
+/** The key prefix of each directory that is open on one peer. */
 class PrefixRegistry extends Map<DirectoryUsage, string> {}
 
-/** Notes a folder until the returned function is called. Warns if its files mix with those of another one. */
+/**
+ * Registers a directory's key prefix until the returned function is called. Warns if the prefix overlaps with another
+ * directory's, which would mix their files.
+ */
 export function claimPrefix(port: PeerPort, use: DirectoryUsage, prefix: string): () => void {
   const all = port.getOrCreate(PrefixRegistry, () => new PrefixRegistry())
   for (const [other, otherPrefix] of all) {
-    // an input and an output are the two ends of one exchange
+    // An input and an output may share a prefix, because they are the two ends of a one-way sync.
     const isPair = other.kind !== use.kind && other.kind !== 'sync' && use.kind !== 'sync'
     if (isPair || other.path === use.path || !(prefix.startsWith(otherPrefix) || otherPrefix.startsWith(prefix)))
       continue

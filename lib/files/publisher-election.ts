@@ -3,32 +3,39 @@ import type { Telepathine } from '../telepathine.js'
 import { type FileVersion, isNewer, parseRecord } from './record.js'
 import { isStoppedError } from './share.js'
 
-/** Time that each peer before this one gets to take over a file. It may not have the file. */
+/**
+ * How long each higher-ranked peer is given to take over a file. The wait is limited because that peer may not have the
+ * file.
+ */
 const takeoverDelayMs = 2_000
-/** A record stays shared for so long after `close`, if it is younger. It may not have reached other peers yet. */
+/**
+ * On `close`, a record newer than this stays published for this long, because it may not have reached other peers yet.
+ */
 const lingerMs = 60_000
 
-/** What {@link Sharers} needs to know of other peers. */
+/** The callbacks that {@link PublisherElection} uses to learn about other peers. */
 export interface ElectionContext {
-  /** Whether a peer syncs now. */
+  /** Whether a peer is currently taking part in the sync. */
   isSyncing(peer: string): boolean
-  /** Whether a peer shares this version, and has not closed. */
+  /** Whether a peer publishes this version and hasn't closed its `FileSync`. */
   publishes(peer: string, name: string, version: FileVersion): boolean
-  /** The time of the peers before this one is over: choose again. */
+  /** Called when higher-ranked peers have had their time to take over a file, so that the election can be run again. */
   onWaitExpired(name: string): void
 }
 
 /**
- * Chooses the one peer that shares each file of a {@link FileSync}: the one that changed it last, or after its
- * departure the first of the others by name. The others have the file only on disk.
+ * Elects a single peer to publish each file in a {@link FileSync}. This is the peer that changed the file last or, once
+ * that peer has left, the first remaining peer in name order. The other peers keep the file only on disk.
  */
 export class PublisherElection {
   readonly #peer: Telepathine
   readonly #keyPrefix: string
   readonly #context: ElectionContext
-  /** Versions that this peer shares, with the time of their publication. */
+  /** The versions that this peer publishes, and when it published them. */
   readonly #published = new Map<string, FileVersion & { readonly at: number }>()
-  /** Files without a sharer that another peer should take over, and whether it has had the time. */
+  /**
+   * Files without a publisher that another peer is expected to take over. The value is true once the wait has expired.
+   */
   readonly #orphans = new Map<string, boolean>()
   #cancelTakeOver: (() => void) | undefined
 
@@ -38,15 +45,15 @@ export class PublisherElection {
     this.#context = context
   }
 
-  /** Notes a record that this peer has published. */
+  /** Records that this peer has published a version. */
   recordPublished(name: string, version: FileVersion): void {
     this.#published.set(name, { ...version, at: systemClock.now() })
   }
 
   /**
-   * Withdraws any other version that this peer shares, and returns whether it must publish this one.
+   * Returns whether this peer must publish the given version, and withdraws any other version that it publishes.
    *
-   * @param mayWait whether peers before this one get the time to take the file over
+   * @param mayWait whether to give higher-ranked peers time to take over the file first
    */
   shouldPublish(name: string, version: FileVersion, mayWait: boolean): boolean {
     const self = this.#peer.name
@@ -77,23 +84,28 @@ export class PublisherElection {
     this.#published.delete(name)
   }
 
-  /** Ends the wait for other peers. */
+  /** Stops waiting for other peers to take over files. */
   stop(): void {
     this.#cancelTakeOver?.()
   }
 
-  /** Leaves all files to the other peers. @throws TelepathineError `ERR_STOPPED` */
+  /**
+   * Hands off all files to the other peers.
+   *
+   * @throws TelepathineError `ERR_STOPPED`
+   */
   handOff(): void {
-    // a record that is set again moves to the end of the log, so those that may be unsent come first
+    // Start with the newest records, which may still be unsent, because setting a record again moves it to the end of
+    // the log.
     for (const [name, { hash, at }] of [...this.#published].sort(([, a], [, b]) => b.at - a.at)) {
-      // a deletion expires by itself
+      // Deletion records expire automatically.
       if (hash === '') continue
       if (systemClock.now() - at < lingerMs) this.#expireSoon(name)
       else this.withdraw(name)
     }
   }
 
-  /** Gives a shared record a short lifetime. If the peer is overloaded, the record stays as it is. */
+  /** Republishes a record with a short TTL. If the peer is overloaded, the record is left unchanged. */
   #expireSoon(name: string): void {
     const key = this.#keyPrefix + name
     const record = parseRecord(this.#peer.get(key))

@@ -57,24 +57,27 @@ export interface DeletedFile extends Ancestry {
 }
 
 /**
- * Identifies a version of a file. The later `time` wins, then the higher `hash`, then the executable one. A deleted
- * file has the hash `''`.
+ * Identifies a version of a file. Versions are ordered by `time`, then by `hash`, and then an executable file wins. A
+ * deleted file has the hash `''`.
  */
 export interface FileVersion extends Ancestry {
   readonly time: number
   readonly hash: string
   readonly executable?: boolean | undefined
-  /** Travels with a version, but does not order versions. */
+  /** Sent along with a version, but not used to order versions. */
   readonly mode?: number | undefined
   readonly folders?: readonly number[] | undefined
 }
 
 const maxTimestamp = 8.64e15
 const maxIdLength = 64
-/** Most entries of a lineage, and most folders of a name. */
+/** Maximum number of entries in a lineage, or in a record's list of directory modes. */
 const maxListLength = 1_024
 
-/** Reads a file record that a peer published; undefined if it is malformed. A string as `data` counts as UTF-8. */
+/**
+ * Parses a file record that a peer published. Returns undefined if it is malformed. If `data` is a string, it is
+ * encoded as UTF-8.
+ */
 export function parseRecord(value: unknown): FileRecord | undefined {
   if (typeof value !== 'object' || value === null) return undefined
   const fields = value as Record<keyof SharedFile | 'deleted', unknown>
@@ -93,7 +96,7 @@ export function parseRecord(value: unknown): FileRecord | undefined {
   return data instanceof Uint8Array ? { data, time, ...metadata } : undefined
 }
 
-/** Returns the well-formed fields about ancestors. */
+/** Returns the `seen` and `replaced` fields, omitting any that are malformed. */
 export function pickAncestry({ seen, replaced }: { readonly seen?: unknown; readonly replaced?: unknown }): Ancestry {
   const isLineage = typeof seen === 'object' && seen !== null && isListOf(Object.values(seen), isTime)
   return {
@@ -110,13 +113,13 @@ function isListOf(value: unknown, fits: (item: unknown) => boolean): value is nu
   return Array.isArray(value) && value.length <= maxListLength && value.every((item) => fits(item))
 }
 
-/** Returns the version of a record. Hashes the data. */
+/** Returns a record's version, which requires hashing its data. */
 export function versionOf(record: FileRecord): FileVersion {
   if ('deleted' in record) return { time: record.time, hash: '', ...pickAncestry(record) }
   return { time: record.time, hash: hashContents(record.data), ...pickPermissions(record), ...pickAncestry(record) }
 }
 
-/** Returns the fields about permissions that have a value. */
+/** Returns the permission fields that are defined. */
 export function pickPermissions({
   executable,
   mode,
@@ -135,8 +138,9 @@ export function originOf(record: FileRecord | undefined): string | undefined {
 }
 
 /**
- * Returns the record of a file whose last version was `before`. Only files that are or were executable have that field,
- * and the same holds for restricted modes. Receivers otherwise keep the permissions of their copies.
+ * Creates the record for a file whose previous version was `before`. `executable` is included only if the file is or
+ * was executable, and modes only if they are or were restricted. Without those fields, receivers keep their copies'
+ * permissions.
  */
 export function createRecord(
   { data, time, executable, mode }: FileOnDisk,
@@ -158,20 +162,20 @@ export function hashContents(data: Uint8Array): string {
   return createHash('sha256').update(data).digest('base64')
 }
 
-/** Whether version `a` replaces `b`. */
+/** Whether version `a` supersedes `b`. */
 export function isNewer(a: FileVersion, b: FileVersion | undefined): boolean {
   if (b === undefined || a.time !== b.time) return b === undefined || a.time > b.time
   return a.hash > b.hash || (a.hash === b.hash && a.executable === true && b.executable !== true)
 }
 
-/** Whether a record has this version. Hashes the data only if the times are equal. */
+/** Whether a record matches a version. The data is hashed only if the timestamps are equal. */
 export function hasVersion(record: FileRecord | undefined, version: FileVersion): boolean {
   if (record?.time !== version.time) return false
   const other = versionOf(record)
   return !isNewer(other, version) && !isNewer(version, other)
 }
 
-/** Returns the newest record, or undefined. */
+/** Returns the newest record, or undefined if there are none. */
 export function newestRecord(records: Iterable<FileRecord>): FileRecord | undefined {
   let best: FileRecord | undefined
   for (const record of records) {
@@ -181,7 +185,10 @@ export function newestRecord(records: Iterable<FileRecord>): FileRecord | undefi
   return best
 }
 
-/** A peer of an earlier release shares a version without its ancestors, so the fuller of two records counts. */
+/**
+ * Whether `record` is preferred over `other`. If they have the same version, the one with ancestry wins, because peers
+ * on earlier releases publish versions without it.
+ */
 function outranks(record: FileRecord, other: FileRecord): boolean {
   const [a, b] = [versionOf(record), versionOf(other)]
   return isNewer(a, b) || (!isNewer(b, a) && a.seen !== undefined && b.seen === undefined)

@@ -3,31 +3,33 @@ import { systemKey } from '../peer/names.js'
 import { advertPrefix, ListingStatus, parseOrigin, type Origin } from './listing.js'
 import { ancestorDirs } from './name.js'
 
-/** What is known of another peer's listing. */
+/** The file listing that one run of a `FileInput` on another peer has published. */
 interface RemoteListing {
   readonly peer: string
   readonly origin: Origin
   isComplete: boolean
   readonly entries: Map<string, number>
-  /** The name in each advert. */
+  /** Maps each advert's ID to the file name in it. */
   readonly names: Map<string, string>
 }
 
-/** The peer that shared a file, and its input. Earlier releases and {@link FileSync} have no origin. */
+/** The peer and the input that shared a file. `origin` is undefined for earlier releases and for {@link FileSync}. */
 export interface FileSource {
   readonly peer: string
   readonly origin?: string | undefined
 }
 
-/** Receives the changes of a {@link Catalog}. */
+/** Callbacks for changes in {@link RemoteListings}. */
 export interface RemoteListingHandlers {
-  /** A listing no longer has a name. */
+  /** Called when a file is removed from a listing, or is listed as deleted. */
   onUnlisted(name: string, peer: string): void
-  /** A listing has become complete. */
+  /** Called when a listing becomes complete. */
   onComplete(): void
 }
 
-/** The listings of other peers; see {@link Listing}. Bounded by their state. */
+/**
+ * Tracks the file listings that other peers publish (see {@link Listing}). Bounded by the size of those peers' state.
+ */
 export class RemoteListings {
   readonly #prefix: string
   readonly #handlers: RemoteListingHandlers
@@ -38,7 +40,7 @@ export class RemoteListings {
     this.#handlers = handlers
   }
 
-  /** Applies a notice, if it is about a listing. */
+  /** Applies a gossip notice if it concerns a listing. */
   handleNotice(notice: Notice): void {
     if ((notice.kind !== 'set' && notice.kind !== 'delete') || !notice.key.startsWith(this.#prefix)) return
     const { peer } = notice
@@ -62,7 +64,9 @@ export class RemoteListings {
     if (!listing.isComplete && listing.names.size === 0) this.#listings.delete(`${peer} ${origin}`)
   }
 
-  /** Notes that a run exists, and returns it. Undefined without a valid origin. */
+  /**
+   * Returns the listing for a peer and origin, creating it if necessary. Returns undefined if the origin is invalid.
+   */
   #getOrCreate({ peer, origin: encodedOrigin }: FileSource): RemoteListing | undefined {
     const known = this.#listings.get(`${peer} ${encodedOrigin}`)
     const origin = known ? undefined : parseOrigin(encodedOrigin)
@@ -72,13 +76,13 @@ export class RemoteListings {
     return listing
   }
 
-  /** Forgets the runs of one peer, or of all. */
+  /** Removes one peer's listings, or all listings if `peer` is omitted. */
   remove(peer?: string): void {
     for (const [id, listing] of this.#listings)
       if (peer === undefined || listing.peer === peer) this.#listings.delete(id)
   }
 
-  /** Whether another input has replaced that of an ended sharer, or has deleted this file of it. */
+  /** Whether another peer's input has replaced the departed input that shared a file, or has deleted that file. */
   isSuperseded(name: string, { peer, origin: encodedOrigin }: FileSource, live: ReadonlySet<string>): boolean {
     const origin = parseOrigin(encodedOrigin)
     return [...this.#listings.values()].some((listing) => {
@@ -91,9 +95,9 @@ export class RemoteListings {
   }
 
   /**
-   * Whether the sharer of a file, or its successor, says that the file does not exist.
+   * Whether the input that shared a file, or its successor, reports that the file doesn't exist.
    *
-   * @param only the peer whose listings count; by default all do
+   * @param only if provided, only this peer's listings are considered
    */
   isDeleted(name: string, fileSource: FileSource, live: ReadonlySet<string>, only?: string): boolean {
     const listings = [...this.#listings.values()].filter((listing) => only === undefined || listing.peer === only)
@@ -103,7 +107,7 @@ export class RemoteListings {
     return current.length > 0 && current.every((listing) => listing.isComplete && !mayHave(listing, name, fileSource))
   }
 
-  /** The folder above a file in which the live successor of its sharer sees no files. */
+  /** Finds an ancestor directory of a file in which the live successor of the file's source sees no files. */
   findUnlistedDir(
     name: string,
     fileSource: FileSource,
@@ -118,7 +122,10 @@ export class RemoteListings {
   }
 }
 
-/** The runs whose listings decide about a sharer's files: the live ones of its source, or else the latest. */
+/**
+ * Returns the listings that determine which of a source's files exist: those from live peers with the same source, or
+ * the most recent one if there are none.
+ */
 function authoritativeListings(
   listings: readonly RemoteListing[],
   { peer, origin: encodedOrigin }: FileSource,
@@ -135,7 +142,10 @@ function authoritativeListings(
   return running.length > 0 ? running : related.filter((listing) => listing.origin.since === latest)
 }
 
-/** Whether a run lists a file, or a whole folder above it. A run lists each file that it has shared by name. */
+/**
+ * Whether a listing may include a file, either by name or through an entry for an ancestor directory. The input that
+ * shared a file always lists it by name.
+ */
 function mayHave(listing: RemoteListing, name: string, { peer, origin }: FileSource): boolean {
   if (listing.entries.get(name) === ListingStatus.present) return true
   const isOwn = listing.peer === peer && listing.origin.since === parseOrigin(origin)?.since

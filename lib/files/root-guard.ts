@@ -12,7 +12,7 @@ const probeTimeoutMs = 1_000
  * and inode. An open file descriptor would prevent that reuse, but also block `umount`.
  */
 export class RootGuard {
-  /** Set by an event about the directory itself. A deletion and a `chmod` produce the same event. */
+  /** Set when there is an event for the directory itself. A deletion and a `chmod` produce the same event. */
   hadEvent = false
   readonly #path: string
   readonly #watcher: FSWatcher | undefined
@@ -23,7 +23,7 @@ export class RootGuard {
       this.#watcher = watch(path, (_, name) => (this.hadEvent ||= name === basename(path)))
       this.#watcher.on('error', () => (this.hadEvent = true))
     } catch {
-      // The tree reports the error for its own watcher.
+      // `WatchedTree` reports the same error for its own watcher.
     }
   }
 
@@ -40,7 +40,7 @@ export class RootGuard {
     this.#watcher.on('change', onOwn)
     earlier.#watcher.on('change', (_, name) => (isSame ||= name === basename(probe)))
     try {
-      // Removed immediately, because `tar` and `cp` fail if a file that they have listed disappears.
+      // Remove the probe immediately, because `tar` and `cp` fail if a file disappears after they have listed it.
       writeFileSync(probe, '', { flag: 'wx' })
       unlinkSync(probe)
       if (!(await raceTimeout(systemClock, probeTimeoutMs, seen.promise))) return undefined

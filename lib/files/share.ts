@@ -15,12 +15,14 @@ import { getPeerPort } from '../peer/port.js'
 
 const debug = createDebug('telepathine:files')
 
-/** Begins the entries of the queue that are not files. No valid name contains it. */
+/** Prefix for queue entries that are tasks rather than file names. No valid file name contains it. */
 export const taskPrefix = '\0'
 
-/** Pause before failed files are tried again. It doubles while some still fail. */
+/**
+ * The initial and maximum delay before failed files are retried. The delay doubles as long as any file keeps failing.
+ */
 const retryDelaysMs = { first: 1_000, last: 300_000 }
-/** Time that `close` waits for an overloaded peer. */
+/** How long `close` waits for an overloaded peer to drain. */
 const closeDrainTimeoutMs = 5_000
 
 /** The events emitted by {@link FileInput}, {@link FileOutput} and {@link FileSync}. */
@@ -54,26 +56,26 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
   protected readonly peer: Telepathine
   /** The prefix added to each file's name to form its key. */
   protected readonly keyPrefix: string
-  /** @internal Files to update. */
+  /** @internal The files that need to be updated. */
   protected readonly queue = new FileNameQueue(
     (name) => this.#tryUpdate(name),
     (name) => this.mayOverlap(name),
   )
-  /** @internal The trash of a receiver, once it is open. */
+  /** @internal A receiver's trash. Undefined until it has been opened. */
   protected trash: Trash | undefined
-  /** Files that could not be updated because the peer was stopped. They are updated when it starts again. */
+  /** Files that couldn't be updated because the peer was stopped. They are updated when it restarts. */
   readonly #pendingUntilStart = new Set<string>()
   /** The error code of each file whose last update failed. */
   readonly #errorCodes = new Map<string, string | undefined>()
-  /** Failed files that wait in the queue for another attempt. The same error is not reported again. */
+  /** Failed files that are queued for a retry. If the same error occurs, it isn't reported again. */
   readonly #queuedRetries = new Set<string>()
-  /** Failed files for which something was in the way. */
+  /** Files that failed because something was blocking their path. */
   readonly #blocked = new Set<string>()
   #retryDelayMs = retryDelaysMs.first
   #cancelRetry: (() => void) | undefined
-  /** Peers that have had the mark of a {@link FileSync}, until they are forgotten. */
+  /** Peers that have ever published the {@link FileSync} marker key. A peer is removed when it is forgotten. */
   readonly #syncingPeers = new Set<string>()
-  /** Whether `close` has waited in vain for the peer to drain. */
+  /** Whether `close` timed out waiting for the peer to drain. */
   #hasDrainTimedOut = false
   #draining: Promise<void> | undefined
   #hasOpened = false
@@ -125,7 +127,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
   /** Syncs one file. If this fails, it is retried later. */
   protected abstract update(name: string): Promise<void>
 
-  /** @internal Whether the update of a file may run beside those of other files. */
+  /** @internal Whether a file can be updated concurrently with other files. */
   protected mayOverlap(_name: string): boolean {
     return false
   }
@@ -133,7 +135,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
   /** Called after the last update, even if {@link open} failed. */
   protected finish(): void {}
 
-  /** @internal The watch of the folder, once it is open. */
+  /** @internal The directory's watcher. Undefined until it has been opened. */
   protected get watch(): FileWatcher | undefined {
     return undefined
   }
@@ -150,7 +152,10 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
     this.#opening.catch((error: unknown) => this.report(error))
   }
 
-  /** @internal Warns if another folder of the peer has the same keys. Call it before any file is handled. */
+  /**
+   * @internal Warns if another directory on this peer uses an overlapping key prefix. Call this before handling any
+   * files.
+   */
   protected claim(use: DirectoryUsage): void {
     this.atClose(claimPrefix(getPeerPort(this.peer), use, this.keyPrefix))
   }
@@ -267,7 +272,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
     this.queue.add(name)
   }
 
-  /** Resolves when the peer has drained its buffers or is stopped, when `close` begins, or when that gives up. */
+  /** Resolves when the peer drains its buffers or stops, when `close` is called, or when `close` times out. */
   #waitForDrain(): Promise<void> {
     return (this.#draining ??= new Promise((resolve) => {
       const done = () => {
@@ -301,12 +306,12 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
   }
 
   async #close(): Promise<void> {
-    // `closed` must be true before the listeners are removed
+    // Yield first, because `closed` must be true before the listeners are removed.
     await Promise.resolve()
     this.#removeListeners()
-    // a peer that was never started has nothing to share
+    // Don't wait for a peer that was never started, since it has nothing to publish.
     if (this.#hasOpened) await this.#opening?.catch(() => undefined)
-    // the opening may have added listeners
+    // Opening may have added more listeners.
     this.#removeListeners()
     await this.watch?.close()
     await this.queue.close()
@@ -335,7 +340,7 @@ export abstract class FileShare extends EventEmitter<FileEvents> {
   }
 }
 
-/** Whether an error says that the peer is stopped. */
+/** Whether an error indicates that the peer is stopped. */
 export function isStoppedError(error: unknown): boolean {
   return error instanceof TelepathineError && error.code === 'ERR_STOPPED'
 }

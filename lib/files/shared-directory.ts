@@ -21,81 +21,85 @@ import { type DirectoryIdentity, identifyParentDir, isSameDirectory } from './di
 import { fileNameError } from './name.js'
 import { tempPathIn, tempFilePattern, removeTempFile } from './temp-files.js'
 
-/** Most attempts to read a file that changes meanwhile. */
+/** Maximum number of attempts to read a file that changes while it is being read. */
 const maxReadAttempts = 3
 
-/** Receives each file before a {@link Folder} replaces or removes it. */
+/** Backs up each file before a {@link SharedDirectory} replaces or removes it. */
 export interface BackupStore {
-  /** If it rejects, the file stays. */
+  /** Saves a copy of a file. If this rejects, the file is left in place. */
   backUp(name: string, path: string): Promise<void>
-  /** Runs a write of so many bytes in the folder. While the disk is full, gives up copies and repeats it. */
+  /** Runs a write of `bytes` bytes to the directory. If the disk is full, deletes backups and retries. */
   retryIfDiskFull<T>(bytes: number, write: () => Promise<T>): Promise<T>
 }
 
-/** Limits in bytes. */
+/** Size limits, in bytes. */
 export interface DirectoryLimits {
-  /** Largest file. */
+  /** Maximum size of a single file. */
   readonly maxFileSize: number
-  /** Largest sum of all written files. */
+  /** Maximum total size of all written files. */
   readonly maxTotalSize: number
 }
 
 /** A file that was read from disk. */
 export interface FileOnDisk {
   readonly data: Buffer
-  /** Modification time, unix ms. */
+  /** The modification time, in Unix ms. */
   readonly time: number
   /** Set if the owner may execute the file. */
   readonly executable?: true
-  /** Permission bits, if they are more restricted than {@link usualMode}. */
+  /** The permission bits, if they are more restrictive than {@link defaultFileMode}. */
   readonly mode?: number
 }
 
 /** The permissions of a file on disk. */
 export type Permissions = Pick<FileOnDisk, 'executable' | 'mode'>
 
-/** The state in which a file was read. A file in another state has changed since, and must stay. */
+/** A file's state when it was read. If its state now differs, it has been modified and must be left in place. */
 export interface ExpectedFileState {
-  /** Modification time, unix ms; undefined for a missing file. */
+  /** The modification time in Unix ms, or undefined if the file was missing. */
   readonly time: number | undefined
-  /** See {@link Folder.changeTimeOf}. It shows an edit that has restored the modification time. */
+  /** The ctime (see {@link SharedDirectory.getChangeTime}), which reveals edits that preserve the modification time. */
   readonly changedAt?: number | undefined
 }
 
-/** Options of {@link Folder.write}. */
+/** Options for {@link SharedDirectory.write}. */
 export interface WriteOptions {
-  /** Whether the file can be executed. Default false. */
+  /** Whether the file is executable. Default: false. */
   readonly executable?: boolean | undefined
-  /** Permission bits. By default a file keeps those of the one that it replaces, except for `executable`. */
+  /** The permission bits. By default, a file inherits them from the file that it replaces, except for `executable`. */
   readonly mode?: number | undefined
-  /** See {@link FolderModes.apply}. */
+  /** The modes for the file's ancestor directories. See {@link DirectoryModes.apply}. */
   readonly folders?: { readonly wanted: readonly number[] | undefined; readonly before: readonly number[] | undefined }
   /**
-   * Called with the time of the new file on disk, before it replaces the old one. Resolves to false if the old one must
-   * stay.
+   * Called with the new file's actual mtime just before it replaces the old file. Resolve to false to keep the old
+   * file.
    */
   readonly mayReplace?: (time: number) => Promise<boolean>
-  /** The state of the old file, without which it stays. */
+  /** The old file is replaced only if it is still in this state. */
   readonly expected?: ExpectedFileState
 }
 
 /**
- * Reads and writes shared files in a folder, and never outside it. Names are checked ({@link nameFault}), and symbolic
- * links are neither followed nor replaced. A file appears complete, with its name and modification time, or not at all.
+ * Reads and writes shared files within a directory, and never outside it. Names are validated with
+ * {@link fileNameError}, and symlinks are neither followed nor replaced. Writes are atomic: a file appears with its
+ * full contents and modification time, or not at all.
  */
 export class SharedDirectory {
   readonly modes: DirectoryModes
   readonly #root: string
   readonly #limits: DirectoryLimits
   readonly #backups: BackupStore | undefined
-  /** The subfolders that this object has created, by path. The user may have put another one at that path since. */
+  /**
+   * The subdirectories that this object created, keyed by path. Their identity is recorded because the user may since
+   * have replaced them.
+   */
   readonly #createdDirs = new Map<string, DirectoryIdentity | undefined>()
-  /** Sizes of the written files. Bounded by `maxTotalSize`. */
+  /** The size of each written file. Bounded by `maxTotalSize`. */
   readonly #sizes = new Map<string, number>()
   #totalBytes = 0
-  /** The root when it was opened. */
+  /** The root's stats when it was opened. */
   readonly #rootStats: Stats
-  /** Whether the system knows the birth of a folder. Some give the time of the last change instead. */
+  /** Whether the file system reports real creation times. Some report the ctime as the birth time instead. */
   #hasBirthTime = false
 
   private constructor(root: string, rootStats: Stats, limits: DirectoryLimits, backups: BackupStore | undefined) {
@@ -106,7 +110,7 @@ export class SharedDirectory {
     this.#limits = limits
   }
 
-  /** Opens a folder, and creates it if necessary. */
+  /** Opens a directory, creating it if necessary. */
   static async open(path: string, limits: DirectoryLimits, backups?: BackupStore): Promise<SharedDirectory> {
     const isNew = (await mkdir(path, { recursive: true })) !== undefined
     const dir = new SharedDirectory(await realpath(path), await stat(path), limits, backups)
@@ -114,34 +118,37 @@ export class SharedDirectory {
     return dir
   }
 
-  /** Real path of the folder. */
+  /** The directory's real path. */
   get root(): string {
     return this.#root
   }
 
-  /** Rejects if the folder itself is missing, for example unmounted. Its files then do not count as deleted. */
+  /**
+   * Rejects if the directory itself is missing, for example because it was unmounted, so that its files aren't treated
+   * as deleted.
+   */
   async assertExists(): Promise<void> {
     await lstat(this.#root)
   }
 
-  /** What a path leads to now: this folder, another one or nothing. */
+  /** Checks whether `path` still refers to this directory, refers to a different one, or no longer exists. */
   async compare(path: string): Promise<'same' | 'replaced' | 'missing'> {
     const now = await stat(path).catch(ignoreMissing)
     if (!now) return 'missing'
     const rootStats = this.#rootStats
     this.#hasBirthTime ||= [rootStats, now].some(({ birthtimeMs, ctimeMs }) => birthtimeMs !== ctimeMs)
-    // a new folder can reuse the inode of the old one
+    // A new directory can reuse the old one's inode number.
     const isRecreated = this.#hasBirthTime && now.birthtimeMs !== rootStats.birthtimeMs
     return now.dev === rootStats.dev && now.ino === rootStats.ino && !isRecreated ? 'same' : 'replaced'
   }
 
-  /** Modification time of a file, unix ms; undefined if the name is not a regular file. */
+  /** Resolves to a file's modification time in Unix ms, or undefined if it isn't a regular file. */
   async getModifiedTime(name: string): Promise<number | undefined> {
     const stats = await this.#stat(this.#path(name))
     return stats?.isFile() ? Math.round(stats.mtimeMs) : undefined
   }
 
-  /** Time of the last change of a file, including a rename, unix ms; undefined if it is missing. */
+  /** Resolves to a file's ctime in Unix ms, which a rename also updates, or undefined if the file is missing. */
   async getChangeTime(name: string): Promise<number | undefined> {
     const stats = await this.#stat(this.#path(name))
     return stats && Math.round(stats.ctimeMs)
@@ -152,7 +159,7 @@ export class SharedDirectory {
     await utimes(this.#path(name), time / 1_000, time / 1_000)
   }
 
-  /** Sets the permissions that are given. Resolves to those that the disk shows then. */
+  /** Applies the given permissions, and resolves to the file's actual permissions afterwards. */
   async setPermissions(name: string, { executable, mode, folders }: WriteOptions): Promise<Permissions> {
     const path = this.#path(name)
     if (folders?.wanted) this.modes.apply(name, folders.wanted, folders.before)
@@ -163,9 +170,9 @@ export class SharedDirectory {
   }
 
   /**
-   * Reads a regular file. Resolves to undefined for a missing file, a link or a device.
+   * Reads a regular file. Resolves to undefined if it is missing, a symlink or a device.
    *
-   * @throws TelepathineError (by rejection) `ERR_TOO_LARGE`, `ERR_BUSY` if the file keeps changing
+   * @throws Rejects with `ERR_TOO_LARGE`, or with `ERR_BUSY` if the file keeps changing.
    */
   async read(name: string, maxFileSize = this.#limits.maxFileSize): Promise<FileOnDisk | undefined> {
     const path = this.#path(name)
@@ -174,12 +181,12 @@ export class SharedDirectory {
   }
 
   /**
-   * Writes a file completely or not at all. After an error the old file is unchanged.
+   * Writes a file atomically. If the write fails, the old file is unchanged.
    *
-   * @returns the permissions that the disk shows, which some file systems do not store; undefined if `mayReplace`
-   * or `expected` has kept the old file
-   * @throws TelepathineError (by rejection) `ERR_KEY` for an invalid name, `ERR_TOO_LARGE`, `ERR_DENIED` if a folder, a
-   * link or a device is in the way
+   * @returns the file's actual permissions, since some file systems don't store them, or undefined if `mayReplace` or
+   *   `expected` prevented the write
+   * @throws Rejects with `ERR_KEY` if the name is invalid, `ERR_TOO_LARGE`, or `ERR_DENIED` if a directory, symlink or
+   *   device is in the way.
    */
   async write(
     name: string,
@@ -192,7 +199,7 @@ export class SharedDirectory {
     const { maxFileSize, maxTotalSize } = this.#limits
     if (data.length > maxFileSize) throw tooLargeError(name, data.length, maxFileSize)
     if (totalBytes > maxTotalSize) throw tooLargeError('the total of all files', totalBytes, maxTotalSize)
-    // counted before the write, because writes of other files may overlap
+    // Reserve the space before writing, because other files may be written concurrently.
     this.#setSize(name, Math.max(oldBytes, data.length))
     let permissions: Permissions | undefined
     try {
@@ -233,7 +240,7 @@ export class SharedDirectory {
         writableOnWindows(kept ?? mode ?? defaultFileMode(executable)),
       )
       try {
-        // chown needs privileges, and some file systems refuse chown and chmod
+        // chown requires privileges, and some file systems don't support chown or chmod.
         if (old) await file.chown(old.uid, old.gid).catch(() => undefined)
         if (kept !== undefined) await file.chmod(writableOnWindows(kept)).catch(() => undefined)
         await file.writeFile(data)
@@ -257,7 +264,10 @@ export class SharedDirectory {
     return permissionsOnDisk(written.mode)
   }
 
-  /** Passes a file to the keeper, unless it stays or has the contents `next`. No other wait may follow this one. */
+  /**
+   * Backs up a file, unless it won't be replaced or already contains `next`. The caller must not await anything else
+   * between this and replacing the file.
+   */
   async #backUp(name: string, expected: ExpectedFileState | undefined, next?: Uint8Array): Promise<void> {
     const path = this.#path(name)
     let kept: Stats | undefined
@@ -273,8 +283,8 @@ export class SharedDirectory {
   }
 
   /**
-   * Removes a regular file, and the empty folders above it that this object has created. Resolves to false if there was
-   * no such file.
+   * Removes a regular file, along with any empty ancestor directories that this object created. Resolves to false if
+   * there was no such file, or if it wasn't in the expected state.
    */
   async remove(name: string, expected?: ExpectedFileState): Promise<boolean> {
     const path = this.#path(name)
@@ -293,7 +303,7 @@ export class SharedDirectory {
     return true
   }
 
-  /** Removes the unfinished files that killed processes have left in the root and beside the given files. */
+  /** Removes temporary files that killed processes left in the root and in the directories of the given files. */
   async removePartials(names: Iterable<string>): Promise<void> {
     const parents = new Set([this.#root])
     for (const name of names) if (!fileNameError(name)) parents.add(dirname(this.#path(name)))
@@ -318,7 +328,7 @@ export class SharedDirectory {
     })
   }
 
-  /** Creates the folders above a file. */
+  /** Creates a file's parent directories. */
   async #makeParents(name: string): Promise<void> {
     const parts = name.split('/').slice(0, -1)
     for (let depth = 1; depth <= parts.length; depth++) {
@@ -342,7 +352,10 @@ export class SharedDirectory {
     return true
   }
 
-  /** Checks the real path as well, because a link may have been created since its parents were checked. */
+  /**
+   * Checks that the real path is inside the root, because a symlink may have been created since the parents were
+   * checked.
+   */
   async #assertInsideRoot(path: string): Promise<void> {
     const real = await realpath(path)
     const root = this.#root.endsWith(sep) ? this.#root : this.#root + sep
@@ -351,7 +364,7 @@ export class SharedDirectory {
   }
 }
 
-/** Opens a file for reading. Resolves to undefined for a missing file or a link. */
+/** Opens a file for reading. Resolves to undefined if it is missing or a symlink. */
 export function openFile(path: string): Promise<FileHandle | undefined> {
   const flags = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK
   return open(path, flags).catch((error: NodeJS.ErrnoException) => {
@@ -360,7 +373,7 @@ export function openFile(path: string): Promise<FileHandle | undefined> {
   })
 }
 
-/** Reads a regular file as {@link Folder.read} does. Errors contain `name` instead of the path. */
+/** Reads a regular file like {@link SharedDirectory.read}. Error messages use `name` instead of the path. */
 export async function readStableFile(path: string, name: string, maxFileSize: number): Promise<FileOnDisk | undefined> {
   const file = await openFile(path)
   if (!file) return undefined
@@ -382,8 +395,8 @@ export async function readStableFile(path: string, name: string, maxFileSize: nu
 }
 
 /**
- * Whether a file is not in the expected state. This check and the change after it must be synchronous: during a
- * backlog, an asynchronous call waits behind many others, and an edit in that time would be lost.
+ * Whether a file differs from its expected state. This check and the change that follows it must be synchronous. Under
+ * a backlog, an asynchronous call waits behind many others, and an edit made in that window would be lost.
  */
 function hasChanged(path: string, expected: ExpectedFileState | undefined): boolean {
   if (!expected) return false
@@ -394,8 +407,8 @@ function hasChanged(path: string, expected: ExpectedFileState | undefined): bool
 }
 
 /**
- * Removes a file if it is in the expected state. Another process can write it between the check and the removal, so
- * the file is first moved out of reach, and then checked again.
+ * Removes a file if it is in the expected state. Another process could write to it between the check and the removal,
+ * so the file is first renamed to a temporary path and then checked again.
  */
 function removeIfUnchanged(path: string, expected: ExpectedFileState | undefined): boolean {
   if (hasChanged(path, expected)) return false
@@ -407,27 +420,32 @@ function removeIfUnchanged(path: string, expected: ExpectedFileState | undefined
   return !isChanged
 }
 
-/** Error codes of `open` for a missing file, a file among the parents, a link, a folder and a socket. */
+/**
+ * The error codes that `open` returns for a missing file, a parent that is a file, a symlink, a directory and a socket.
+ */
 const notAFileCodes = new Set<string | undefined>(['ENOENT', 'ENOTDIR', 'ELOOP', 'EISDIR', 'ENXIO'])
 
-/** Whether an error of the system says that a path does not exist. */
+/** Whether a file system error means that the path doesn't exist. */
 export function isMissing(error: unknown): boolean {
   const { code } = error as NodeJS.ErrnoException
   return code === 'ENOENT' || code === 'ENOTDIR' || code === 'ELOOP'
 }
 
-/** Handles a rejection: a missing path becomes undefined. */
+/** A `catch` handler that returns undefined if the path doesn't exist, and rethrows any other error. */
 export function ignoreMissing(error: unknown): undefined {
   if (isMissing(error)) return undefined
   throw error
 }
 
-/** The mode of a file that has no other. */
+/** Returns the mode for a file that has no explicit mode. */
 export function defaultFileMode(executable: boolean): number {
   return executable ? 0o755 : 0o644
 }
 
-/** The bits of a mode that are shared. The owner can always read a copy, and other users cannot write it. */
+/**
+ * Returns the mode bits that are shared with other peers. The owner can always read a copy, and other users can never
+ * write to it.
+ */
 export function sharedMode(mode: number): number {
   return (mode & 0o755) | 0o400
 }
@@ -440,13 +458,13 @@ function permissionsOnDisk(bits: number): Permissions {
   return { ...(executable && { executable }), ...(isRestricted && { mode }) }
 }
 
-/** Sets or removes the execute permission for all users who may read. */
+/** Grants execute permission to everyone who can read the file, or removes it from everyone. */
 function withExecutable(mode: number, executable: boolean): number {
   if (isExecutable(mode) === executable) return mode
   return executable ? mode | ((mode & 0o444) >> 2) : mode & ~0o111
 }
 
-/** Windows cannot replace a file that is read-only. */
+/** Adds the owner's write permission on Windows, which can't replace a read-only file. */
 function writableOnWindows(mode: number): number {
   return process.platform === 'win32' ? mode | 0o200 : mode
 }
@@ -456,7 +474,7 @@ function isExecutable(mode: number): boolean {
   return (mode & 0o100) !== 0
 }
 
-/** Removes a folder that holds nothing but empty folders. Otherwise all of them stay. */
+/** Removes a directory tree if it contains only empty directories. Otherwise, nothing is removed. */
 async function removeEmptyTree(path: string): Promise<boolean> {
   const dirs = [path]
   for (const dir of dirs) {
@@ -469,7 +487,7 @@ async function removeEmptyTree(path: string): Promise<boolean> {
   return true
 }
 
-/** Removes a folder if it is empty, and resolves to whether it has. */
+/** Removes a directory if it is empty, and resolves to whether it was removed. */
 export async function removeIfEmpty(path: string): Promise<boolean> {
   return rmdir(path).then(
     () => true,

@@ -1,20 +1,20 @@
-/** Unfinished files. Each gets its real name only when it is complete. */
+/** Temporary files for atomic writes. Each is renamed to its final name once it is complete. */
 import { randomBytes } from 'node:crypto'
 import { lstat, unlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { tempFilePrefix } from './name.js'
 
-/** Matches the last part of a path from {@link partialIn}. */
+/** Matches the file name of a path returned by {@link tempPathIn}. */
 export const tempFilePattern = new RegExp(`^\\${tempFilePrefix}[\\w-]{12}$`)
-/** A younger unfinished file may belong to a process that still writes it. */
+/** A temporary file newer than this may belong to a process that is still writing it. */
 const staleAfterMs = 60_000
 
-/** A new path in a folder, which watches ignore. */
+/** Returns a unique temporary path in a directory. Watchers ignore such paths. */
 export function tempPathIn(dir: string): string {
   return join(dir, tempFilePrefix + randomBytes(9).toString('base64url'))
 }
 
-/** Removes an unfinished file, now or once no process can still be writing it. Never rejects. */
+/** Removes a temporary file, waiting first if another process could still be writing it. Never rejects. */
 export async function removeTempFile(path: string): Promise<void> {
   const stats = await lstat(path).catch(() => undefined)
   if (!stats) return

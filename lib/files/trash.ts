@@ -13,55 +13,63 @@ import { journalPrefix } from './name.js'
 import { blockBytes, type TrashLimits } from './options.js'
 import { tempPathIn, tempFilePattern, removeTempFile } from './temp-files.js'
 
-/** Longest time between two readings of the trash, which find expired copies and the changes of its owner. */
+/** Maximum interval between scans of the trash, which evict expired copies and pick up changes made by the user. */
 const maxSweepIntervalMs = 3_600_000
 const chunkBytes = 1 << 20
-/** A longer file name leaves no room for the time. */
+/** A longer file name wouldn't leave room for the timestamp suffix. */
 const maxNameBytes = 230
 const copyNamePattern = /^(.+)~(\d{4}-\d\d-\d\dT\d\d)-(\d\d)-(\d\d\.\d{3}Z)$/s
 
-/** What a {@link Trash} serves. */
+/** Describes the receiver that a {@link Trash} belongs to. */
 export interface TrashOwner {
-  /** Path of the shared folder. */
+  /** The path to the shared directory. */
   readonly dir: string
-  /** Path of its journal; `''` if there is no place for one. */
+  /** The path to the receiver's journal, or `''` if there is no state directory. */
   readonly journal: string
   readonly reporter: Pick<Reporter, 'report'>
-  /** Stores contents if the trash refuses them, except for a full disk. Resolves to their path. */
+  /** Saves a file's contents if the trash can't, unless the reason is a full disk. Resolves to the copy's path. */
   readonly saveElsewhere?: (name: string, data: Uint8Array) => Promise<string>
 }
 
 interface TrashedFile {
-  /** Its path without the time, which all versions of a file share. */
+  /** The copy's path without the timestamp suffix. It is the same for all versions of a file. */
   readonly stem: string
-  /** Time of the replacement or removal, unix ms. */
+  /** When the file was replaced or removed, in Unix ms. */
   readonly time: number
-  /** Size in whole blocks, so that the bound also limits the number of small files. */
+  /** The size in bytes, rounded up to whole blocks so that the size limit also bounds the number of small files. */
   readonly bytes: number
 }
 
 /**
- * Keeps the contents that the library replaces or removes, as `<name>~<time>` in a private folder beside the journal.
- * The names are the whole format, so the owner may remove any part of it.
+ * Saves copies of files that are overwritten or deleted, as `<name>~<time>` in a private directory next to the journal.
+ * There is no metadata other than the file names, so the user can safely delete any part of the trash.
  *
- * It takes at most half of the space that would be free without it, and gives that up for a file that needs it.
+ * The trash uses at most half of the space that would be free without it, and evicts copies when a synced file needs
+ * the space.
  *
- * Files are copied. A moved file could still change through a hard link or an open descriptor.
+ * Files are copied rather than moved, because a moved file could still be modified through a hard link or an open file
+ * descriptor.
  */
 export class Trash implements BackupStore {
   readonly #owner: TrashOwner
   readonly #limits: TrashLimits
-  /** Name of the trash without its random part. That part is not stored, as a web server may publish the journal. */
+  /**
+   * The trash directory's name without its random suffix. The suffix isn't stored, because a web server may expose the
+   * journal.
+   */
   readonly #prefix: string
   readonly #cancelSweeps: () => void
   #root: string | undefined
-  /** The last copy of each file by its stem, and all other copies. Both are in the order in which they give way. */
+  /**
+   * `#latestCopies` holds each file's most recent copy, keyed by stem, and `#olderCopies` holds the rest. Both are in
+   * eviction order.
+   */
   readonly #latestCopies = new Map<string, TrashedFile>()
   readonly #olderCopies = new Set<TrashedFile>()
   #bytes = 0
   #operationQueue: Promise<unknown> = Promise.resolve()
 
-  /** Applies the limits until {@link close}. The folder is created with its first copy. */
+  /** Enforces the limits until {@link close} is called. The trash directory is created when the first copy is saved. */
   constructor(owner: TrashOwner, limits: TrashLimits) {
     this.#owner = owner
     this.#limits = limits
@@ -78,7 +86,10 @@ export class Trash implements BackupStore {
     })
   }
 
-  /** Keeps a copy of a file, or warns. Rejects only if `keepElsewhere` fails too, and not for a full disk. */
+  /**
+   * Saves a copy of a file, or emits a warning if it can't. Rejects only if `saveElsewhere` also fails, for a reason
+   * other than a full disk.
+   */
   async backUp(name: string, path: string): Promise<void> {
     try {
       const file = await openFile(path)
@@ -111,7 +122,7 @@ export class Trash implements BackupStore {
     }
   }
 
-  /** Resolves when the trash no longer changes. */
+  /** Stops the periodic scans, and resolves once all pending operations have finished. */
   async close(): Promise<void> {
     this.#cancelSweeps()
     await this.#operationQueue
@@ -122,12 +133,12 @@ export class Trash implements BackupStore {
     const bytes = roundUpToBlocks(size)
     if (bytes > this.#limits.maxSize) return this.#warnTooLarge(name, bytes)
     const root = this.#ensureRoot()
-    // the file is about to go, so its room counts as free
+    // The original is about to be removed, so its space is treated as free.
     const freed = lstatSync(root).dev === dev ? bytes : 0
     if (!(await this.#enqueue(() => this.#makeRoom(bytes, freed)))) return this.#warnNoRoomForCopy(name)
     const tempPath = tempPathIn(root)
     try {
-      // the folder keeps other users out, so a copy can have the mode that the file needs when it is restored
+      // The trash directory keeps other users out, so the copy can keep the mode that it needs when it is restored.
       const copy = await createDurableFile(tempPath, 'wx', (mode & 0o777) | 0o600)
       try {
         const chunk = Buffer.allocUnsafe(Math.min(size, chunkBytes))
@@ -151,7 +162,9 @@ export class Trash implements BackupStore {
     }
   }
 
-  /** Makes room for a copy. Resolves to false if it would exceed the trash's half of the disk even alone. */
+  /**
+   * Makes room for a copy. Resolves to false if the copy alone would exceed the trash's half of the available space.
+   */
   async #makeRoom(bytes: number, freed: number): Promise<boolean> {
     const free = await this.#freeBytes()
     const half = (this.#bytes + free + freed) / 2
@@ -160,19 +173,19 @@ export class Trash implements BackupStore {
     return bytes <= half
   }
 
-  /** Drops copies for a write that found the disk full. Resolves to false if that cannot help. */
+  /** Evicts copies for a write that failed because the disk was full. Resolves to false if that wouldn't help. */
   async #freeSpaceFor(bytes: number): Promise<boolean> {
     const { dir, journal } = this.#owner
     const places = await Promise.all([dir, dirname(journal)].map((path) => stat(path).catch(() => undefined)))
     const free = await this.#freeBytes()
     if (this.#bytes === 0 || places[0]?.dev !== places[1]?.dev || this.#bytes + free < bytes) return false
-    // at least one copy goes, because a quota or the number of files does not show in the free space
+    // Evict at least one copy, because quotas and inode limits aren't reflected in the free space.
     await this.#shrinkTo(this.#bytes - Math.max(1, bytes - free))
     return true
   }
 
   async #commitCopy(tempPath: string, stem: string, bytes: number, freed: number): Promise<void> {
-    // the versions of a file stay in order when the clock is set back
+    // Keep a file's versions in order even if the clock is set back.
     const copy = { stem, bytes, time: Math.max(Date.now(), (this.#latestCopies.get(stem)?.time ?? 0) + 1) }
     while (existsSync(trashPathFor(copy))) copy.time++
     mkdirSync(dirname(stem), { recursive: true, mode: 0o700 })
@@ -181,7 +194,7 @@ export class Trash implements BackupStore {
     await this.#trim(freed)
   }
 
-  /** Synchronous, so that overlapping copies create one folder. */
+  /** Synchronous, so that concurrent copies create only one directory. */
   #ensureRoot(): string {
     if (this.#root !== undefined && isTrustedDir(this.#root)) return this.#root
     if (this.#owner.journal === '') throw new Error('there is no home directory')
@@ -189,12 +202,15 @@ export class Trash implements BackupStore {
     mkdirSync(directory, { recursive: true, mode: 0o700 })
     const [root = join(directory, this.#prefix + randomBytes(12).toString('hex'))] = this.#findTrashDirs()
     mkdirSync(root, { recursive: true, mode: 0o700 })
-    // the owner has removed the trash, so its copies no longer count
+    // The user has deleted the trash, so rescan to stop counting its copies.
     if (this.#root !== undefined) this.#sweep()
     return (this.#root = root)
   }
 
-  /** Two processes with one journal can each create a trash at the same moment. The limits hold for both together. */
+  /**
+   * Returns all trash directories for this journal. There can be several if two processes created one at the same time,
+   * and the limits apply to all of them combined.
+   */
   #findTrashDirs(): string[] {
     const directory = dirname(this.#owner.journal)
     if (this.#owner.journal === '' || !existsSync(join(directory, sep))) return []
@@ -234,7 +250,7 @@ export class Trash implements BackupStore {
     await this.#shrinkTo(half)
   }
 
-  /** Drops copies for free space, with a warning if a last copy is among them. */
+  /** Evicts copies to free disk space, and warns if that removes the last copy of any file. */
   async #shrinkTo(bytes: number): Promise<void> {
     await this.#evictDownTo(bytes, this.#olderCopies)
     if (this.#bytes <= bytes) return
@@ -244,11 +260,12 @@ export class Trash implements BackupStore {
     this.#warnDiskFull('drops last copies early', detail)
   }
 
-  /** Infinity if the file system does not report it. */
+  /** Resolves to Infinity if the file system doesn't report its free space. */
   async #freeBytes(): Promise<number> {
     const stats = await statfs(dirname(this.#owner.journal)).catch(() => undefined)
     if (!stats?.blocks) return Infinity
-    // Blocks are counted in `frsize`, which older versions of Node.js lack. On virtiofs, `bsize` is far larger.
+    // The block count is in units of `frsize`, which older Node.js versions don't provide. On virtiofs, `bsize` is far
+    // larger.
     return stats.bavail * ((stats as { frsize?: number }).frsize || stats.bsize)
   }
 
@@ -314,7 +331,10 @@ export class Trash implements BackupStore {
   }
 }
 
-/** Finds the copies below a folder. Links and files with other names are not the library's, and stay. */
+/**
+ * Recursively finds the copies in a directory. Symlinks and files with other names weren't created by the trash, so
+ * they are left alone.
+ */
 async function collectCopies(dir: string, found: TrashedFile[]): Promise<void> {
   for await (const { name } of (await opendir(dir).catch(ignoreMissing)) ?? []) {
     const path = join(dir, name)
@@ -327,7 +347,7 @@ async function collectCopies(dir: string, found: TrashedFile[]): Promise<void> {
   }
 }
 
-/** Windows allows no colon in a name. */
+/** Colons in the timestamp are replaced, because Windows doesn't allow them in file names. */
 function trashPathFor({ stem, time }: TrashedFile): string {
   return `${stem}~${new Date(time).toISOString().replaceAll(':', '-')}`
 }
@@ -338,7 +358,7 @@ function shortenName(name: string): string {
     : `${truncateToBytes(name, maxNameBytes - 13)}~${shortHash(name, 12)}`
 }
 
-/** Cuts between characters. */
+/** Truncates a string to at most `bytes` UTF-8 bytes, without splitting a character. */
 function truncateToBytes(text: string, bytes: number): string {
   return text.slice(0, new TextEncoder().encodeInto(text, new Uint8Array(bytes)).read)
 }
@@ -351,15 +371,15 @@ function isDiskFull(error: unknown): boolean {
   return errorCodeOf(error) === 'ENOSPC' || errorCodeOf(error) === 'EDQUOT'
 }
 
-/** Handles a rejection: a full disk becomes undefined. */
+/** A `catch` handler that returns undefined if the disk is full, and rethrows any other error. */
 function ignoreDiskFull(error: unknown): undefined {
   if (isDiskFull(error)) return undefined
   throw error
 }
 
 /**
- * In a public place such as /tmp, another user can create a link or a folder with the name of a trash. Elsewhere the
- * owner proves nothing, because network file systems map users.
+ * In a public directory such as /tmp, another user could create a symlink or directory with the trash's name, so the
+ * owner is checked there. Elsewhere, ownership proves nothing, because network file systems remap users.
  */
 function isTrustedDir(path: string): boolean {
   const stats = lstatSync(path, { throwIfNoEntry: false })
@@ -367,16 +387,16 @@ function isTrustedDir(path: string): boolean {
   return stats.uid === process.geteuid?.() || (lstatSync(join(dirname(path), sep)).mode & 0o1000) === 0
 }
 
-/** A restored backup or the `fsGroup` of Kubernetes can open the trash to other users. */
+/** Restoring a backup, or the Kubernetes `fsGroup` setting, can make the trash accessible to other users. */
 function makePrivate(root: string): void {
   try {
     chmodSync(root, 0o700)
   } catch {
-    // some file systems store no modes
+    // Some file systems don't support modes.
   }
 }
 
-/** Resolves the links in the part of a path that exists. */
+/** Resolves the symlinks in the part of a path that exists. */
 function realPathOf(path: string): string {
   try {
     return realpathSync(path)

@@ -8,51 +8,66 @@ import { ignoreMissing, isMissing } from './shared-directory.js'
 import { type DirectoryIdentity, identifyParentDir } from './directory-identity.js'
 import { journalPrefix, tempFilePrefix } from './name.js'
 
-/** Kubernetes keeps the files of a volume in a dated folder. It links `..data` to that, and each name to `..data`. */
+/**
+ * Matches the internal entries of a Kubernetes volume. The files are in a timestamped directory, `..data` links to that
+ * directory, and each visible name links into `..data`.
+ */
 const kubernetesInternalName = /^\.\.(data|data_tmp|\d{4}(_\d\d){5}\.\d+)$/
 
-/** Folders that one call of {@link Tree.noticeMounts} examines, so that a large tree costs no more than a small one. */
+/**
+ * The number of directories checked per call to {@link WatchedTree.detectMounts}, so that its cost doesn't grow with
+ * the size of the tree.
+ */
 const dirsPerMountCheck = 32
 
 interface WatchedDir {
   readonly watcher: FSWatcher | undefined
-  /** The watcher stays with this folder when another one takes its path. */
+  /**
+   * Identifies the watched directory, which the watcher keeps following even if another directory takes over its path.
+   */
   readonly home: DirectoryIdentity | undefined
-  /** The names that were seen in it. */
+  /** The names that have been seen in the directory. */
   readonly names: Set<string>
 }
 
-/** Receives the reports of a {@link Tree}. */
+/** Callbacks for events from a {@link WatchedTree}. */
 export interface TreeHandlers {
-  /** The system reported a change of a name, or a scan found a file. The empty name is the root. */
+  /**
+   * Called when the operating system reports a change (`certain`), or a scan finds a file (`possible`). An empty name
+   * means the root.
+   */
   onChange(name: string, change: 'certain' | 'possible'): void
-  /** The system reported that a name was created, moved or removed. */
+  /** Called when the operating system reports that a name was created, moved or removed. */
   onRename(name: string): void
-  /** A folder cannot be read or watched, or has a name that is not UTF-8. */
+  /** Called when a directory can't be read or watched, or contains a name that isn't valid UTF-8. */
   onError(error: Error): void
 }
 
 /**
- * The folders below a path, with one system watcher for each. Names are relative paths with `/` separators.
+ * Watches a directory tree, using one `fs.watch` watcher per directory. Names are relative paths with `/` separators.
  *
- * An event costs the same in a folder of any size. Libraries for watching read the whole folder again instead.
+ * The cost of an event doesn't depend on the size of its directory, unlike in file watching libraries, which reread the
+ * whole directory.
  */
 export class WatchedTree {
-  /** Events of all trees. They share one queue in the system, which drops events without notice when it is full. */
+  /**
+   * The total number of events across all trees. They share one kernel queue, which silently drops events when it is
+   * full.
+   */
   static eventCount = 0
 
-  /** Real path of the root; for a single file, of its folder. */
+  /** The root's real path. When watching a single file, the root is the file's directory. */
   realRoot = ''
-  /** Names that are links. The system does not report changes of their targets. */
+  /** The names that are symlinks. The operating system doesn't report changes to their targets. */
   readonly links = new Set<string>()
   readonly #path: string
-  /** Name of the only file, if the path is not a folder. */
+  /** The file's name, if the watched path is a single file rather than a directory. */
   readonly singleFileName: string | undefined
   readonly followsLinks: boolean
   readonly #handlers: TreeHandlers
   readonly #dirs = new Map<string, WatchedDir>()
   #mountCheckCursor = this.#dirs.entries()
-  /** Failures that were reported, so that the next scan does not repeat them. */
+  /** Errors that have already been reported, so that the next scan doesn't report them again. */
   readonly #reportedErrors = new Set<string>()
   #closed = false
 
@@ -63,17 +78,20 @@ export class WatchedTree {
     this.#handlers = handlers
   }
 
-  /** The folder that is watched, as the user named it. */
+  /** The watched directory's path, without resolving symlinks. */
   get rootPath(): string {
     return this.singleFileName === undefined ? this.#path : dirname(this.#path)
   }
 
-  /** Whether a name was a folder at the last scan. */
+  /** Whether a name was a directory in the last scan. */
   hasDir(name: string): boolean {
     return this.#dirs.has(name)
   }
 
-  /** Whether a link belongs to a Kubernetes volume. Other links to folders are not followed: they could form cycles. */
+  /**
+   * Whether a symlink is part of a Kubernetes volume. Other symlinks to directories aren't followed, because they could
+   * form cycles.
+   */
   isVolumeLink(name: string): boolean {
     try {
       return this.followsLinks && readlinkSync(join(this.rootPath, name)) === `..data/${name}`
@@ -82,7 +100,7 @@ export class WatchedTree {
     }
   }
 
-  /** The names that were seen below a folder. */
+  /** Recursively yields the names that have been seen below a directory. */
   *namesBelow(dir: string): Iterable<string> {
     for (const name of this.#dirs.get(dir)?.names ?? []) {
       yield name
@@ -90,7 +108,10 @@ export class WatchedTree {
     }
   }
 
-  /** The state of a name, or of its target if it is a link to follow. Undefined if it is missing. */
+  /**
+   * Resolves to a name's stats, or its target's if it is a symlink that should be followed. Resolves to undefined if it
+   * is missing.
+   */
   async stat(name: string): Promise<Stats | undefined> {
     const path = join(this.realRoot, name)
     const own = (await this.#isReachable(name)) ? await lstat(path).catch(ignoreMissing) : undefined
@@ -107,9 +128,9 @@ export class WatchedTree {
   }
 
   /**
-   * The real path of a file; undefined if it is missing.
+   * Resolves to a file's real path, or undefined if it is missing.
    *
-   * @throws TelepathineError (by rejection) `ERR_DENIED` for a link that leads out of the folder
+   * @throws Rejects with `ERR_DENIED` for a symlink that points outside the directory.
    */
   async locate(name: string): Promise<string | undefined> {
     if (!(await this.#isReachable(name))) return undefined
@@ -121,7 +142,7 @@ export class WatchedTree {
     throw new TelepathineError('ERR_DENIED', `${JSON.stringify(name)} is not shared: ${reason}`)
   }
 
-  /** Watches a folder and its subfolders anew, and reports their files. */
+  /** Recreates the watchers for a directory and its subdirectories, and reports the files in them. */
   async scan(dir: string): Promise<void> {
     this.#watch(dir)
     if (this.singleFileName !== undefined) return this.#handlers.onChange(this.singleFileName, 'possible')
@@ -138,7 +159,10 @@ export class WatchedTree {
     }
   }
 
-  /** Reports subfolders whose path leads to another folder now. The system sends no event for a mount. */
+  /**
+   * Reports subdirectories whose path now refers to a different directory. This is polled because mounts don't generate
+   * events.
+   */
   async detectMounts(): Promise<void> {
     for (let count = 0; count < dirsPerMountCheck; count++) {
       const next = this.#mountCheckCursor.next()
@@ -149,7 +173,7 @@ export class WatchedTree {
     }
   }
 
-  /** Stops to watch a folder and its subfolders. */
+  /** Stops watching a directory and its subdirectories. */
   unwatch(dir: string): void {
     for (const name of [dir, ...this.namesBelow(dir)]) {
       this.#dirs.get(name)?.watcher?.close()
@@ -157,13 +181,16 @@ export class WatchedTree {
     }
   }
 
-  /** Ends the system's events. Scans still work. */
+  /** Closes all watchers. Scans still work afterwards. */
   close(): void {
     this.#closed = true
     for (const { watcher } of this.#dirs.values()) watcher?.close()
   }
 
-  /** Whether no link lies between the root and a name. A folder may have become one, or may not be watched yet. */
+  /**
+   * Whether there is no symlink between the root and a name. A directory may have been replaced by one, or may not be
+   * watched yet.
+   */
   async #isReachable(name: string): Promise<boolean> {
     if (this.#dirs.has(parentOf(name))) return true
     const parent = join(this.realRoot, parentOf(name))
@@ -187,7 +214,7 @@ export class WatchedTree {
 
   #handleEvent(dir: string, type: string, entry: string | null): void {
     WatchedTree.eventCount++
-    // an event about the watched folder itself carries that folder's name
+    // An event for the watched directory itself carries that directory's name.
     const mayBeAboutDir = entry === basename(dir || this.realRoot)
     const isAboutRoot = dir === '' && mayBeAboutDir
     if (entry === null || isAboutRoot || entry.includes('\uFFFD')) this.#handlers.onChange(dir, 'certain')
@@ -198,7 +225,7 @@ export class WatchedTree {
     this.#handlers.onChange(name, 'certain')
   }
 
-  /** Whether a name is never shared. */
+  /** Whether a name is excluded from syncing. */
   isIgnored(name: string): boolean {
     if (this.singleFileName !== undefined) return name !== this.singleFileName
     const isOwn = [tempFilePrefix, journalPrefix].some((prefix) => basename(name).startsWith(prefix))
@@ -213,12 +240,12 @@ export class WatchedTree {
   }
 }
 
-/** Lists a folder with the bytes of each name, which need not be UTF-8. */
+/** Lists a directory, returning each name as raw bytes because it may not be valid UTF-8. */
 export async function readDirEntries(
   path: string,
 ): Promise<{ readonly name: Buffer; isDirectory(): boolean; isFile(): boolean }[]> {
   if (nonNodeRuntime() !== 'Bun') return readdir(path, { encoding: 'buffer', withFileTypes: true })
-  // Bun returns either bytes or types
+  // Bun can return either raw names or file types, but not both.
   return Promise.all(
     (await readdir(path, 'buffer')).map(async (name) => {
       const stats = await lstat(join(path, name.toString())).catch(ignoreMissing)
@@ -227,7 +254,7 @@ export async function readDirEntries(
   )
 }
 
-/** The name of an entry of a folder. */
+/** Joins a directory's relative name with the name of one of its entries. */
 export function joinName(dir: string, entry: string): string {
   return dir === '' ? entry : `${dir}/${entry}`
 }

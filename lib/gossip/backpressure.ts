@@ -3,22 +3,22 @@ import type { Components } from './components.js'
 import type { GossipConfig } from './config.js'
 import type { EffectQueue } from './effect-queue.js'
 
-/** Covers every kind of write, because they all share the backlog. */
+/** The advice in overload errors. It covers every kind of write, because they all share one send backlog. */
 export const backlogAdvice = "wait for the peer's drain event before you write more, or await each publish() in pub/sub"
 
 type Sender = Pick<Components, 'broadcast' | 'flow'>
 
 /**
- * Limits the own updates that wait to be sent: it first asks the writer to pause, and then refuses writes. The limits
- * on sizes are in `state/local-limits.ts`.
+ * Limits the backlog of unsent local updates, first by asking the writer to pause and then by rejecting writes. Size
+ * limits are in `state/local-limits.ts`.
  */
 export class Backpressure {
-  /** How often a writer was asked to pause, and how often a write was refused. */
+  /** How often a writer was asked to pause, and how often a write was rejected. */
   throttledWrites = 0
   rejectedWrites = 0
   readonly #config: GossipConfig
   readonly #effects: EffectQueue
-  /** Whether a writer waits for a `drain` notice. */
+  /** Whether a writer is waiting for a `drain` notice. */
   #isSaturated = false
 
   constructor(config: GossipConfig, effects: EffectQueue) {
@@ -26,7 +26,7 @@ export class Backpressure {
     this.#effects = effects
   }
 
-  /** Call it before a write. Throws `ERR_OVERLOAD` if `maxBacklogBytes` wait to be sent. */
+  /** Call this before a write. Throws `ERR_OVERLOAD` if the send backlog has reached `maxBacklogBytes`. */
   check(sender: Sender | undefined): void {
     const pending = sender?.broadcast.pendingBytes ?? 0
     if (pending < this.#config.maxBacklogBytes) return
@@ -35,7 +35,7 @@ export class Backpressure {
     throw new TelepathineError('ERR_OVERLOAD', `the send backlog is full at ${pending} bytes; ${backlogAdvice}`)
   }
 
-  /** Call it after a write. If it returns false, the writer should wait for the `drain` notice. */
+  /** Call this after a write. If it returns false, the writer should wait for the `drain` notice. */
   hasRoom(sender: Sender | undefined): boolean {
     if (sender === undefined || sender.broadcast.pendingBytes < this.#budget(sender)) return true
     this.#isSaturated = true
@@ -43,7 +43,7 @@ export class Backpressure {
     return false
   }
 
-  /** Makes the `drain` notice once half of the budget is free. */
+  /** Emits the `drain` notice once the backlog has dropped below half of the send budget. */
   tick(sender: Sender): void {
     if (!this.#isSaturated || sender.broadcast.pendingBytes * 2 >= this.#budget(sender)) return
     this.#isSaturated = false

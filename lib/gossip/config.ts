@@ -1,29 +1,29 @@
 import { localCapabilities, type Capabilities } from './capabilities.js'
 
 /**
- * Validated settings of the protocol; `lib/peer/options.ts` has the user's options. Durations are in milliseconds,
- * sizes in bytes.
+ * The validated protocol settings, derived from the user's options in `lib/peer/options.ts`. Durations are in
+ * milliseconds, and sizes in bytes.
  */
 export interface GossipConfig {
-  /** Messages of other clusters are dropped and reported. */
+  /** The cluster name. Messages from other clusters are dropped and reported. */
   readonly cluster: string
   /** Encoded metadata, which all other peers receive. */
   readonly metadata: Uint8Array
-  /** What this peer announces that it understands. Undefined: nothing, like the first release. */
+  /** The capabilities that this peer announces. If undefined, it announces none, like release 1.0.0. */
   readonly capabilities: Capabilities | undefined
   /** Whether small messages can be sent as datagrams. */
   readonly udp: boolean
-  /** Whether connections prove the identity of the other peer. Then it can send messages only in its own name. */
+  /** Whether connections authenticate the remote peer, which can then send messages only under its own name. */
   readonly identified: boolean
-  /** Time between two regular exchanges, which are rarer while nothing changes. */
+  /** The interval between periodic exchanges. They back off while nothing changes. */
   readonly gossipIntervalMs: number
-  /** Time between two heartbeats. Observers that take turns receive every second one. */
+  /** The interval between heartbeats. When observers alternate, each receives every other heartbeat. */
   readonly heartbeatIntervalMs: number
   /** Number of peers that observe each peer. */
   readonly observers: number
-  /** Phi from which an observer suspects a peer. */
+  /** The phi value at which an observer suspects a peer. */
   readonly phiThreshold: number
-  /** Silence beyond the usual interval that raises no suspicion. */
+  /** How late a heartbeat can be without raising suspicion. */
   readonly acceptablePauseMs: number
   /** Lower bound for the standard deviation of heartbeat intervals. */
   readonly minDeviationMs: number
@@ -31,51 +31,60 @@ export interface GossipConfig {
   readonly minSuspicionMs: number
   /** Time from suspicion to death if no other observer confirms it. */
   readonly maxSuspicionMs: number
-  /** How long the state of a dead peer is kept. It is shared with others for the first half. */
+  /** How long a dead peer's state is kept. It is shared with other peers for the first half of that time. */
   readonly forgetAfterMs: number
-  /** How long tombstones are kept. A peer that was away for longer may have to resync; a longer grace costs memory. */
+  /**
+   * How long tombstones are kept. A peer that was away for longer may have to resync, but a longer period uses more
+   * memory.
+   */
   readonly tombstoneGraceMs: number
   /** Number of arcs that a broadcast is split into at each hop. */
   readonly arcs: number
-  /** Bound on a received datagram. Own ones are smaller; see `replication/outbox.ts`. */
+  /** Maximum size of a received datagram. Outgoing datagrams are smaller; see `spread/outbox.ts`. */
   readonly maxDatagramBytes: number
-  /** Bound on a message over a connection. */
+  /** Maximum size of a message sent over a connection. */
   readonly maxFrameBytes: number
   readonly maxKeyBytes: number
   readonly maxValueBytes: number
-  /** Bound on the keys and values of one peer, and on its tombstones. Each entry adds {@link entryOverheadBytes}. */
+  /**
+   * Maximum total size of one peer's keys and values, and separately of its tombstones. Each entry adds
+   * {@link entryOverheadBytes}.
+   */
   readonly maxStateBytes: number
-  /** Bound on the values of all shared tables, for own writes. Undefined: it depends on the number of peers. */
+  /**
+   * Maximum total size of the values in all shared tables, enforced on local writes. If undefined, the limit depends on
+   * the number of peers.
+   */
   readonly maxSharedBytes?: number | undefined
-  /** Whether writer IDs pass between peers; see `tables/id-handoff.ts`. */
+  /** Whether leaving peers hand off their counter writer IDs; see `tables/id-handoff.ts`. */
   readonly counterHandoff: boolean
-  /** Seed of the hash tables for keys. It is random, so that no sender can choose keys that collide. */
+  /** The seed for hashing keys. It is random, so that a sender can't choose keys that collide. */
   readonly hashSeed: number
-  /** Bound on the events of one peer that are kept for others. The oldest are dropped first. */
+  /** Maximum total size of the events retained per peer for replication. The oldest are dropped first. */
   readonly maxEventBytes: number
-  /** Bound on the known peers, including dead ones. */
+  /** Maximum number of known peers, including dead ones. */
   readonly maxPeers: number
-  /** Size of unsent own updates from which `set` and `say` return false. */
+  /** The size of the send backlog at which `set` and `say` start returning false. */
   readonly sendBudgetBytes: number
-  /** Size of unsent own updates from which `set` and `say` throw `ERR_OVERLOAD`. */
+  /** The size of the send backlog at which `set` and `say` start throwing `ERR_OVERLOAD`. */
   readonly maxBacklogBytes: number
 }
 
-/** What each entry counts towards `maxStateBytes` or `maxEventBytes`, besides its key and value. */
+/** The overhead that each entry counts toward `maxStateBytes` or `maxEventBytes`, in addition to its key and value. */
 export const entryOverheadBytes = 100
 
-/** Room beyond `maxStateBytes` for the library's own entries. */
+/** The extra space beyond `maxStateBytes` that the library's reserved keys may use. */
 export const reservedKeyHeadroomBytes = 16 << 20
 
-/** The opening of a log and its membership messages can have this size under any `maxValueBytes`. */
+/** Metadata, capabilities and membership messages can be up to this size, even if `maxValueBytes` is lower. */
 export const maxProtocolValueBytes = 1_024
 
-/** Highest `maxKeyBytes`. */
+/** The highest allowed value of `maxKeyBytes`. */
 export const maxWireKeyBytes = 16_384
 
 /**
- * Regular heartbeats with these defaults lead to a suspicion after 500 + 750 + 5.6 × 125 ≈ 1,950 ms of silence, and
- * 100 ms later if observers take turns. Death follows at 2,350 ms with two confirmations, and at 4.5 s with none.
+ * With these defaults and regular heartbeats, a peer is suspected after 500 + 750 + 5.6 × 125 ≈ 1,950 ms of silence, or
+ * 100 ms later if observers alternate. It is declared dead at 2,350 ms with two confirmations, or at 4.5 s with none.
  */
 export const defaultConfig: GossipConfig = {
   cluster: 'telepathine',

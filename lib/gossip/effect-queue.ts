@@ -3,21 +3,23 @@ import { Slices, type Steps } from '../common/pure/slices.js'
 import type { Effects, Notice, Send } from './effects.js'
 import { isTableKey } from './state/entry.js'
 
-/** Classes of traffic in the metrics: broadcasts, anti-entropy, and failure detection. */
+/**
+ * The traffic classes in the metrics: broadcasts (`news`), anti-entropy (`repair`) and failure detection (`liveness`).
+ */
 export type TrafficClass = 'news' | 'repair' | 'liveness'
 
-/** Messages and bytes of one class. */
+/** The number of messages and bytes in one traffic class. */
 export interface TrafficCounter {
   messages: number
   bytes: number
 }
 
-/** New counters for each class. */
+/** Creates a zeroed counter for each traffic class. */
 export function createTrafficCounters(): Record<TrafficClass, TrafficCounter> {
   return { news: { messages: 0, bytes: 0 }, repair: { messages: 0, bytes: 0 }, liveness: { messages: 0, bytes: 0 } }
 }
 
-/** These notices name no peer, but must not overtake the keys of any. */
+/** These notices aren't about a specific peer, but must not overtake the pending key notices of any peer. */
 const globallyOrderedNotices: ReadonlySet<Notice['kind']> = new Set(['joined', 'omitted'])
 
 const noEffects: Effects = { sends: [], notices: [], links: undefined, drops: [] }
@@ -27,9 +29,12 @@ export class EffectQueue {
   readonly sent = createTrafficCounters()
   /** Number of calls to `reject`. */
   rejected = 0
-  /** Reports the keys of logs that were dropped. Later notices about the same peer wait here, to keep their order. */
+  /**
+   * Reports the keys of dropped logs in slices. Later notices about the same peer are queued here too, to preserve
+   * their order.
+   */
   readonly slices = new Slices()
-  /** Undefined while there are none, so that idle calls allocate nothing. */
+  /** Undefined while there are no effects, so that idle calls allocate nothing. */
   #effects: Effects | undefined
 
   send(kind: TrafficClass, to: string, via: Send['via'], parts: readonly Uint8Array[]): number {
@@ -50,7 +55,7 @@ export class EffectQueue {
     else this.#add(notice)
   }
 
-  /** Reports that keys of a peer are gone. They are read later, as `KeySpace.walkKeys` yields them. */
+  /** Reports a peer's keys as deleted. `keys` comes from `KeyLog.walkKeys`, and is iterated later, in slices. */
   notifyDeleted(peer: string, keys: Iterable<string | undefined>): void {
     this.slices.add(this.#addDeleted(peer, keys), peer)
   }

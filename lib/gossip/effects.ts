@@ -2,15 +2,15 @@ import type { RejectionCause } from '../common/pure/rejection-cause.js'
 import type { OmissionCause } from './state/omissions.js'
 
 /**
- * What the host has to do after a call to {@link Gossip}, in this order: update links, send messages in the given
- * order, deliver notices.
+ * The actions that the host must perform after a call to {@link Gossip}, in this order: update the connections, send
+ * the messages in the given order, and deliver the notices.
  */
 export interface Effects {
   /** Messages to other peers. */
   readonly sends: Send[]
   /** Changes that the user can observe. */
   readonly notices: Notice[]
-  /** Names of all peers that need an open connection. Undefined: no change. */
+  /** The names of all peers that need an open connection, or undefined if they haven't changed. */
   links: readonly string[] | undefined
   /** Peers to disconnect from, because they died or left. */
   readonly drops: string[]
@@ -20,11 +20,11 @@ export interface Effects {
 export interface Send {
   readonly to: string
   /**
-   * `datagram`: can be lost, at most `maxDatagramBytes`. `stream`: over the shared connection, which is opened if
-   * necessary.
+   * A `datagram` can be lost, and is limited to `maxDatagramBytes`. A `stream` message uses the shared connection,
+   * which is opened if necessary.
    */
   readonly via: 'datagram' | 'stream'
-  /** Parts to be sent as one message. They must not be changed, because other sends can share them. */
+  /** The buffers that make up the message. Don't modify them, because other sends may share them. */
   readonly parts: readonly Uint8Array[]
   /** Whether the message belongs to the initial sync or to a repair, which are the only ones that may be compressed. */
   readonly isRepair: boolean
@@ -33,7 +33,9 @@ export interface Send {
 /** Why a peer stopped: `left` if it shut down, or `failed` if it was declared dead. */
 export type StopReason = 'left' | 'failed'
 
-/** A key has a new value. `deadline` is on the clock of `now`; undefined: the key does not expire. */
+/**
+ * A key has a new value. `deadline` is its expiry time on the same clock as `now`, or undefined if it doesn't expire.
+ */
 export interface SetNotice {
   readonly kind: 'set'
   readonly peer: string
@@ -49,7 +51,7 @@ export interface DeleteNotice {
   readonly key: string
 }
 
-/** The lifetime of a key has ended. `value` was its last value. */
+/** A key's TTL has expired. `value` is its last value. */
 export interface ExpiredNotice {
   readonly kind: 'expired'
   readonly peer: string
@@ -68,7 +70,7 @@ export type Notice =
       readonly peer: string
       readonly event: string
       readonly value: Uint8Array
-      /** The event's number among the events of its sender. */
+      /** The event's sequence number among its sender's events. */
       readonly sequence?: number
     }
   | { readonly kind: 'missed'; readonly peer: string; readonly count: number }
@@ -80,11 +82,13 @@ export type Notice =
   | { readonly kind: 'trusted'; readonly peer: string }
   | { readonly kind: 'rejected'; readonly from: string; readonly reason: string; readonly cause: RejectionCause }
   | { readonly kind: 'drain' }
-  /** This peer has joined: it holds what the cluster held when it came, or is alone. */
+  /** This peer has joined: it has the state that the cluster had when it arrived, or it is alone. */
   | { readonly kind: 'joined' }
-  /** This peer has found no cluster to copy. `unanswered` are the seeds that it has waited for in vain. */
+  /** This peer found no cluster to copy, and founded one. `unanswered` lists the seeds that never responded. */
   | { readonly kind: 'founded'; readonly unanswered: readonly string[] }
-  /** The peer `by` has left out entries of `owner`, which exceed its `limit`. One of the two is this peer. */
+  /**
+   * The peer `by` has omitted entries of `owner`'s log because they exceed its `limit`. One of the two is this peer.
+   */
   | {
       readonly kind: 'incomplete'
       readonly owner: string
@@ -92,7 +96,7 @@ export type Notice =
       readonly cause: OmissionCause
       readonly limit: number
     }
-  /** A key was left out here. */
+  /** This peer omitted a key. `head` contains the first bytes of its value. */
   | { readonly kind: 'omitted'; readonly key: string; readonly head: Uint8Array }
   /** A peer is back in the same incarnation, after more than an hour without contact. */
   | { readonly kind: 'reunited'; readonly peer: string; readonly apartMs: number }

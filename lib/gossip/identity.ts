@@ -2,19 +2,22 @@ import { hash32, mix32 } from '../common/pure/hash.js'
 import { crossings, thresholds } from '../common/pure/thresholds.js'
 
 /**
- * One incarnation of a peer. The name is the address that other peers dial. The incarnation rises with every start, and
- * the highest one is current.
+ * One incarnation of a peer. The name is the address that other peers dial. The incarnation increases with every start,
+ * and the highest one is current.
  */
 export interface Identity {
   readonly name: string
   readonly incarnation: number
   /** 48-bit hash of name and incarnation, used in digests. */
   readonly id: number
-  /** Positions of the name on the two rings, 0 .. 2^32 - 1. */
+  /** The name's position on each of the two rings, from 0 to 2^32 - 1. */
   readonly positions: readonly [number, number]
 }
 
-/** Identities of members, by name, so that the peers of one process hold each only once. Cleared when full. */
+/**
+ * Caches the identities of members by name, so that all peers in a process share one object for each. Cleared when
+ * full.
+ */
 const cache = new Map<string, Identity>()
 
 export function getIdentity(name: string, incarnation: number): Identity {
@@ -22,7 +25,9 @@ export function getIdentity(name: string, incarnation: number): Identity {
   return before?.incarnation === incarnation ? before : createIdentity(name, incarnation)
 }
 
-/** Makes {@link identify} return this object. Only for members: other names would stay for good. */
+/**
+ * Makes {@link getIdentity} return this object. Use it only for members, because other names would never be removed.
+ */
 export function cacheIdentity(identity: Identity): void {
   if (cache.size >= thresholds.maxIdentities && !cache.has(identity.name)) {
     crossings.maxIdentities++
@@ -31,7 +36,7 @@ export function cacheIdentity(identity: Identity): void {
   cache.set(identity.name, identity)
 }
 
-/** Ends {@link share} for a member that is forgotten or replaced. */
+/** Undoes {@link cacheIdentity} for a member that has been forgotten or replaced. */
 export function uncacheIdentity({ name, incarnation }: Identity): void {
   if (cache.get(name)?.incarnation === incarnation) cache.delete(name)
 }
@@ -47,9 +52,11 @@ function createIdentity(name: string, incarnation: number): Identity {
 const maxNameBytes = 300
 const octet = '(?:25[0-5]|2[0-4]\\d|1\\d\\d|[1-9]?\\d)'
 const label = '[a-z0-9_](?:[a-z0-9_-]{0,61}[a-z0-9_])?'
-/** An IPv4 address or a DNS name. A numeric last label would make the name an address. */
+/**
+ * Matches an IPv4 address or a DNS name. A DNS name's last label can't be numeric, or it would be parsed as an address.
+ */
 const host = `${octet}(?:\\.${octet}){3}|(?:${label}\\.)*(?!(?:\\d+|0x[0-9a-f]*):)${label}`
-/** IPv6 zones must be numbers: interface names mean nothing on other machines. */
+/** Matches `host:port`. An IPv6 zone must be a number, because interface names mean nothing on other machines. */
 const namePattern = new RegExp(`^(?:\\[([0-9a-f:]+)(?:%[0-9a-f]+)?\\]|(${host})):(\\d{1,5})$`, 'i')
 
 /**
@@ -62,7 +69,7 @@ export function isPeerName(name: string): boolean {
   return port !== undefined && Number(port) <= 65_535 && !/^0\d/.test(port) && dns.length <= 253 && isIPv6(v6 ?? '::')
 }
 
-/** Eight groups, or fewer with one `::`. */
+/** Whether a string is an IPv6 address: eight groups, or fewer with a single `::`. */
 function isIPv6(text: string): boolean {
   const parts = text.split('::')
   const groups = parts.flatMap((part) => (part === '' ? [] : part.split(':')))

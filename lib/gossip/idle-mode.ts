@@ -1,29 +1,29 @@
 import type { Components } from './components.js'
 import type { Inbox } from './inbox.js'
 
-/** The time in which an idle peer only sends heartbeats, and skips all else that a tick does. */
+/** Tracks idle mode, in which a peer only sends heartbeats and skips the rest of each tick. */
 export class IdleMode {
   readonly #inbox: Inbox
   #until = -Infinity
   #nextOtherWake = Infinity
-  /** The value of `#messagesWithState` at the latest tick. */
+  /** The value of `#stateMessageCount` at the latest full tick. */
   #messagesAtLastTick = 0
 
   constructor(inbox: Inbox) {
     this.#inbox = inbox
   }
 
-  /** Until then only heartbeats are due. */
+  /** When idle mode ends. Until then, only heartbeats are due. */
   get until(): number {
     return this.#until
   }
 
-  /** The first wake-up for anything else. */
+  /** The time of the next wake-up for anything other than a heartbeat. */
   get nextOtherWake(): number {
     return this.#nextOtherWake
   }
 
-  /** Begins a rest that ends by `wake`, unless work waits for whichever tick comes next. */
+  /** Enters idle mode until `wake` at the latest, unless a component has work for the next tick. */
   enterIfIdle(
     { antiEntropy, broadcast, formerMembers, liveness, memberList, requests }: Components,
     wake: number,
@@ -32,7 +32,7 @@ export class IdleMode {
     if (memberList.liveCount === 0 || memberList.hasRecentChanges) return
     if (!liveness.isIdle || !requests.isIdle || !broadcast.isIdle) return
     this.#nextOtherWake = wake
-    // Exchanges and dials of former members set no timer, so they must end the rest.
+    // Exchanges and dials to former members don't set their own timers, so idle mode must end when one is due.
     this.#until = Math.min(wake, antiEntropy.nextExchange, formerMembers.nextDial)
   }
 
@@ -40,13 +40,13 @@ export class IdleMode {
     this.#until = -Infinity
   }
 
-  /** A full tick ends the rest, and does the work of all messages so far. */
+  /** Called on a full tick, which exits idle mode and does the work for all messages received so far. */
   onFullTick(): void {
     this.exit()
     this.#messagesAtLastTick = this.#stateMessageCount
   }
 
-  /** Number of received messages that can bring state. Any part may have work after one. */
+  /** The number of received messages that can carry state. After one of them, any component may have work to do. */
   get #stateMessageCount(): number {
     const { news, repair } = this.#inbox.received
     return news.messages + repair.messages

@@ -66,7 +66,10 @@ export class LastWrites {
     if (this.#unsavedVersion > 0) this.#unsavedVersion = version
   }
 
-  /** A member that left after the write is assumed to have it, because a leaving member sends no receipt. */
+  /**
+   * Whether a member has the last write that isn't saved to disk. A member that left after the write is assumed to have
+   * it, because a leaving member sends no receipt.
+   */
   areReceivedBy({ replication, liveness, state }: Member): boolean {
     if (replication.ackedVersion >= this.#unsavedVersion) return true
     return state === 'left' && liveness.stoppedAt >= this.#unsavedAt

@@ -90,7 +90,10 @@ export class LogListener implements KeyLogListener {
     this.#effects.notify({ kind: 'missed', peer: log.name, count })
   }
 
-  /** All events of a younger peer were meant for this one. A start time in the future means that a clock is wrong. */
+  /**
+   * If the log's owner started after this peer, all of its events were meant for this peer, so any gap is reported. A
+   * start time in the future means that a clock is wrong.
+   */
   #expectEventsIfStartedLater(log: KeyLog): void {
     const { running, startedAt, now } = this.#run
     const start = this.#run.getStartTime(log.name, now)

@@ -46,10 +46,10 @@ export interface GossipCensus {
   readonly others: StorageUsage
 }
 
-/** Number and size of entries. */
+/** The number of keys and the size of the entries in one or more logs. */
 export interface StorageUsage {
   keys: number
-  /** As counted by `maxStateBytes` and `maxEventBytes`. */
+  /** The sizes of keys and events, as counted toward `maxStateBytes` and `maxEventBytes`. */
   stateBytes: number
   eventBytes: number
 }

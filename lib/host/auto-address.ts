@@ -11,15 +11,17 @@ import type { SeedAddresses } from './seed-addresses.js'
 import { seedFunctionError } from './seed-function-poller.js'
 import { seedPollIntervalMs } from './seed-lookups.js'
 
-/** A hostname may not resolve to its first peer until some time after that peer starts. */
+/**
+ * How long to keep trying, because a hostname may not resolve to its first peer until some time after that peer starts.
+ */
 const detectionTimeoutMs = 30_000
 const retryDelayMs = 1_000
-/** Most host names that are looked up, and most routes that are tried, in one attempt. */
+/** Maximum number of hostnames to look up, and of routes to try, in one attempt. */
 const maxCandidates = 16
 /** Link-local addresses are unreachable from some or all other machines. */
 const linkLocal = /^(?:169\.254\.|fe[89ab].:)/
 
-/** What {@link findOwnAddress} uses. */
+/** The dependencies of {@link findOwnAddress}. */
 export interface OwnAddressDeps {
   readonly seeds: SeedAddresses
   readonly transport: Pick<Transport, 'addressesOf'>
@@ -32,11 +34,11 @@ export interface OwnAddressDeps {
 }
 
 /**
- * Finds the address of a peer with `address: 'auto'`: the local address that the seeds list, otherwise the source of
- * the route to one of them, or to the database of `queue.peers()`, otherwise the machine's only address. It never
- * guesses among several interfaces.
+ * Detects the address of a peer with `address: 'auto'`. It prefers a local address that appears in the seeds, then the
+ * source address of the route to a seed or to the database behind `queue.peers()`, and finally the machine's only
+ * address. It never guesses among several interfaces.
  *
- * @throws TelepathineError `ERR_ADDRESS` if there is none in time, `ERR_STOPPED` if `signal` aborts
+ * @throws TelepathineError `ERR_ADDRESS` if no address is found in time, or `ERR_STOPPED` if `signal` is aborted
  */
 export async function findOwnAddress(deps: OwnAddressDeps): Promise<string> {
   const { seeds, clock, bind, local = localAddresses } = deps
@@ -47,7 +49,7 @@ export async function findOwnAddress(deps: OwnAddressDeps): Promise<string> {
     const resolved: ResolvedSeeds = { addresses: [], source: undefined, problem: undefined }
     const isDone = resolveSeeds(deps, resolved)
     const hasEnded = await waitFor(deps, seedPollIntervalMs, isDone)
-    // One silent name server must not hold up the start, but a slow seed may be the only one.
+    // An unresponsive DNS server must not delay startup, so keep waiting only if no seed has resolved yet.
     if (!hasEnded && resolved.addresses.length === 0) await waitFor(deps, giveUpAt - clock.now(), isDone)
     const own = local.all().filter(isUsable)
     const found = await chooseAddress(
@@ -66,10 +68,10 @@ export async function findOwnAddress(deps: OwnAddressDeps): Promise<string> {
   }
 }
 
-/** The IP addresses that the seeds stand for, as far as they are known, and why some are missing. */
+/** The seed IP addresses resolved so far, and the reason if some couldn't be resolved. */
 interface ResolvedSeeds {
   readonly addresses: Address[]
-  /** The source of the route to the database, if the seed function asks a queue. */
+  /** The source address of the route to the database, if the seed function queries a queue. */
   source: string | undefined
   problem: string | undefined
 }
@@ -112,10 +114,10 @@ async function chooseAddress(
   port: number,
   local: LocalAddresses,
 ): Promise<string | undefined> {
-  // A hosts file may give loopback for the machine's own name.
+  // A hosts file may map the machine's own name to a loopback address.
   const remote = listed.filter(({ host }) => !isLoopback(host))
   if (remote.length === 0 && toDatabase !== undefined) return toDatabase
-  // All peers prefer the same family, whatever the order of their answers.
+  // Sort so that all peers prefer the same address family, regardless of the order of their DNS responses.
   const targets = (remote.length > 0 ? remote : listed).toSorted((a, b) => ipFamily(a.host) - ipFamily(b.host))
   const here = targets.filter(({ host }) => own.includes(host))
   if (here.length > 0) return (here.find((each) => each.port === port) ?? here[0])?.host

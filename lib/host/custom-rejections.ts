@@ -1,6 +1,6 @@
 import type { RejectionCause } from '../common/pure/rejection-cause.js'
 
-/** The first match decides. */
+/** Patterns that identify each rejection cause. The first match wins. */
 const causePatterns: readonly (readonly [RejectionCause, RegExp])[] = [
   ['slow', /^slow|within \d+ ms|for \d+ ms/],
   ['limit:connections', /connections|too many/],
@@ -14,8 +14,8 @@ const causePatterns: readonly (readonly [RejectionCause, RegExp])[] = [
 ]
 
 /**
- * Guesses the cause of a rejection by a custom transport, whose interface has only a text. Readiness and metrics depend
- * on it. Quoted names do not count.
+ * Infers the cause of a rejection from its message, which is all that a custom transport provides. Readiness and
+ * metrics depend on the cause. Quoted names in the message are ignored.
  */
 export function inferRejectionCause(reason: string): RejectionCause {
   const words = reason.replaceAll(/"(?:[^"\\]|\\.)*"/g, '""')

@@ -1,4 +1,4 @@
-/** Checks and stores the seeds that the user gives. `gossip/joining/seeds.ts` dials them. */
+/** Validates and stores the seeds that the user provides. `gossip/joining/seeds.ts` dials them. */
 import { invalidArgument } from '../common/arguments.js'
 import {
   type Address,
@@ -23,11 +23,11 @@ export class SeedAddresses {
   readonly #initialSeeds = new Set<string>()
   readonly #applyAddressMap: ReturnType<typeof createAddressMapper>
   #seedFunction: SeedFunction | undefined
-  /** The last result of the function. */
+  /** The most recent result of the seed function. */
   #functionResult: readonly string[] = []
-  /** Whether a seed, or an address from the function, has had a host name other than `localhost`. */
+  /** Whether any seed, including those from the seed function, has ever used a hostname other than `localhost`. */
   hasHostName = false
-  /** Further hosts at which this peer listens. */
+  /** Additional hosts on which this peer listens. */
   ownHosts: ReadonlySet<string> = new Set()
 
   constructor(addressMap: Readonly<Record<string, string>>) {
@@ -35,7 +35,7 @@ export class SeedAddresses {
   }
 
   /**
-   * Sets the seeds that the peer was made with.
+   * Sets the seeds that were passed to the peer's constructor.
    * @throws TelepathineError `ERR_ADDRESS`
    */
   setInitial(seeds: readonly string[] | SeedFunction): void {
@@ -51,7 +51,7 @@ export class SeedAddresses {
     return this.#seedFunction !== undefined
   }
 
-  /** Calls the seed function, and checks its result. No addresses without a function. */
+  /** Calls the seed function and validates its result. Returns an empty list if there is no function. */
   async callFunction(): Promise<string[]> {
     const list = this.#seedFunction
     const listed: unknown = list === undefined ? [] : await list()
@@ -73,7 +73,7 @@ export class SeedAddresses {
     return address
   }
 
-  /** The seeds of the peer `name`: all addresses except its own. */
+  /** Returns all seeds except those that lead to the peer `name`. */
   excluding(name: string): string[] {
     return [...this.#addresses].filter((address) => !this.isOwn(address, name))
   }
@@ -83,17 +83,17 @@ export class SeedAddresses {
     return [...this.#addresses, ...this.#functionResult].some((address) => this.isOwn(address, name))
   }
 
-  /** All seeds, for a peer that has no name yet. */
+  /** Returns all seeds, for use before the peer's name is known. */
   all(): string[] {
     return [...this.#addresses]
   }
 
-  /** The host and port that a dial of an address uses. */
+  /** Returns the host and port to dial for an address, after applying the address map. */
   dialTarget(address: string): Address {
     return this.#applyAddressMap(parseAddress(address))
   }
 
-  /** The host name and port that a dial of a seed uses. Undefined for an IP address, and for `localhost`. */
+  /** Returns the hostname and port to dial for a seed, or undefined if the host is an IP address or `localhost`. */
   hostNameTarget(seed: string): Address | undefined {
     const target = this.dialTarget(seed)
     return isHostName(target.host) ? target : undefined
@@ -127,9 +127,10 @@ export function parseSeed(seed: unknown): string {
   return formatAddress(host, port)
 }
 
-/** The seeds in a string with commas, as an environment variable has them. Empty items are left out. */
+/** Splits a comma-separated list of seeds, such as one from an environment variable. Empty items are ignored. */
 export function splitSeeds(text: string): string[] {
-  // No seed has a login. A part of one would no longer be recognized, so its error would show the password.
+  // Seeds never contain credentials. Don't split a string that does, because a fragment of a password wouldn't be
+  // recognized and redacted in the error.
   if (text.replaceAll(/\[[^[\]]*\]/g, '').includes('@')) return [text]
   return text.split(',').filter((seed) => seed.trim() !== '')
 }

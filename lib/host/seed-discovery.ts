@@ -14,13 +14,16 @@ interface SeedDiscoveryDeps {
   readonly transport: Transport
   readonly clock: Clock
   readonly addressMap: Readonly<Record<string, string>>
-  /** Ticks the gossip machine soon. */
+  /** Schedules a tick of the gossip state machine. */
   kick(): void
-  /** The seed function has failed. */
+  /** Called when the seed function fails. */
   onError(error: Error): void
 }
 
-/** Supplies the gossip machine with addresses to join through: the given seeds, and those of DNS or a function. */
+/**
+ * Supplies the gossip state machine with addresses to join through: the configured seeds, and the results of DNS
+ * lookups or the seed function.
+ */
 export class SeedDiscovery {
   readonly #deps: SeedDiscoveryDeps
   readonly #seeds: SeedAddresses
@@ -33,13 +36,13 @@ export class SeedDiscovery {
     this.#seeds = new SeedAddresses(deps.addressMap)
   }
 
-  /** Sets the seeds that the peer was made with. */
+  /** Sets the seeds that were passed to the peer's constructor. */
   setInitial(seeds: readonly string[] | SeedFunction): void {
     this.#seeds.setInitial(seeds)
     if (this.#seeds.hasFunction) this.#deps.gossip.seeds.expectFunction()
   }
 
-  /** Adds a seed of the peer `name`. Returns false if it is its own address, or that of a known peer. */
+  /** Adds a seed for the peer `name`. Returns false if the address is the peer's own or belongs to a known peer. */
   add(seed: unknown, name: string): boolean {
     const { gossip, clock } = this.#deps
     const address = this.#seeds.add(seed)
@@ -61,7 +64,10 @@ export class SeedDiscovery {
     return findOwnAddress({ seeds: this.#seeds, transport, clock, bind, port, signal })
   }
 
-  /** The machine has started as `name`. It joins through the seeds, and through the peers of a former incarnation. */
+  /**
+   * Starts discovery once the state machine is running as `name`. The peer joins through its seeds, and through the
+   * peers that its previous incarnation knew.
+   */
   start(name: string, knownPeers: readonly string[]): void {
     const { gossip, transport, clock } = this.#deps
     const seeds = this.#seeds
@@ -126,13 +132,13 @@ export class SeedDiscovery {
     return [...new Set([...this.#seeds.excluding(this.#deps.gossip.view.name), ...(this.#poller?.addresses ?? [])])]
   }
 
-  /** The addresses that a seed stands for: those of its host name, otherwise the seed itself. */
+  /** Returns the addresses that a seed's hostname resolves to, or else the seed itself. */
   addressesOf(seed: string): readonly string[] {
     const isPeer = this.#deps.gossip.view.peer(seed) !== undefined
     return isPeer ? [seed] : (this.#lookups?.addressesOf(seed) ?? [seed])
   }
 
-  /** Undefined without a seed function, and during a stop. */
+  /** The outcome of recent seed function calls. Undefined if there is no seed function, or during shutdown. */
   get result(): SeedResult | undefined {
     return this.#poller?.isStopping === false ? this.#poller.result : undefined
   }
@@ -141,7 +147,7 @@ export class SeedDiscovery {
     return this.#seeds.hasFunction
   }
 
-  /** Whether a seed has had a host name other than `localhost`. */
+  /** Whether any seed has ever used a hostname other than `localhost`. */
   get hasHostName(): boolean {
     return this.#seeds.hasHostName
   }
@@ -151,12 +157,14 @@ export class SeedDiscovery {
     return this.#seeds.includes(name)
   }
 
-  /** Whether any of `addresses` leads to a peer other than `name`. They default to the given and added seeds. */
+  /**
+   * Whether any of `addresses` leads to a peer other than `name`. By default, it checks the initial and added seeds.
+   */
   includesOtherPeer(name: string, addresses: readonly string[] = this.#seeds.all()): boolean {
     return addresses.some((seed) => !this.isOwn(seed, name))
   }
 
-  /** Whether an address leads to this peer, as its name or a dial shows. */
+  /** Whether an address leads to this peer, judging by its name or by the result of dialing it. */
   isOwn(address: string, name: string): boolean {
     return this.#seeds.isOwn(address, name) || this.#deps.transport.isOwnAddress?.(address) === true
   }

@@ -6,45 +6,51 @@ import { onSeedHint, type SeedHint, type SeedResult } from '../common/seed-hints
 import type { SeedAddresses } from './seed-addresses.js'
 import { seedPollIntervalMs, initialRetryDelayMs } from './seed-lookups.js'
 
-/** A call of the seed function counts as failed if it has no result after this many further intervals. */
+/** A call to the seed function times out after this many polling intervals. */
 const timeoutIntervals = 6
-/** The first calls may come before a dispatcher has listed the peer. */
+/**
+ * This many consecutive calls must omit this peer before it is reported as unlisted, because the first calls may happen
+ * before a dispatcher has registered it.
+ */
 const minUnlistedCalls = 3
-/** The lease of a process in a queue. A killed predecessor on the same address stays listed for that long. */
+/** The duration of a process's lease in a queue. A killed predecessor with the same address stays listed this long. */
 const leaseMs = 10_000
 
 /** Dependencies of {@link SeedCalls}. */
 export interface SeedFunctionPollerDeps {
-  /** Name of the peer. */
+  /** This peer's name. */
   readonly name: string
   readonly seeds: SeedAddresses
   readonly clock: Clock
-  /** Reports whether the function has yet to list its addresses. */
+  /** Reports whether the function has yet to return its first list of addresses. */
   setBusy(isBusy: boolean): void
-  /** Receives the present addresses, without the peer's own addresses. */
+  /** Receives the current addresses, excluding the peer's own. */
   onAddresses(addresses: readonly string[]): void
-  /** Receives the first of several failures in a row. */
+  /** Called when the function fails. Consecutive failures are reported only once. */
   onError(error: Error): void
 }
 
-/** Calls the seed function at regular intervals, one call at a time, for one incarnation. A failure changes nothing. */
+/**
+ * Polls the seed function for the duration of one incarnation, one call at a time. If a call fails, the previous
+ * addresses are kept.
+ */
 export class SeedFunctionPoller {
-  /** The result of the last successful call, without the peer's own addresses. */
+  /** The result of the last successful call, excluding the peer's own addresses. */
   addresses: readonly string[] = []
   result: SeedResult = 'failed'
   /** Set during shutdown. Failures aren't reported then, because the queue behind the function may be closed. */
   isStopping = false
   readonly #deps: SeedFunctionPollerDeps
-  /** The pending call of the seed function, and the number of regular calls that were skipped for it. */
+  /** The in-flight call to the seed function, with the number of polling intervals that it has been pending. */
   #call: { elapsedIntervals: number; isOutdated: boolean } | undefined
-  /** Calls in a row whose queue has not listed this peer. */
+  /** The number of consecutive calls in which the queue didn't list this peer. */
   #unlistedCalls = 0
   /** When the queue started listing this peer's name more than once. */
   #duplicateSince = Infinity
   #hasFailed = false
   #hasListed = false
   #isFinishing = false
-  /** The pause before the next try, while there is no list. */
+  /** The delay before the next retry, used until the first call succeeds. */
   #retryDelayMs = initialRetryDelayMs
   #stopListening: (() => void) | undefined
   #cancelRetry: (() => void) | undefined
@@ -62,7 +68,7 @@ export class SeedFunctionPoller {
     if (isOverdue) this.#fail(new Error(`no result within ${(timeoutIntervals * seedPollIntervalMs) / 1_000} s`))
   }
 
-  /** Calls the function now, or right after the call that is under way. */
+  /** Calls the function immediately, or as soon as the in-flight call has finished. */
   refresh(): void {
     if (this.#isFinishing) return
     if (this.#call === undefined) void this.#poll()
@@ -126,7 +132,7 @@ export class SeedFunctionPoller {
   }
 }
 
-/** The error for a failed call of the seed function. */
+/** Creates the error for a failed call to the seed function. */
 export function seedFunctionError(cause: unknown): TelepathineError {
   const reason = cause instanceof Error ? cause.message : describeValue(cause)
   return new TelepathineError('ERR_ADDRESS', `the seed function failed: ${reason}`, { cause })

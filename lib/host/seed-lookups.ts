@@ -8,7 +8,7 @@ import type { SeedAddresses } from './seed-addresses.js'
 
 const log = createDebug('telepathine:host')
 
-/** Time between two look-ups of a host name, and between two calls of the seed function. */
+/** The interval between lookups of a hostname, and between calls to the seed function. */
 export const seedPollIntervalMs = 5_000
 /** The interval for a hostname with no live peer. Its seed may restart at a new address and wait only 5 s for peers. */
 const fastPollIntervalMs = 1_000
@@ -17,29 +17,32 @@ export const initialRetryDelayMs = 100
 
 /** Dependencies of {@link SeedLookups}. */
 export interface SeedLookupDeps {
-  /** Name of the peer. */
+  /** This peer's name. */
   readonly name: string
   readonly seeds: SeedAddresses
   readonly transport: Pick<Transport, 'addressesOf'>
   readonly clock: Clock
-  /** Whether a name is that of a live peer. */
+  /** Whether the peer with this name is alive. */
   isLive(name: string): boolean
   /** Whether the peer behind a seed or a listed address is alive. Its name can differ from the address. */
   isJoined(address: string): boolean
-  /** Reports whether a name has yet to list its addresses. */
+  /** Reports whether any hostname has yet to resolve for the first time. */
   setBusy(isBusy: boolean): void
-  /** Receives the present addresses of a seed, with the peer's name in place of its own addresses. */
+  /** Receives a seed's current addresses, with this peer's own addresses replaced by its name. */
   onAddresses(seed: string, addresses: readonly string[]): void
 }
 
-/** Looks up the host names among the seeds at regular intervals, for one incarnation. A failure changes nothing. */
+/**
+ * Periodically resolves the hostnames among the seeds, for the duration of one incarnation. If a lookup fails, the
+ * previous addresses are kept.
+ */
 export class SeedLookups {
   readonly #deps: SeedLookupDeps
   /** Seeds with a look-up in progress. */
   readonly #pending = new Set<string>()
-  /** Seeds that have listed an address, with their latest addresses. */
+  /** The latest addresses of each seed that has resolved at least once. */
   readonly #resolved = new Map<string, readonly string[]>()
-  /** Seeds that have not listed an address yet, each with a function that cancels its next try. */
+  /** Seeds that have never resolved, each with a function that cancels its next retry. */
   readonly #unresolved = new Map<string, (() => void) | undefined>()
   #cancelTimer: (() => void) | undefined
   #sinceFullPollMs = 0
@@ -59,7 +62,7 @@ export class SeedLookups {
     if (!this.#pending.has(seed) && !this.#deps.isLive(seed)) void this.#lookUp(seed, target.host, target.port)
   }
 
-  /** The latest addresses of a seed's host name. Undefined if it is not looked up. */
+  /** Returns the latest addresses of a seed's hostname, or undefined if the seed isn't being looked up. */
   addressesOf(seed: string): readonly string[] | undefined {
     return this.#resolved.get(seed) ?? (this.#unresolved.has(seed) ? [] : undefined)
   }
@@ -92,7 +95,7 @@ export class SeedLookups {
     if (!this.#isStopped) this.#deps.setBusy([...this.#unresolved.keys()].some(isAwaited))
   }
 
-  /** @param pauseMs the pause before a retry, if this look-up fails and the name has never listed an address */
+  /** @param retryDelayMs the delay before a retry, if this lookup fails and the hostname has never resolved */
   async #lookUp(seed: string, host: string, port: number, retryDelayMs = initialRetryDelayMs): Promise<void> {
     const { name, seeds, transport, clock } = this.#deps
     let addresses: string[] | undefined
@@ -121,7 +124,7 @@ export class SeedLookups {
     this.#reportBusy()
     if (addresses === undefined) return
     const listed = addresses.map((each) => (seeds.isOwn(each, name) ? name : each))
-    // A peer with a host name does not know its own address, which may be any of several.
+    // A peer that is named by a hostname doesn't know its own IP address, which may be any of these.
     if (listed.length > 1 && isIP(parseAddress(name).host) === 0) listed.push(name)
     if (!this.#isStopped) this.#deps.onAddresses(seed, listed)
   }

@@ -7,27 +7,27 @@ import type { Clock } from '../common/time/clock.js'
 
 const log = createDebug('telepathine:snapshot')
 
-/** What a peer keeps over a restart. */
+/** The state that a peer keeps across restarts. */
 export interface SnapshotContent {
-  /** The last incarnation in use. */
+  /** The most recently used incarnation. */
   readonly incarnation: number
   /** Peers to join through, in addition to the seeds. */
   readonly peers: readonly string[]
 }
 
-/** Delay of a write, to collect changes. */
+/** Writes are delayed this long, so that several changes are saved together. */
 const writeDelayMs = 1_000
-/** Most peers to store. More would slow down the rejoining. */
+/** Maximum number of peers to store. More would slow down rejoining. */
 const maxPeers = 64
 
-/** Keeps a {@link SnapshotContent} in a file. A damaged file counts as missing. */
+/** Stores a {@link SnapshotContent} in a file. A corrupt file is treated as missing. */
 export class Snapshot {
   readonly #path: string
   readonly #file: StoredFile
 
   /**
    * @param current returns the content to write
-   * @param failed called with the first of several equal write errors in a row
+   * @param onError called when a write fails; consecutive identical errors are reported only once
    */
   constructor(path: string, clock: Clock, current: () => SnapshotContent, onError: (error: Error) => void) {
     this.#path = path
@@ -40,7 +40,8 @@ export class Snapshot {
 
   /**
    * Reads the file.
-   * @throws TelepathineError `ERR_OPTION` for a file of a later release, whose incarnation would otherwise be lost
+   * @throws TelepathineError `ERR_OPTION` if the file is from a newer release, because its incarnation would otherwise
+   *   be lost
    */
   async load(): Promise<SnapshotContent> {
     const saved = await this.#read()
@@ -67,7 +68,7 @@ export class Snapshot {
     this.#file.scheduleWrite(writeDelayMs)
   }
 
-  /** Writes now, and resolves after the attempt. Never rejects: an error is reported, and the write retried. */
+  /** Writes immediately, and resolves after the attempt. Never rejects: a failed write is reported and retried. */
   flush(): Promise<void> {
     return this.#file.flush()
   }

@@ -2,30 +2,33 @@ import type { Send } from '../gossip/effects.js'
 import type { GossipView } from '../gossip/views.js'
 import type { Transport } from '../net/transport.js'
 
-/** Follows the program's writes of one kind from the own log until the system has taken their messages. */
+/** Tracks the application's writes of one kind, from the local log until their messages have been handed to the OS. */
 export class UnsentWrites {
   readonly #view: GossipView
   readonly #transport: Transport
   readonly #latestVersion: () => number
-  /** By peer: whether its latest message with such writes still waits in the transport. */
+  /**
+   * For each peer, a function that checks whether the latest message with tracked writes is still queued in the
+   * transport.
+   */
   readonly #waiting = new Map<string, () => boolean>()
-  /** The transport has got the own log up to this version. */
+  /** The version up to which the local log has been passed to the transport. */
   #sentVersion = 0
 
-  /** @param latest returns the version of the latest such write, or 0 */
+  /** @param latestVersion returns the version of the latest tracked write, or 0 if there is none */
   constructor(view: GossipView, transport: Transport, latestVersion: () => number) {
     this.#latestVersion = latestVersion
     this.#view = view
     this.#transport = transport
   }
 
-  /** The transport has got these messages. */
+  /** Records that these messages were passed to the transport. */
   recordSent(sends: readonly Send[]): void {
     const { sentVersion } = this.#view
     const hasWrites = this.#sentVersion < sentVersion && this.#sentVersion < this.#latestVersion()
     this.#sentVersion = sentVersion
     if (!hasWrites) return
-    // A peer that leaves and closes its connection is never dropped, so its entry would stay for ever.
+    // A peer that leaves and closes its connection is never dropped, so its entry would otherwise leak.
     this.#prune()
     for (const { to, via } of sends) {
       const isQueued = this.#transport.unsent?.(to, via)
@@ -37,19 +40,22 @@ export class UnsentWrites {
     this.#waiting.delete(peer)
   }
 
-  /** Returns a function that says whether any of the writes so far is unsent. Later writes do not prolong that. */
+  /** Returns a function that checks whether any write made so far is still unsent. Later writes are ignored. */
   mark(): () => boolean {
     const version = this.#latestVersion()
     let waiting: (() => boolean)[] | undefined
     return () => {
-      // A new incarnation numbers the log again.
+      // Versions restart with each incarnation, so the latest version may now be lower than the marked one.
       if (this.#sentVersion < Math.min(version, this.#latestVersion())) return true
       waiting ??= this.#stillWaiting()
       return waiting.some((isQueued) => isQueued())
     }
   }
 
-  /** For an exit. Returns a function that says, after the transport's flush, whether writes are lost. */
+  /**
+   * Used on process exit. Returns a function to call after the transport's final flush, which checks whether writes
+   * were lost.
+   */
   markForExit(): (isLogSent: boolean) => boolean {
     this.#prune()
     const waiting = [...this.#waiting]

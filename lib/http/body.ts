@@ -2,12 +2,12 @@ import type { IncomingMessage } from 'node:http'
 import { HTTPError } from './errors.js'
 
 /**
- * Checks the headers of a body: its media type, its encoding and its length.
+ * Validates the media type, encoding and length headers of a request body.
  *
- * The media type also protects against forms on foreign pages. Browsers send JSON to another origin only after a
- * preflight request, which this peer refuses.
+ * Checking the media type also blocks cross-site form submissions: browsers only send JSON to another origin after a
+ * preflight request, which this peer rejects.
  *
- * @throws Refusal 415 or 413
+ * @throws HTTPError 415 or 413
  */
 export function checkBody(request: IncomingMessage, mediaType: string, maxBytes: number): void {
   const given = /^[^;]*/
@@ -24,10 +24,10 @@ export function checkBody(request: IncomingMessage, mediaType: string, maxBytes:
 }
 
 /**
- * Yields the chunks of a body. Leaves the request open when the caller stops early, because a destroyed request cannot
- * be answered.
+ * Yields the chunks of a request body. If the caller stops early, the request is left open, because a destroyed request
+ * can't receive a response.
  *
- * @throws Refusal 413 as soon as more than `bytesMax` have arrived, regardless of the headers
+ * @throws HTTPError 413 as soon as more than `maxBytes` have arrived, regardless of the headers
  */
 export async function* readChunks(request: IncomingMessage, maxBytes: number): AsyncGenerator<Buffer, void, undefined> {
   let bytes = 0
@@ -41,7 +41,7 @@ export async function* readChunks(request: IncomingMessage, maxBytes: number): A
 /**
  * Reads and parses a JSON body.
  *
- * @throws Refusal 400 if it is not JSON, 413 if it is too large
+ * @throws HTTPError 400 if it is not valid JSON, or 413 if it is too large
  */
 export async function readJSON(request: IncomingMessage, maxBytes: number): Promise<unknown> {
   const chunks: Buffer[] = []

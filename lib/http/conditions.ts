@@ -1,17 +1,21 @@
 import { HTTPError } from './errors.js'
 import type { Exchange } from './exchange.js'
 
-/** Whether a list of entity tags (RFC 9110, 13.1) matches the tag of a resource. Undefined: it does not exist. */
+/**
+ * Whether a list of ETags (RFC 9110, 13.1) matches a resource's `tag`, which is undefined if the resource doesn't
+ * exist.
+ */
 function matchesETag(list: string, tag: string | undefined): boolean {
   if (tag === undefined) return false
   return list.trim() === '*' || list.split(',').some((each) => each.trim().replace(/^W\//, '') === tag)
 }
 
 /**
- * Evaluates `If-Match` and `If-None-Match`. Returns `unchanged` if a reader already has the current version.
+ * Evaluates `If-Match` and `If-None-Match`. Returns `unchanged` for a GET or HEAD request if the client already has the
+ * current version.
  *
- * @param tag the entity tag of the resource; undefined if it does not exist
- * @throws Refusal 412 if a precondition fails
+ * @param tag the resource's ETag, or undefined if the resource doesn't exist
+ * @throws HTTPError 412 if a precondition fails
  */
 export function checkConditions(exchange: Exchange, tag: string | undefined): 'unchanged' | undefined {
   const expected = exchange.header('if-match')

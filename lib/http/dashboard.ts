@@ -10,8 +10,8 @@ const mediaTypes: ReadonlyMap<string, string> = new Map([
 ])
 
 /**
- * The content security policy of the page. It allows only scripts, styles and connections of this peer. Names and
- * values from other peers could not run as scripts even if the page inserted them as markup.
+ * The dashboard's Content Security Policy, which only allows scripts, styles and connections from this peer. Names and
+ * values from other peers therefore can't run as scripts, even if the page were to insert them as markup.
  */
 const securityPolicy = [
   "default-src 'none'",
@@ -32,7 +32,7 @@ interface PageFile {
   readonly gzipped: Buffer
 }
 
-/** Serves the files of the dashboard, which vite built, from memory. */
+/** Serves the dashboard's files, as built by Vite, from memory. */
 export class Dashboard {
   readonly #files: ReadonlyMap<string, PageFile>
 
@@ -41,9 +41,9 @@ export class Dashboard {
   }
 
   /**
-   * Loads and compresses the files. Resolves with undefined if the page is not built.
+   * Loads and compresses the files. Resolves with undefined if the dashboard has not been built.
    *
-   * @param read returns the files by name
+   * @param read returns the file contents, keyed by file name
    */
   static async load(
     read = async (): Promise<ReadonlyMap<string, Buffer>> => (await import('./page-files.js')).readPage(),
@@ -60,14 +60,14 @@ export class Dashboard {
     )
   }
 
-  /** Answers with the HTML page. */
+  /** Responds with the HTML page. */
   sendPage(exchange: Exchange): void {
     this.#send(exchange, 'index.html', { 'content-security-policy': securityPolicy, vary: 'accept, accept-encoding' })
   }
 
-  /** Answers with a script, style or image of the page. Returns false if no file has this name. */
+  /** Responds with one of the dashboard's scripts, stylesheets or images. Returns false if there is no such file. */
   file(exchange: Exchange, name: string): boolean {
-    // file names contain a hash of the content, so clients may cache them for ever
+    // File names include a content hash, so clients can cache them indefinitely.
     const cacheHeaders = { 'cache-control': 'public, max-age=31536000, immutable', vary: 'accept-encoding' }
     return name !== 'index.html' && this.#send(exchange, name, cacheHeaders)
   }

@@ -9,16 +9,16 @@ const maxDelayMs = 365 * 86_400_000
 const maxAttempts = 1_000
 
 const durable = 'x-telepathine-durable'
-/** Headers that need the queue. */
+/** Headers that only apply to jobs stored in the queue. */
 const queueHeaders = ['x-telepathine-delay-ms', 'x-telepathine-attempts']
-/** Headers that select a worker. They exclude the queue, where any worker can take a job. */
+/** Headers that select a worker. They rule out the queue, because any worker can take a queued job. */
 const selectionHeaders = ['x-telepathine-target', 'x-telepathine-tags', 'x-telepathine-select']
 
 /**
- * Whether to store a task in the queue. That is so if its headers demand it, or if the client does not wait for the
- * result and the service has durable workers.
+ * Whether a task should be stored in the queue. It is stored if its headers require that, or if the client doesn't wait
+ * for the result and the service has durable workers.
  *
- * Headers that exclude each other cause a process warning. Such a task is stored only if its client does not wait.
+ * Conflicting headers cause a process warning. In that case, the task is only stored if the client doesn't wait.
  */
 export function isDurableTask(work: Dispatcher, exchange: Exchange, name: string): boolean {
   const given = (headers: readonly string[]): string | undefined => headers.find((each) => exchange.header(each))
@@ -34,7 +34,10 @@ export function isDurableTask(work: Dispatcher, exchange: Exchange, name: string
   return exchange.prefers('respond-async') && (isDurable === true || (work.hasQueue && work.isDurable(name)))
 }
 
-/** Parses a header that is true or false. Undefined if it is absent; also, with a process warning, for other text. */
+/**
+ * Parses a header whose value is `true` or `false`. Returns undefined if the header is absent or invalid, and emits a
+ * process warning if it is invalid.
+ */
 export function parseBooleanHeader(exchange: Exchange, header: string): boolean | undefined {
   const text = exchange.header(header)
   if (text === undefined) return undefined
@@ -48,19 +51,22 @@ function hasQueryFlag(exchange: Exchange, name: string): boolean {
   return exchange.query(name) === 'true'
 }
 
-/** Stores a task in the queue, and answers with its token. The token stays valid if this peer stops. */
+/** Stores a task in the queue and responds with its token. The token remains valid after this peer shuts down. */
 export async function enqueue(work: Dispatcher, exchange: Exchange, name: string, input: unknown): Promise<void> {
   const token = await work.enqueue(name, input, parseEnqueueOptions(exchange))
   const headers = { location: `${exchange.root}/jobs/${token}`, 'preference-applied': 'respond-async' }
   exchange.json(202, { token, done: false, durable: true }, headers)
 }
 
-/** Whether a token can be one of the queue, by its form. */
+/** Whether this peer has a queue and the token has the format of a queue token. */
 export function isQueueToken(work: Dispatcher, token: string): boolean {
   return work.hasQueue && /^[\w-]{24}$/.test(token)
 }
 
-/** Answers with the outcome of a stored job: 202 while there is none, 404 if the queue does not know the token. */
+/**
+ * Responds with the outcome of a stored job, with 202 if it is still pending, or with 404 if the queue doesn't know the
+ * token.
+ */
 export async function sendOutcome(work: Dispatcher, exchange: Exchange, token: string): Promise<void> {
   const outcome = await work.peek(token)
   if (outcome === undefined) {

@@ -1,6 +1,6 @@
 import { TelepathineError, type ErrorCode } from '../common/errors.js'
 
-/** The HTTP status of each error code. */
+/** The HTTP status for each error code. */
 const statusByCode: Readonly<Record<ErrorCode, number>> = {
   ERR_PORT: 400,
   ERR_ADDRESS: 400,
@@ -22,15 +22,15 @@ const statusByCode: Readonly<Record<ErrorCode, number>> = {
   ERR_QUEUE: 503,
 }
 
-/** Default of the header `Retry-After`. */
+/** Default delay for the `Retry-After` header. */
 const retryAfterMs = 1_000
 
-/** An error that becomes the answer to a request. Handlers of routes throw it. */
+/** An error that a route handler throws to send an HTTP error response. */
 export class HTTPError extends Error {
   readonly status: number
   readonly code: string
   readonly headers: Readonly<Record<string, string>>
-  /** More fields for the body, beside code and message. */
+  /** Extra fields for the response body, in addition to `code` and `message`. */
   readonly details: object
 
   constructor(
@@ -47,15 +47,15 @@ export class HTTPError extends Error {
     this.details = details
   }
 
-  /** The object `error` in the body of the answer. */
+  /** The `error` object in the response body. */
   get body(): object {
     return { code: this.code, message: this.message, ...this.details }
   }
 }
 
 /**
- * Converts any error to a {@link Refusal}. An error without a code is a bug of ours. The client gets no details of it,
- * because they could reveal something about this machine.
+ * Converts any error to an {@link HTTPError}. Anything other than a `TelepathineError` is a bug in this library, and
+ * its details are hidden from the client because they could reveal information about this machine.
  */
 export function toHTTPError(error: unknown): HTTPError {
   if (error instanceof HTTPError) return error
@@ -67,7 +67,10 @@ export function toHTTPError(error: unknown): HTTPError {
   return new HTTPError(status, code, clientMessage(error), headersOf(status, error as CallDetails), detailsOf(error))
 }
 
-/** As {@link refusalOf}, for a request that has already changed something. */
+/**
+ * Like {@link toHTTPError}, but for a request that has already had side effects. A status that would prompt a retry is
+ * replaced with 502.
+ */
 export function toNonRetryableError(error: unknown): HTTPError {
   const httpError = toHTTPError(error)
   if (!isRetryableStatus(httpError.status)) return httpError
@@ -76,13 +79,13 @@ export function toNonRetryableError(error: unknown): HTTPError {
 
 function statusOf(error: TelepathineError & CallDetails): number {
   if (isInvalidInput(error)) return 422
-  // A queue may have stored a write whose answer is missing, unless the error says otherwise.
+  // If the queue didn't respond to a write, it may still have stored it, unless the error says otherwise.
   const { code, maybeExecuted = code === 'ERR_QUEUE' } = error
   const status = statusByCode[code]
   return maybeExecuted === true && (isRetryableStatus(status) || code === 'ERR_NO_WORKER') ? 502 : status
 }
 
-/** Proxies and clients repeat a request after these statuses, so nothing of it may have begun. */
+/** Whether proxies and clients retry after this status. Only use such a status if the request had no side effects. */
 function isRetryableStatus(status: number): boolean {
   return status === 429 || status === 503
 }
@@ -104,7 +107,7 @@ function headersOf(status: number, { retryAfterMs: knownMs }: CallDetails): Read
   return { 'retry-after': String(Math.ceil((typeof knownMs === 'number' ? knownMs : retryAfterMs) / 1_000)) }
 }
 
-/** The message for the client: that of the handler, if a handler threw. */
+/** Returns the message to show the client. If a service handler threw, this is the message of the original error. */
 function clientMessage(error: TelepathineError): string {
   return error.code === 'ERR_HANDLER' && error.cause instanceof Error ? error.cause.message : error.message
 }
@@ -112,7 +115,7 @@ function clientMessage(error: TelepathineError): string {
 function detailsOf(error: TelepathineError & CallDetails): object {
   const { peer, maybeExecuted } = error
   const isThrown = error.code === 'ERR_HANDLER'
-  // a schema that refused the input has its findings there, too
+  // If a remote schema rejected the input, the validation issues are in `cause` as well.
   const hasRemoteCause = isThrown || (error.code === 'ERR_VALUE' && typeof peer === 'string')
   const cause = hasRemoteCause
     ? (error.cause as Partial<Record<'name' | 'code' | 'data', unknown>> | undefined)

@@ -5,24 +5,24 @@ import { HTTPError } from './errors.js'
 import { toJSON } from './json.js'
 import type { JSONChunks } from './json-chunks.js'
 
-/** Bounds on what a large answer writes in one turn of the event loop. */
+/** Limits on how much of a large response is written per event loop iteration, in chunks and in characters. */
 const maxPiecesPerWrite = 2_048
 const maxLengthPerWrite = 64 << 10
 
-/** The parameters in the target of a request. */
+/** The parameters parsed from a request URL. */
 export interface RequestParameters {
-  /** Parameters in the path by name, not decoded yet. */
+  /** Path parameters by name, still percent-encoded. */
   readonly path: ReadonlyMap<string, string>
   readonly query: URLSearchParams
-  /** Where the routes begin, without a slash at the end. Default: at the root. */
+  /** The path prefix under which the routes are mounted, without a trailing slash. By default, there is no prefix. */
   readonly root?: string | undefined
 }
 
-/** A request and its answer. */
+/** An HTTP request and its response, with helpers for route handlers. */
 export class Exchange {
   readonly request: IncomingMessage
   readonly response: ServerResponse
-  /** Aborts if the client disconnects before the answer is complete. */
+  /** Aborts if the client disconnects before the response is complete. */
   readonly signal: AbortSignal
   readonly #parameters: RequestParameters
   readonly #maxBodyBytes: number
@@ -34,21 +34,21 @@ export class Exchange {
     this.#maxBodyBytes = maxBodyBytes
     const disconnected = new AbortController()
     this.signal = disconnected.signal
-    // the request emits 'close' as soon as its body has been read, so only the response shows a lost connection
+    // The request emits 'close' as soon as its body has been read, so only the response can reveal a disconnect.
     response.on('close', () => {
       if (!response.writableFinished) disconnected.abort()
     })
   }
 
-  /** Where the routes begin: `/cluster`, or an empty text. For paths in answers. */
+  /** The path prefix of the routes, such as `/cluster`, or an empty string. Use it to build paths in responses. */
   get root(): string {
     return this.#parameters.root ?? ''
   }
 
   /**
-   * The decoded value of `:name` in the route's path.
+   * Returns the decoded value of the path parameter `:name`.
    *
-   * @throws Refusal 400 for an invalid escape
+   * @throws HTTPError 400 if the percent-encoding is invalid
    */
   parameter(name: string): string {
     try {
@@ -58,7 +58,7 @@ export class Exchange {
     }
   }
 
-  /** The first value of a query parameter. Undefined if it is absent. */
+  /** Returns the first value of a query parameter, or undefined if it is absent. */
   query(name: string): string | undefined {
     return this.#parameters.query.get(name) ?? undefined
   }
@@ -68,19 +68,19 @@ export class Exchange {
     return this.#parameters.query.getAll(name)
   }
 
-  /** The value of a header. Undefined if it is absent. */
+  /** Returns the value of a request header, or undefined if it is absent. */
   header(name: string): string | undefined {
     const value = this.request.headers[name]
     return Array.isArray(value) ? value.join(', ') : value
   }
 
-  /** Whether the header `Accept` contains this media type by name. Wildcards do not count. */
+  /** Whether the `Accept` header explicitly lists this media type. Wildcards are ignored. */
   accepts(mediaType: string): boolean {
     const accepted = (this.header('accept') ?? '').split(',').map((part) => /^[^;]*/.exec(part)?.[0].trim())
     return accepted.includes(mediaType)
   }
 
-  /** Whether the header `Prefer` (RFC 7240) contains a preference, such as `respond-async`. */
+  /** Whether the `Prefer` header (RFC 7240) contains a preference, such as `respond-async`. */
   prefers(preference: string): boolean {
     return (this.header('prefer') ?? '').split(',').some((each) => each.trim().toLowerCase() === preference)
   }
@@ -92,26 +92,26 @@ export class Exchange {
     return readJSON(this.request, this.#maxBodyBytes)
   }
 
-  /** Yields the chunks of a body with another media type. */
+  /** Yields the chunks of a request body of the given media type, without parsing it. */
   streamBody(mediaType: string, maxBytes: number): AsyncGenerator<Buffer, void, undefined> {
     checkBody(this.request, mediaType, maxBytes)
     this.sendContinue()
     return readChunks(this.request, maxBytes)
   }
 
-  /** Lets a client with `Expect: 100-continue` send its body. */
+  /** Sends 100 Continue if the client is waiting for it before sending the body. */
   sendContinue(): void {
     if (this.header('expect')?.toLowerCase() === '100-continue') this.response.writeContinue()
   }
 
-  /** Answers with a value as JSON. */
+  /** Responds with a value serialized as JSON. */
   json(status: number, value: unknown, headers: Readonly<Record<string, string>> = {}): void {
     this.send(status, 'application/json', `${toJSON(value)}\n`, headers)
   }
 
   /**
-   * Answers 200 with a JSON text of any size. Each turn of the event loop writes one slice, as fast as the client
-   * reads. An answer of one slice has a `Content-Length`.
+   * Responds with status 200 and a JSON document of any size. Writes one batch of chunks per event loop iteration, and
+   * respects backpressure. If the document fits in one batch, the response has a `Content-Length`.
    */
   async streamJSON(pieces: JSONChunks): Promise<void> {
     const { request, response, signal } = this
@@ -123,7 +123,7 @@ export class Exchange {
       if (!response.headersSent) response.writeHead(200, { 'content-type': 'application/json' })
       if (request.method === 'HEAD') return void response.end()
       if (text !== '' && !response.write(text)) await this.drained()
-      // a fast client drains the connection within the same turn
+      // Yield explicitly, because a fast client can drain the socket within the same event loop iteration.
       await turn()
       if (signal.aborted) return
       text = ''
@@ -133,7 +133,9 @@ export class Exchange {
     else this.send(200, 'application/json', `${text}\n`)
   }
 
-  /** After a write that returned false: resolves when the backlog has been sent or the client has disconnected. */
+  /**
+   * Resolves when the buffered data has been sent or the client has disconnected. Call it after a write returns false.
+   */
   drained(): Promise<void> {
     const { response, signal } = this
     if (signal.aborted) return Promise.resolve()
@@ -148,23 +150,23 @@ export class Exchange {
     })
   }
 
-  /** Answers with a text. */
+  /** Responds with a string body. */
   send(status: number, mediaType: string, text: string, headers: Readonly<Record<string, string>> = {}): void {
     const length = String(Buffer.byteLength(text))
     this.response.writeHead(status, { ...headers, 'content-type': mediaType, 'content-length': length })
     this.response.end(text)
   }
 
-  /** Answers without a body. */
+  /** Responds without a body. */
   empty(status: number, headers: Readonly<Record<string, string>> = {}): void {
     this.response.writeHead(status, headers).end()
   }
 }
 
 /**
- * Parses an integer in a header or a query parameter.
+ * Parses an integer from a header or query parameter.
  *
- * @throws Refusal 400 for any other text, and for a number out of bounds
+ * @throws HTTPError 400 if the value is not an integer from `min` to `max`
  */
 export function parseInteger(name: string, text: string, min: number, max: number): number {
   const value = /^\d{1,11}$/.test(text) ? Number(text) : NaN

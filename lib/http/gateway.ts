@@ -11,46 +11,49 @@ import type { Route, RouteTable } from './routes.js'
 
 const log = createDebug('telepathine:http')
 
-/** Settings of a {@link Gateway}. */
+/** Options for a {@link Gateway}. */
 export interface GatewayOptions extends GuardOptions {
   readonly routes: RouteTable
-  /** Where the routes begin, without a slash at the end. Default: at the root. */
+  /** The path prefix under which the routes are mounted, without a trailing slash. By default, there is no prefix. */
   readonly path?: string
-  /** Largest JSON body. */
+  /** Maximum size of a JSON request body, in bytes. */
   readonly maxBodyBytes: number
-  /** Time to receive the headers of a request. Default 10 s. */
+  /** Timeout for receiving the request headers. Defaults to 10 s. */
   readonly headersMs?: number
-  /** Handlers of WebSockets by path. */
+  /** WebSocket handlers, keyed by path. */
   readonly webSockets?: ReadonlyMap<string, UpgradeHandler>
-  /** Time without progress after which a connection is closed. Default 60 s. */
+  /** How long a connection can be inactive before it is closed. Defaults to 60 s. */
   readonly idleMs?: number
-  /** Called when a route is about to answer a request. */
+  /** Called just before a route handles a request. */
   readonly onRouteStart?: (route: Route, response: ServerResponse) => void
 }
 
 /**
- * Takes over the connection of a WebSocket request. An error that it throws becomes the answer.
+ * Takes over the connection of a WebSocket request. If it throws, the error is sent as the HTTP response.
  *
- * The guard has checked where the request comes from, but not its token.
+ * The guard has already checked the request's `Host` and `Origin`, but not its token.
  */
 export type UpgradeHandler = (request: IncomingMessage, socket: Socket, head: Buffer, guard: Guard) => void
 
-/** Time to receive a whole request. */
+/** Timeout for receiving an entire request. */
 const requestTimeoutMs = 300_000
-/** Interval of the search for slow requests, unless `headersMs` is shorter. */
+/** How often Node.js checks for requests that have timed out, unless `headersMs` is shorter. */
 const timeoutCheckIntervalMs = 1_000
 /**
- * Time that an idle connection stays open. It must be longer than in load balancers, which default to 60 s. If the peer
- * closed first, it could lose a request that is on its way, and a balancer cannot safely repeat every request.
+ * How long an idle connection stays open. This must exceed the idle timeout of load balancers, which defaults to 60 s.
+ * If the peer closed the connection first, it could lose an in-flight request, and not every request is safe to retry.
  */
 const keepAliveMs = 75_000
-/** Open connections. Each can take `headBytesMax` and a body. */
+/** Maximum number of open connections. Each one can buffer `maxHeaderBytes` of headers plus a body. */
 const maxConnections = 512
 const maxHeaderBytes = 16_384
-/** Time to discard the rest of a refused request. The client can read the answer only if the connection stays open. */
+/**
+ * How long to keep discarding the body of a rejected request. The client can only read the error response if the
+ * connection stays open.
+ */
 const discardBodyTimeoutMs = 2_000
 
-/** Default headers: clients must not cache, frame or reinterpret an answer. */
+/** Default response headers, which prevent caching, framing and MIME sniffing. */
 const headers: readonly (readonly [name: string, value: string])[] = [
   ['cache-control', 'no-store'],
   ['x-content-type-options', 'nosniff'],
@@ -60,11 +63,14 @@ const headers: readonly (readonly [name: string, value: string])[] = [
 ]
 
 /**
- * A request that ignores all upgrades but WebSockets, as RFC 9110, 7.8 allows. Java's client sends `Upgrade: h2c`, for
- * example. Node.js would treat that as an upgrade and not read the body.
+ * A request that ignores all upgrades except WebSocket, as RFC 9110, 7.8 allows. For example, Java's client sends
+ * `Upgrade: h2c`, which Node.js would otherwise treat as an upgrade, leaving the body unread.
  */
 class GatewayRequest extends IncomingMessage {
-  /** The constructor of IncomingMessage sets `upgrade`, so an initialised field would overwrite this. */
+  /**
+   * Uses `declare` because the `IncomingMessage` constructor sets `upgrade`, and a field initializer would then
+   * overwrite the value.
+   */
   declare private hasUpgrade: boolean
 
   get upgrade(): boolean {
@@ -77,17 +83,17 @@ class GatewayRequest extends IncomingMessage {
 }
 
 /**
- * Serves HTTP on connections that it receives from the peer's port. The guard checks each request, and a route answers
- * it. An error becomes a status and `{ "error": { "code", "message" } }`.
+ * Serves HTTP on connections handed over from the peer's port. Each request is checked by the guard and then passed to
+ * a route. Errors are sent as a status code with the body `{ "error": { "code", "message" } }`.
  */
 export class Gateway {
   readonly #options: GatewayOptions
   readonly #guard: Guard
   readonly #server: Server
   readonly #sockets = new Set<Socket>()
-  /** Connections with a pending request, and the response to the last one. */
+  /** Maps each connection that has a pending request to the response for its latest request. */
   readonly #pendingResponses = new Map<Socket, ServerResponse>()
-  /** Pending responses on connections of another server. */
+  /** Pending responses on connections that belong to another HTTP server. */
   readonly #externalResponses = new Set<ServerResponse>()
   #isDraining = false
   #isClosing = false
@@ -106,15 +112,15 @@ export class Gateway {
     const respond = (request: IncomingMessage, response: ServerResponse): void => void this.#serve(request, response)
     const parts = { IncomingMessage: GatewayRequest, maxHeaderSize: maxHeaderBytes, noDelay: true }
     this.#server = createServer({ ...limits, ...parts }, respond)
-    // the exchange sends 100 Continue when a route reads the body, after the guard has accepted the request
+    // Defer 100 Continue until a route reads the body, by which time the guard has accepted the request.
     this.#server.on('checkContinue', respond)
     this.#server.on('upgrade', (request, stream, head) => this.upgrade(request, stream as Socket, head))
-    // a task may take any time, but a client that does not read its answer holds memory
+    // A task can run for any length of time, but a client that doesn't read its response ties up memory.
     this.#server.timeout = idleMs
     this.#server.on('timeout', (socket: Socket) => {
       if (!this.#pendingResponses.has(socket) || socket.writableLength > 0) socket.destroy()
     })
-    // This server never listens itself. Without the event, Node.js would not search for slow requests.
+    // This server never listens on a port, but Node.js only starts enforcing request timeouts after this event.
     this.#server.emit('listening')
   }
 
@@ -122,7 +128,7 @@ export class Gateway {
   accept(socket: Socket, head: Uint8Array = new Uint8Array(0)): void {
     if (this.#sockets.size >= maxConnections) {
       this.#server.closeIdleConnections()
-      // their 'close' events follow later
+      // Remove the destroyed sockets now, because their 'close' events fire later.
       for (const each of this.#sockets) if (each.destroyed) this.#sockets.delete(each)
     }
     if (this.#sockets.size >= maxConnections) return void socket.destroy()
@@ -134,14 +140,14 @@ export class Gateway {
     socket.resume()
   }
 
-  /** The last unfinished response of each open connection. */
+  /** Returns the latest unfinished response on each open connection. */
   responses(): ServerResponse[] {
     return [...this.#pendingResponses].flatMap(([socket, response]) => (socket.destroyed ? [] : response))
   }
 
-  /** Answers a request that another server has received. The connection stays with that server. */
+  /** Handles a request that another HTTP server received. That server continues to own the connection. */
   handle(request: IncomingMessage, response: ServerResponse): void {
-    // HTTP/2 has another name for it
+    // HTTP/2 uses `:authority` instead of `Host`.
     request.headers.host ??= request.headers[':authority'] as string | undefined
     this.#externalResponses.add(response)
     response.on('close', () => this.#externalResponses.delete(response))
@@ -149,8 +155,8 @@ export class Gateway {
   }
 
   /**
-   * Closes each connection after its next answer. Idle connections stay open, because a load balancer may be sending a
-   * request and would fail it if the connection closed.
+   * Closes each connection after its next response. Idle connections stay open, because a load balancer may be about to
+   * send a request, which would fail if the connection closed.
    */
   drain(): void {
     this.#isDraining = true
@@ -158,12 +164,12 @@ export class Gateway {
   }
 
   /**
-   * Closes all connections. Pending requests have `lingerMs` to finish. New ones get 503 even after this resolves, so
-   * that a load balancer repeats them at another peer.
+   * Closes all connections, giving pending requests `lingerMs` to finish. New requests get a 503 even after this
+   * resolves, so that a load balancer retries them on another peer.
    */
   async close(lingerMs: number): Promise<void> {
     this.#isClosing = true
-    // closes idle connections and ends the search for slow requests; the error is that it never listened
+    // This closes idle connections and stops the timeout checks. The callback ignores the "not running" error.
     this.#server.close(() => undefined)
     const allClosed = (): boolean => this.#sockets.size + this.#externalResponses.size === 0
     if (!allClosed()) {
@@ -175,20 +181,20 @@ export class Gateway {
     for (const each of [...this.#sockets, ...this.#externalResponses]) each.destroy()
   }
 
-  /** Answers a request for a WebSocket, which this server or another one has received. */
+  /** Handles a WebSocket upgrade request received by this server or another one. */
   upgrade(request: IncomingMessage, stream: Socket, head: Buffer): void {
-    // while a body is incomplete, Node.js 26 passes a stream that wraps the socket and lacks its methods
+    // If the body is incomplete, Node.js 26 passes a wrapper stream that lacks the socket's methods.
     const { socket } = request
     const handler = this.#options.webSockets?.get(this.#stripPrefix(parseTarget(request)?.path) ?? '')
-    // Node.js has detached its parser, so the connection can carry neither a body nor another request
+    // Node.js has detached its parser, so neither a body nor another request can be read from this connection.
     const response = new ServerResponse(request)
     response.shouldKeepAlive = false
-    // Node.js has removed its own listener, and an error without one would end the process
+    // Node.js has removed its own error listener, and an unhandled 'error' event would crash the process.
     if (!this.#sockets.has(stream)) stream.on('error', (error) => log('connection: %s', error.message))
     try {
       response.assignSocket(socket)
     } catch {
-      // a pipelined upgrade: finish the answer to the earlier request, and let the client try again
+      // The upgrade was pipelined. Finish the response to the earlier request, then close so that the client retries.
       const previous = this.#pendingResponses.get(socket)
       if (previous === undefined) socket.destroySoon()
       else previous.on('close', () => socket.destroySoon())
@@ -252,13 +258,13 @@ export class Gateway {
     throw new HTTPError(405, 'ERR_OPTION', `the method must be one of ${allow}, got ${request.method}`, { allow })
   }
 
-  /** The part of a path behind the one where the routes begin. Undefined if it is elsewhere. */
+  /** Removes the mount prefix from a path. Returns undefined if the path is outside the prefix. */
   #stripPrefix(path: string | undefined): string | undefined {
     const { path: root = '' } = this.#options
     return path === root || path?.startsWith(`${root}/`) ? path.slice(root.length) : undefined
   }
 
-  /** Adds the slash without which the relative addresses in the dashboard lead elsewhere. */
+  /** Redirects to add a trailing slash, which the dashboard's relative URLs need in order to resolve correctly. */
   #redirect(response: ServerResponse): void {
     const name = this.#options.path?.replace(/.*\//, '')
     response.writeHead(308, { location: `./${name}/` }).end()
@@ -268,13 +274,13 @@ export class Gateway {
     const { status, body, headers: more } = toHTTPError(error)
     log('%s %s: %d %s', request.method, request.url, status, error)
     if (response.headersSent || response.destroyed) return void response.destroy()
-    // a connection with an unread body cannot be used again
+    // A connection with an unread request body can't be reused.
     const closing = request.complete ? {} : { connection: 'close' }
     const text = `${toJSON({ error: body })}\n`
     const length = String(Buffer.byteLength(text))
     response.writeHead(status, { ...more, ...closing, 'content-type': 'application/json', 'content-length': length })
     if (request.complete) return void response.end(text)
-    // a client that is still sending would lose the answer if the connection closed now
+    // Keep the connection open for a while, or a client that is still sending would lose the response.
     response.write(text)
     const end = (): void => void response.end()
     const timer = setTimeout(end, discardBodyTimeoutMs).unref()
@@ -284,9 +290,9 @@ export class Gateway {
 }
 
 /**
- * Parses the target of a request. In an absolute URL (RFC 9112, 3.2.2), the host replaces the one in the header.
+ * Parses the request target. If it is an absolute URL (RFC 9112, 3.2.2), its host overrides the `Host` header.
  *
- * `URL` is no help here: it resolves `..`, which is a valid key.
+ * This can't use `URL`, which would resolve `..` even though that is a valid key.
  */
 function parseTarget(request: IncomingMessage): { readonly path: string; readonly query: string } | undefined {
   const parts = /^(?:https?:\/\/([^/?#]+))?(\/[^?]*)?(?:\?(.*))?$/is.exec(request.url ?? '')

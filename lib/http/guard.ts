@@ -6,15 +6,18 @@ import { isLoopback, parseHost } from '../net/address/address.js'
 import { HTTPError } from './errors.js'
 import type { Route } from './routes.js'
 
-/** Settings of a {@link Guard}. */
+/** Options for a {@link Guard}. */
 export interface GuardOptions {
-  /** The token for writing. Without one, a peer on loopback is writable for all, and any other is read-only. */
+  /**
+   * The token required for writes. Without one, a peer bound to loopback accepts writes from anyone, and any other peer
+   * is read-only.
+   */
   readonly token: string | undefined
-  /** Whether reading needs the token, too. */
+  /** Whether reads also require the token. */
   readonly private: boolean
-  /** Canonical names that `Host` may contain, beside loopback and the local address of the connection. */
+  /** Canonical host names allowed in `Host`, in addition to loopback and the connection's local address. */
   readonly hosts: readonly string[]
-  /** Canonical names that `Origin` may contain with any port: those under which proxies serve the dashboard. */
+  /** Canonical host names of proxies that serve the dashboard. They are allowed in `Origin`, with any port. */
   readonly pages?: readonly string[]
   /** Whether the peer is bound to loopback. */
   readonly isLocal: boolean
@@ -23,8 +26,9 @@ export interface GuardOptions {
 /**
  * Controls access to the routes.
  *
- * Loopback does not protect against a foreign web page in a local browser. Such requests carry the page's origin. After
- * DNS rebinding, they carry the foreign name as their host instead. The guard refuses both on all routes.
+ * Binding to loopback doesn't protect against a malicious web page open in a local browser. Its requests carry the
+ * page's `Origin` or, after DNS rebinding, the attacker's name in `Host`. The guard rejects both, except on routes that
+ * set `anyHost`.
  */
 export class Guard {
   readonly #options: GuardOptions
@@ -40,9 +44,9 @@ export class Guard {
   }
 
   /**
-   * Checks that the request is addressed to this peer, and that no foreign page sent it.
+   * Checks that the request is addressed to this peer and is not cross-origin.
    *
-   * @throws Refusal 403
+   * @throws HTTPError 403
    */
   checkSource(request: IncomingMessage): void {
     const { host, origin } = request.headers
@@ -61,28 +65,28 @@ export class Guard {
     }
   }
 
-  /** Who may write: every client, clients with the token, or none. */
+  /** Who has write access: every client, only clients with the token, or nobody. */
   get writeAccess(): 'open' | 'token' | 'never' {
     if (this.#tokenHash !== undefined) return 'token'
     return this.#options.isLocal ? 'open' : 'never'
   }
 
   /**
-   * Checks that the request may use the route, with the token in `Authorization` if it needs one.
+   * Checks that the request is allowed to use the route. If a token is required, it must be in `Authorization`.
    *
-   * @throws Refusal 401
+   * @throws HTTPError 401
    */
   checkAccess(request: IncomingMessage, route: Pick<Route, 'writes' | 'open'>): void {
     const [, given] = /^bearer +(\S+) *$/i.exec(request.headers.authorization ?? '') ?? []
     this.checkToken(given, route)
   }
 
-  /** Whether the request may read the state of the cluster. */
+  /** Whether the request is allowed to read the cluster's state. */
   mayRead(request: IncomingMessage): boolean {
     return this.#hasAccess(request, { writes: false })
   }
 
-  /** Whether the request may change something, and read what jobs contain. */
+  /** Whether the request has write access, which is also required to read the contents of jobs. */
   mayWrite(request: IncomingMessage): boolean {
     return this.#hasAccess(request, { writes: true })
   }
@@ -118,24 +122,24 @@ export class Guard {
     return localAddress !== undefined && name === parseHost(localAddress.replace(/%.*/, ''))
   }
 
-  /** Whether the origin is a proxy that forwards requests with another `Host` than its own. */
+  /** Whether the origin is an allowed proxy. This is needed for proxies that rewrite the `Host` header. */
   #isProxyOrigin(origin: string): boolean {
     const name = parseHostHeader(/^https?:\/\/([^/]+)$/.exec(origin)?.[1])
     return name !== undefined && !isLoopback(name) && this.#options.pages?.includes(name) === true
   }
 
   #isValidToken(given: string | undefined): boolean {
-    // timingSafeEqual needs equal lengths, which hashes have
+    // Compare hashes, because `timingSafeEqual` requires inputs of equal length.
     return given !== undefined && this.#tokenHash !== undefined && timingSafeEqual(hash(given), this.#tokenHash)
   }
 }
 
-/** Hashes a token, without the quotes that some environment files keep around it. */
+/** Hashes a token, after stripping the surrounding quotes that some env files leave in place. */
 function hash(token: string): Buffer {
   return createHash('sha256').update(trimSecret(token, 'token')).digest()
 }
 
-/** The canonical host in a `Host` header. Undefined if it is invalid. */
+/** Returns the canonical host name from a `Host` header, or undefined if the header is invalid. */
 function parseHostHeader(header: string | undefined): string | undefined {
   try {
     return parseHost((header ?? '').replace(/:\d{1,5}$/, ''))

@@ -1,7 +1,7 @@
-/** What a host of apps lets the pages of its peer know. */
+/** Information that an `AppHost` makes available to its peer's HTTP routes. */
 import type { PeerPort } from '../peer/port.js'
 
-/** A worker app and its state on each peer. A part of `AppInfo` in `lib/apps`. */
+/** A worker app and its state on each peer. This is a subset of `AppInfo` in `lib/apps`. */
 export interface RunningApp {
   readonly name: string
   readonly want: { readonly run: boolean }
@@ -15,19 +15,19 @@ export interface AppPeerStatus {
   readonly error: string | undefined
 }
 
-/** The answers of a host. */
+/** The queries that the HTTP routes can make on an `AppHost`. */
 export interface HostedApps {
-  /** The worker apps of the cluster. */
+  /** Returns all worker apps in the cluster. */
   apps(): readonly RunningApp[]
-  /** The apps with a process on this peer. */
+  /** Returns the names of the apps that have a process on this peer. */
   processes(): readonly string[]
-  /** Whether a service belongs to an app that is to run, even if no peer serves it at the moment. */
+  /** Whether a service belongs to an app that is supposed to be running, even if no peer currently serves it. */
   expects(service: string): boolean
 }
 
 const noApps: HostedApps = { apps: () => [], processes: () => [], expects: () => false }
 
-/** The hosts of each peer that have started, in that order. */
+/** Returns the peer's running app hosts, in the order in which they started. */
 function hostsOf(port: PeerPort): HostedApps[] {
   return port.getOrCreate(hostsOf, () => [])
 }
@@ -39,7 +39,7 @@ export function addHost(port: PeerPort, host: HostedApps): () => void {
   return () => void hosts.splice(hosts.indexOf(host), 1)
 }
 
-/** The answers of the latest host; empty ones if the peer has none. */
+/** Returns the peer's most recently started app host, or a stub with no apps if there is none. */
 export function getHostedApps(port: PeerPort): HostedApps {
   return hostsOf(port).at(-1) ?? noApps
 }

@@ -1,29 +1,32 @@
-/** Large JSON texts in small pieces. Joined, the pieces are the text that `toJSON` makes of the whole value. */
+/** Serializes large JSON documents in small chunks. Concatenating the chunks gives the same string as `toJSON`. */
 import { toJSON } from './json.js'
 
-/** Each piece stands for a small amount of work. An empty one stands for work that has added no text. */
+/**
+ * Chunks of a JSON document, each of which takes little work to produce. An empty chunk represents work that produced
+ * no output.
+ */
 export type JSONChunks = Iterable<string>
 
-/** An array. Undefined items are left out. */
+/** Serializes an array, omitting undefined items. */
 export function* arrayChunks(items: Iterable<unknown>): JSONChunks {
   let comma = ''
   yield '['
   for (const item of items) {
-    // `toJSON` takes several times as long for a text
+    // For strings, `JSON.stringify` is several times faster than `toJSON`.
     yield item === undefined ? '' : comma + (typeof item === 'string' ? JSON.stringify(item) : toJSON(item))
     if (item !== undefined) comma = ','
   }
   yield ']'
 }
 
-/** An object with these fields, and behind them a large one. */
+/** Serializes an object with the given `fields`, followed by a field `name` whose value is streamed from `large`. */
 export function* objectChunks(fields: Readonly<Record<string, string>>, name: string, large: JSONChunks): JSONChunks {
   yield toJSON({ ...fields, [name]: 0 }).slice(0, -'0}'.length)
   yield* large
   yield '}'
 }
 
-/** An object with a list for each name. Names with empty lists are left out. */
+/** Serializes an object that maps each name to an array. Names with empty arrays are omitted. */
 export function* arrayRecordChunks(names: readonly string[], listOf: (name: string) => readonly unknown[]): JSONChunks {
   let comma = ''
   yield '{'
@@ -37,7 +40,10 @@ export function* arrayRecordChunks(names: readonly string[], listOf: (name: stri
   yield '}'
 }
 
-/** An object has its array indices first, in rising order. Yields undefined while it collects those. */
+/**
+ * Yields names in JavaScript's property order: integer keys first, in ascending order, then the rest. While it is still
+ * classifying the names, it yields undefined for each one so that the caller can pause.
+ */
 function* inObjectOrder(names: readonly string[]): Iterable<string | undefined> {
   const indices: number[] = []
   const others: string[] = []

@@ -1,16 +1,19 @@
 /**
- * Converts a value to JSON, including types that JSON does not have:
+ * Converts a value to JSON, including types that JSON doesn't support:
  *
- * - a Map becomes a list of pairs, a Set a list;
- * - a bigint becomes a decimal string, bytes become base64, a RegExp becomes its text;
- * - an Error becomes its name, message, code and data;
+ * - A Map becomes an array of pairs, and a Set becomes an array.
+ * - A bigint becomes a decimal string, binary data becomes base64, and a RegExp becomes its string form.
+ * - An Error becomes an object with its name, message, code and data.
  * - undefined, NaN and infinite numbers become null.
  */
 export function toJSON(value: unknown): string {
   return JSON.stringify(value, replacer) ?? 'null'
 }
 
-/** Reads the value from `this`, because `value` is already the result of `toJSON()`, which a Buffer has. */
+/**
+ * The `JSON.stringify` replacer. It reads the original value from `this`, because `value` has already been through the
+ * object's own `toJSON()` method, such as that of a Buffer.
+ */
 function replacer(this: unknown, key: string, value: unknown): unknown {
   const original = (this as Record<string, unknown>)[key]
   if (typeof original !== 'object' || original === null) return typeof value === 'bigint' ? String(value) : value

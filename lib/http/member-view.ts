@@ -6,36 +6,36 @@ import type { Problem } from '../peer/health/problems.js'
 import type { PeerView } from '../gossip/views.js'
 import { decodeValue } from '../common/codec/values.js'
 
-/** A peer, as the peer that serves HTTP sees it. */
+/** A cluster member, as seen by the peer that serves the HTTP request. */
 export interface Member {
-  /** `host:port`. */
+  /** The peer's name, `host:port`. */
   readonly name: string
   readonly address: string
   readonly port: number
   readonly state: PeerView['state']
-  /** Whether it is the peer that answers. */
+  /** Whether this member is the peer that serves the request. */
   readonly self: boolean
   readonly incarnation: number
-  /** When it came up or went down, as seen from the peer that answers. Unix ms. */
+  /** When the member came up or went down, as seen by the serving peer. Unix time in ms. */
   readonly since: number
   readonly metadata: unknown
-  /** What it reports as wrong. Absent if it reports nothing. */
+  /** The problems that the member reports. Absent if there are none. */
   readonly problems?: readonly Problem[]
 }
 
-/** What the gossip state does not keep about a peer. Times are unix ms. */
+/** Details about a peer that the gossip state doesn't keep. Times are Unix time in ms. */
 interface MemberRecord {
   readonly firstSeen: number
-  /** When it came up or went down. */
+  /** When the peer last came up or went down. */
   since: number
   isUp: boolean
   metadata: unknown
 }
 
-/** The members of the cluster, as this peer sees them, and since when. */
+/** Tracks the cluster's members as this peer sees them, including when each one came up or went down. */
 export class MemberView {
   readonly #port: PeerPort
-  /** Bounded by the known peers. */
+  /** One record per known peer. */
   readonly #records = new Map<string, MemberRecord>()
   readonly #startedAt: number
 
@@ -64,17 +64,17 @@ export class MemberView {
     }
   }
 
-  /** Whether this peer holds what its cluster held when it came, or is alone. */
+  /** Whether this peer has completed its initial sync, is alone, or has given up waiting. */
   get hasJoined(): boolean {
     return this.#port.hasJoined
   }
 
-  /** Whether it also lacks nothing. */
+  /** Whether this peer has all of the cluster's state, rather than a partial copy. */
   get isComplete(): boolean {
     return this.#port.isComplete
   }
 
-  /** Why this peer is running but not ready: its seeds reject it. */
+  /** If this peer isn't ready because its seeds reject it, a description of the rejection. */
   get notReadyReason(): string | undefined {
     return this.#port.state.seedRejections.notReadyReason
   }
@@ -90,17 +90,17 @@ export class MemberView {
     return all.sort((a, b) => (a.address === b.address ? a.port - b.port : a.address < b.address ? -1 : 1))
   }
 
-  /** The seeds that are not known as peers. */
+  /** Returns the seeds that are not known members. */
   unknownSeeds(): string[] {
     return this.#port.state.seeds().filter((seed) => this.#port.state.view.peer(seed) === undefined)
   }
 
-  /** When this peer discovered another one. Unix ms. */
+  /** Returns when this peer discovered the given peer, as Unix time in ms. */
   firstSeen(peer: string): number {
     return this.#records.get(peer)?.firstSeen ?? this.#startedAt
   }
 
-  /** Notes that a peer came up or went down. */
+  /** Records that a peer came up or went down. */
   #recordTransition(peer: string, change: 'up' | 'down'): MemberRecord {
     const [now, isUp] = [this.#port.clock.wall(), change === 'up']
     const record = this.#records.get(peer) ?? { firstSeen: now, since: now, isUp, metadata: undefined }
@@ -119,7 +119,7 @@ export class MemberView {
   }
 }
 
-/** Decodes metadata. Undefined if that fails, which an event of the peer reports. */
+/** Decodes a peer's metadata. Returns undefined on failure, because the peer already reports that as an event. */
 function decodeMetadata(metadata: Uint8Array): unknown {
   try {
     return metadata.length === 0 ? undefined : decodeValue(metadata)

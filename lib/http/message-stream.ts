@@ -1,14 +1,14 @@
 import type { Exchange } from './exchange.js'
 import { toJSON } from './json.js'
 
-/** Interval of keep-alive data on an idle stream. Proxies close a silent connection. */
+/** How often to send a keep-alive on an idle stream, because proxies close inactive connections. */
 const pingIntervalMs = 15_000
-/** Largest backlog of a slow client. Beyond it, messages are dropped. */
+/** Maximum size of a slow client's send buffer. Above this, messages are dropped. */
 const maxBacklogBytes = 4 << 20
 
 /**
- * An answer that is a stream of JSON messages with a type. The format is NDJSON if the client accepts it, else
- * server-sent events.
+ * An HTTP response that streams typed JSON messages. The format is NDJSON if the client accepts it, and server-sent
+ * events otherwise.
  */
 export class MessageStream {
   readonly #exchange: Exchange
@@ -26,7 +26,7 @@ export class MessageStream {
     const ping = this.#isNDJSON ? '\n' : ': ping\n\n'
     this.#pingTimer = setInterval(() => response.writableLength === 0 && response.write(ping), pingIntervalMs).unref()
     signal.addEventListener('abort', () => clearInterval(this.#pingTimer))
-    // No further message may come to report the loss.
+    // Report dropped messages on drain, because there may be no later write to trigger the report.
     response.on('drain', () => this.#reportMissed())
   }
 
@@ -36,8 +36,8 @@ export class MessageStream {
   }
 
   /**
-   * Sends a message, or drops it if the backlog is too large. A message of type `missed` then reports the number of
-   * dropped ones. Returns false if the caller should wait for {@link drained}.
+   * Sends a message, or drops it if the backlog is too large. A later `missed` message reports how many were dropped.
+   * Returns false if the caller should wait for {@link drained}.
    */
   write(type: string, fields: Readonly<Record<string, unknown>>): boolean {
     const { response } = this.#exchange
@@ -49,7 +49,7 @@ export class MessageStream {
     return this.#send(type, fields)
   }
 
-  /** Ends the answer, after a message of type `end` if there are fields for it. */
+  /** Ends the response. If `fields` is given, it is first sent as a message of type `end`. */
   end(fields?: Readonly<Record<string, unknown>>): void {
     clearInterval(this.#pingTimer)
     this.#reportMissed()

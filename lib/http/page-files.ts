@@ -3,9 +3,9 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 
 /**
- * Reads the files of the dashboard by name. Resolves with none if it is not built.
+ * Reads the dashboard's files, keyed by file name. Resolves with an empty map if the dashboard has not been built.
  *
- * In the package, a module that contains the files replaces this one, so that bundlers include them. See
+ * In the published package, this module is replaced by one that embeds the files, so that bundlers include them. See
  * `build/bundle.ts`.
  */
 export async function readPage(

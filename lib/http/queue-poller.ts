@@ -5,31 +5,31 @@ import type { Dispatcher, QueueInfo, QueueOverview } from '../work/index.js'
 
 const log = createDebug('telepathine:http')
 
-/** Minimum time from one query to the next. */
+/** Minimum time between queries. */
 const intervalMs = 1_000
 /**
- * Minimum pause after an answer, as a multiple of the time it took. To count 20,000 dead letters, JetStream is busy for
- * 150 ms.
+ * Minimum delay after a response, as a multiple of the query's duration. Queries can be expensive: counting 20,000 dead
+ * letters keeps JetStream busy for 150 ms.
  */
 const cooldownFactor = 9
 const maxCooldownMs = 10_000
-/** Readers wait for an answer this long. */
+/** How long callers wait for a response. */
 const timeoutMs = 1_000
 
-/** A dispatcher, or a view of one. */
+/** A dispatcher, or an adapter around one. */
 interface QueueSource<Info> {
   readonly hasQueue: boolean
   queues(): Promise<Info[]>
 }
 
 /**
- * Queries the queue engine for its job counts, and shares each answer between all readers. It queries at most once a
- * second, for at most a tenth of the time, and never while a query is pending.
+ * Queries the queue engine for job counts, and shares each result among all callers. It queries at most once per
+ * second, keeps the engine busy for at most a tenth of the time, and never runs two queries concurrently.
  */
 export class QueuePoller<Info = QueueInfo> {
   readonly #clock: Clock
   readonly #work: QueueSource<Info>
-  /** The last answer, or the pending one. */
+  /** The result of the latest query, which may still be pending. */
   #latestResult: Promise<readonly Info[] | undefined> | undefined
   #nextQueryAt = -Infinity
   #isPending = false
@@ -40,8 +40,8 @@ export class QueuePoller<Info = QueueInfo> {
   }
 
   /**
-   * Returns recent job counts, or undefined if the peer has no queue. Resolves with undefined if the engine does not
-   * answer within a second. Never rejects.
+   * Returns a promise of recent job counts, or undefined if the peer has no queue. The promise resolves with undefined
+   * if the engine fails or doesn't respond within a second. It never rejects.
    */
   query(): Promise<readonly Info[] | undefined> | undefined {
     if (!this.#work.hasQueue) return (this.#latestResult = undefined)
@@ -57,7 +57,7 @@ export class QueuePoller<Info = QueueInfo> {
       const now = this.#clock.now()
       this.#isPending = false
       this.#nextQueryAt = Math.max(this.#nextQueryAt, now + Math.min(cooldownFactor * (now - startedAt), maxCooldownMs))
-      // later readers get an answer that came after the timeout
+      // Cache the result for later callers, even if it arrived after the timeout.
       this.#latestResult = Promise.resolve(counts)
       return counts
     }
@@ -69,7 +69,7 @@ export class QueuePoller<Info = QueueInfo> {
   }
 }
 
-/** Polls the overview. The dashboard asks too often for the full counts that the metrics have. */
+/** Creates a poller for the queue overview. The dashboard polls too often to use the full counts, as the metrics do. */
 export function createOverviewPoller(clock: Clock, work: Dispatcher): QueuePoller<QueueOverview> {
   return new QueuePoller(clock, {
     get hasQueue() {

@@ -1,30 +1,30 @@
 import { randomBytes } from 'node:crypto'
 import { HTTPError } from './errors.js'
 
-/** Time that a result is kept after its task has finished. */
+/** How long a result is kept after its task finishes. */
 const retentionMs = 10 * 60_000
-/** Pending tasks and kept results together. */
+/** Maximum number of pending tasks and stored results combined. */
 const maxResults = 1_000
-/** Total size of kept results. Beyond it, the oldest are dropped. */
+/** Maximum total size of the stored results. Above this, the oldest are evicted. */
 const maxBytes = 64 << 20
 
-/** A task whose client polls for the result, or the result. */
+/** An asynchronous task whose client polls for the result. */
 export interface AsyncResult {
   readonly token: string
   readonly cancel: () => void
-  /** The answer for the client, as JSON. Undefined while the task is in progress. */
+  /** The HTTP status and JSON body to send to the client. Undefined while the task is in progress. */
   outcome: { readonly status: number; readonly text: string } | undefined
 }
 
-/** Results that clients fetch later with a token. Tokens are random, so they also control access. */
+/** Stores results that clients fetch later by token. Tokens are random, so they also provide access control. */
 export class AsyncResults {
   readonly #results = new Map<string, AsyncResult & { expires?: NodeJS.Timeout }>()
   #bytes = 0
 
   /**
-   * Adds a task.
+   * Adds a pending task.
    *
-   * @throws Refusal 503 if too many are in progress
+   * @throws HTTPError 503 if too many tasks are in progress
    */
   add(cancel: () => void): AsyncResult {
     if (this.#results.size >= maxResults && !this.#dropOldest()) {
@@ -37,14 +37,14 @@ export class AsyncResults {
     return result
   }
 
-  /** Keeps the answer of a finished task. */
+  /** Stores the response for a finished task. */
   settle(result: AsyncResult, status: number, text: string): void {
     const stored = this.#results.get(result.token)
     if (!stored) return
     stored.outcome = { status, text }
     this.#bytes += text.length
     stored.expires = setTimeout(() => this.remove(result), retentionMs).unref()
-    // keeps finished tasks in the order in which they finished
+    // Reinsert the entry, so that the map has finished tasks in order of completion.
     this.#results.delete(result.token)
     this.#results.set(result.token, stored)
     while (this.#bytes > maxBytes && this.#dropOldest()) continue
@@ -86,7 +86,7 @@ export class AsyncResults {
   }
 }
 
-/** The answer for an unknown token. */
+/** Creates the 404 error for an unknown token. */
 export function unknownTaskError(): HTTPError {
   return new HTTPError(404, 'ERR_KEY', 'no task has this token, or its result was dropped')
 }

@@ -1,11 +1,11 @@
 import type { PeerPort } from '../peer/port.js'
 import type { Exchange } from './exchange.js'
 
-/** The content of a body, for the OpenAPI description. */
+/** Describes a request or response body in the OpenAPI document. */
 export interface BodySpec {
-  /** Default `application/json`. */
+  /** The media type. Defaults to `application/json`. */
   readonly type?: string
-  /** A JSON Schema. Default: any value. */
+  /** A JSON Schema. By default, any value is allowed. */
   readonly schema?: object
 }
 
@@ -14,27 +14,27 @@ export interface Route {
   readonly method: 'GET' | 'PUT' | 'POST' | 'DELETE'
   /** A path such as `/state/:key`. `:name` matches one segment, and `:name*` at the end matches the rest. */
   readonly path: string
-  /** Whether it changes or runs something. That needs the token, if the peer has one. */
+  /** Whether the route requires write access, which means the token if the peer has one. */
   readonly writes: boolean
-  /** Whether it works without the right to read. Only for routes that reveal nothing about the cluster. */
+  /** Whether the route is available without read access. Only set this if it reveals nothing about the cluster. */
   readonly open?: boolean
   /**
-   * Whether it skips the checks of `Host` and `Origin`. Health checks of load balancers send any host, and the
-   * dashboard must load to explain why its data does not.
+   * Whether to skip the `Host` and `Origin` checks. Load balancers send arbitrary hosts in health checks, and the
+   * dashboard has to load in order to explain why its data requests fail.
    */
   readonly anyHost?: boolean
-  /** Whether OPTIONS gets the answer of GET. HAProxy checks with that method by default. */
+  /** Whether OPTIONS is handled like GET. HAProxy uses OPTIONS for health checks by default. */
   readonly isHealthCheck?: boolean
-  /** Description for `/openapi.json`, as are the next four fields. */
+  /** The route's description. This field and the next four are used to generate `/openapi.json`. */
   readonly summary: string
   /** Query parameters. */
   readonly query?: readonly string[]
   readonly headers?: readonly string[]
-  /** The body of the request, if it has one. */
+  /** The request body, if the route expects one. */
   readonly requestBody?: BodySpec
-  /** The successful answers by status. Null: without a body. Default: 200 with JSON. */
+  /** The successful responses by status, where null means no body. Defaults to 200 with JSON. */
   readonly responses?: Readonly<Record<number, BodySpec | null>>
-  /** Handles a request. An error that it throws becomes the answer; see `errors.ts`. */
+  /** Handles a request. If it throws, the error is sent as the response (see `errors.ts`). */
   readonly handler: (exchange: Exchange) => void | Promise<void>
 }
 
@@ -43,7 +43,7 @@ export type RouteMatch =
   | { readonly route: Route; readonly parameters: ReadonlyMap<string, string> }
   | { readonly allowed: readonly string[] }
 
-/** The routes of one peer. Each part of the peer adds its own. The first match wins. */
+/** A peer's HTTP routes. Each component adds its own, and the first match wins. */
 export class RouteTable {
   readonly #routes: { readonly route: Route; readonly pattern: RegExp; readonly names: readonly string[] }[] = []
 
@@ -64,7 +64,7 @@ export class RouteTable {
     }
   }
 
-  /** Finds the route for a path that is not decoded yet. HEAD uses the route of GET. */
+  /** Finds the route for a method and a percent-encoded path. HEAD requests use the GET route. */
   find(method: string, path: string): RouteMatch {
     const wanted = method === 'HEAD' ? 'GET' : method
     const allowed = new Set<string>()
@@ -82,12 +82,12 @@ export class RouteTable {
   }
 }
 
-/** The routes of a peer. They exist without HTTP too, so its parts can add theirs at any time. */
+/** Returns a peer's route table. It exists even if HTTP is disabled, so components can add routes at any time. */
 export function routesOf(port: PeerPort): RouteTable {
   return port.getOrCreate(RouteTable, () => new RouteTable())
 }
 
-/** Converts the path of a route to a regular expression. Paths are constants of this library. */
+/** Converts a route path to a regular expression. Paths are constants in this library, so they are trusted. */
 function compilePath(path: string): { pattern: RegExp; names: string[] } {
   const names: string[] = []
   const source = path.replaceAll('.', String.raw`\.`).replaceAll(/:(\w+)(\*?)/g, (_, name: string, rest: string) => {

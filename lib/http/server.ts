@@ -35,21 +35,21 @@ import { scheduleRoutes } from './routes/schedules.js'
 import { sharedRoutes } from './routes/shared.js'
 import { stateRoutes } from './routes/state.js'
 
-/** Settings of an {@link HTTPServer}. */
+/** Options for an {@link HTTPServer}. */
 export interface HTTPServerOptions extends GuardOptions {
-  /** Where the routes begin, without a slash at the end: `/cluster`, or an empty text. */
+  /** The path prefix of the routes, without a trailing slash: for example `/cluster`, or an empty string. */
   readonly path: string
   readonly maxBodyBytes: number
-  /** Whether to add the routes of the original; see `routes/legacy.ts`. */
+  /** Whether to add the routes of the original disruptor library (see `routes/legacy.ts`). */
   readonly legacy: boolean
-  /** Whether `/metrics` includes the metrics of the process. */
+  /** Whether `/metrics` includes process-level metrics. */
   readonly processMetrics: boolean
 }
 
-/** Time for pending requests to finish when the peer stops. */
+/** How long pending requests have to finish when the peer shuts down. */
 const lingerMs = 1_000
 
-/** The HTTP server of a peer, for one incarnation: its routes, its live feed and its metrics. */
+/** A peer's HTTP server, with its routes, live feed and metrics. It lasts for one incarnation. */
 export class HTTPServer implements HTTPService {
   readonly #members: MemberView
   readonly #gateway: Gateway
@@ -57,12 +57,12 @@ export class HTTPServer implements HTTPService {
   readonly #cleanups: (() => void)[] = []
   readonly #work: Dispatcher
   readonly #closing = new AbortController()
-  /** The requests that a stop with `grace` waits for. */
+  /** The responses that a shutdown with `grace` waits for. */
   readonly #awaitedOnShutdown = new WeakSet<ServerResponse>()
   #isDraining = false
 
   constructor(port: PeerPort, options: HTTPServerOptions) {
-    // each open stream adds a listener, and Node.js would warn from the eleventh on
+    // Each open stream adds a listener, and Node.js would warn about more than ten.
     setMaxListeners(0, this.#closing.signal)
     const routes = routesOf(port)
     const ownGuard = new Guard(options)
@@ -111,7 +111,10 @@ export class HTTPServer implements HTTPService {
     this.#gateway = new Gateway({ ...options, routes, onRouteStart, webSockets: new Map([['/live', live]]) })
   }
 
-  /** New reads during the grace neither prolong it nor close the port: monitors poll, and proxies repeat them. */
+  /**
+   * Registers a request for graceful shutdown. GET requests that arrive during the grace period neither extend it nor
+   * close the port, because monitors keep polling and proxies retry such requests.
+   */
   #onRouteStart(port: PeerPort, { method, responses }: Route, response: ServerResponse): void {
     if (method !== 'GET') PortCloser.of(port).onRequest()
     else if (port.shutdown.isFinishing || responses?.[200]?.type === 'text/event-stream') return
@@ -130,7 +133,9 @@ export class HTTPServer implements HTTPService {
     this.#gateway.upgrade(request, socket, head)
   }
 
-  /** Whether a missing worker is likely to return: it served before, or its app is to run. */
+  /**
+   * Whether a missing worker is likely to return, because it has served before or its app is supposed to be running.
+   */
   #isTemporarilyUnavailable(port: PeerPort, service: string, target: string | undefined): boolean {
     if (target !== undefined) {
       return (
@@ -157,7 +162,7 @@ export class HTTPServer implements HTTPService {
   }
 }
 
-/** Starts the metrics that cost time on every call. Returns a function that stops them. */
+/** Starts collecting metrics, including those that add overhead to every call. Returns a function that stops them. */
 function startMetrics(port: PeerPort, queue: QueuePoller): () => void {
   const router = (): MessageRouter | undefined => port.getInstance(MessageRouter)
   router()?.enableMetrics()

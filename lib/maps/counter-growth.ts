@@ -6,9 +6,12 @@ import type { Gossip } from '../gossip/gossip.js'
 import type { Table } from '../gossip/tables/table.js'
 import { maxShares } from './counter-totals.js'
 
-/** About what a share counts toward `maxSharedBytes`. */
+/** The approximate number of bytes that one share counts toward `maxSharedBytes`. */
 const estimatedShareBytes = entryOverheadBytes + 24
-/** Existing shares can't be merged without downtime, so the warning comes early. */
+/**
+ * Warn once extra shares use this fraction of the limit. It is low because existing shares can't be merged without
+ * downtime.
+ */
 const warningFraction = 1 / 5
 /** A share can arrive before its peer is known, so a check waits this long for the member list to catch up. */
 const checkDelayMs = 5_000
@@ -17,14 +20,17 @@ const warningIntervalMs = 120_000
 
 const cleanupAdvice = 'to free the existing shares, delete or collapse the counters (see docs/shared.md)'
 
-/** The dependencies of {@link CounterGrowth}. */
+/** The dependencies of {@link CounterGrowthMonitor}. */
 export interface CounterGrowthMonitorDeps {
   readonly gossip: Gossip
   readonly clock: Clock
   readonly reporter: Reporter
 }
 
-/** Warns well before the shares that restarts leave in counters reach a limit. It never scans the counters. */
+/**
+ * Warns well before the shares that restarted processes leave behind in counters reach a limit. It keeps running
+ * totals, so it never scans the counters.
+ */
 export class CounterGrowthMonitor {
   /** Whether there are so many shares that a warning may be needed. */
   isCheckDue = false
@@ -34,7 +40,10 @@ export class CounterGrowthMonitor {
   readonly #countersAbove: number[] = []
   /** The latest counter to have reached half of `sharesMax`. */
   #largest: Table | undefined
-  /** The number of shares that a counter can have without any growth. It is a peak, because IDs can be in flight. */
+  /**
+   * The number of shares per counter that is normal for this cluster. The peak is kept, because writer IDs in flight
+   * aren't counted.
+   */
   #expectedShares = 1
   #isRunning = false
   #cancelTimer: (() => void) | undefined
@@ -98,9 +107,10 @@ export class CounterGrowthMonitor {
       return `the counter ${describeValue(this.#largest.name)} has ${this.#largest.size} of at most ${maxShares} shares`
     }
     const { valueBytes, limitBytes } = tables.stats
-    // A process that adds to the shares on its disk with every start may never live long enough to count its peers.
+    // A process that adds shares to its disk on every start may never run long enough to count its peers.
     const growsDisk = lastWrites.areTablesSaved && (!view.config.counterHandoff || writerIds.hasCreatedBeforeJoin)
-    // Peers that never add make the expected number too high, so it is ignored once half of the limit is used.
+    // Peers that never increment a counter inflate the expected number of shares, so it is ignored once half of the
+    // limit is used.
     const isGrowing = view.hasJoined && (2 * valueBytes >= limitBytes || this.#isExcessive(this.#expectedShares))
     if (!growsDisk && !isGrowing) return undefined
     return `counter shares use about ${this.#bytesBeyond(1)} of the ${limitBytes} bytes in maxSharedBytes`

@@ -5,26 +5,29 @@ import { State, type Table } from '../gossip/tables/table.js'
 import type { RecordRange } from '../gossip/tables/winner.js'
 import { ExactSum } from './exact-sum.js'
 
-/** Most bytes of an encoded share. */
+/** Maximum size of an encoded share, in bytes. */
 export const maxShareBytes = 64
 /**
- * A counter with this many shares accepts no new writers. Shares outlive their processes, so a process that crashes and
- * restarts for days would otherwise fill the memory of all peers.
+ * Maximum number of shares per counter. At the limit, a process without a share can't increment it. Shares outlive
+ * their processes, so a process that crash-loops for days would otherwise exhaust the memory of every peer.
  */
 export const maxShares = 100_000
 
 /**
- * The sums of a peer's counters. A counter has a share for each process that ever added to it. So one with more than a
- * few keeps its sum, and each change replaces one term. The sum is exact, so that leaves no error behind.
+ * Computes the totals of a peer's counters. A counter has a share for each process that has ever added to it, so a
+ * counter with more than a few shares keeps a running sum, in which each change replaces one term. The sum is exact, so
+ * rounding errors don't accumulate.
  */
 export class CounterTotals {
   readonly #runningSums = new WeakMap<Table, ExactSum>()
 
-  /** A row of a counter has a new share, or none. `former`: the record of its share before. */
+  /**
+   * Called when a counter's share has been set or deleted. `former` is the record of the row's previous share, if any.
+   */
   changed(table: Table, row: number, former: RecordRange | undefined): void {
     const sum = this.#runningSums.get(table)
     if (sum === undefined) {
-      // Deleted shares count too, as a read would have to pass them.
+      // Deleted shares are counted too, because a read would have to scan them.
       if (table.rowCount <= thresholds.maxSummedShares) return
       crossings.maxSummedShares++
       return void this.#runningSums.set(table, sumShares(table))
@@ -33,13 +36,16 @@ export class CounterTotals {
     sum.add(shareAt(table, row))
   }
 
-  /** The value of a counter. Additions that did not know of each other can exceed the largest number together. */
+  /**
+   * Returns a counter's value. It is clamped to a finite number, because concurrent increments can overflow in
+   * combination.
+   */
   get(table: Table): number {
     const { value } = this.#runningSums.get(table) ?? sumShares(table)
     return Math.max(-Number.MAX_VALUE, Math.min(Number.MAX_VALUE, value))
   }
 
-  /** Whether the sum would be finite with `share` in place of `replaced`. */
+  /** Whether the sum would still be finite if `replaced` were changed to `share`. */
   staysFinite(table: Table, replaced: number, share: number): boolean {
     return Number.isFinite((this.#runningSums.get(table)?.copy() ?? sumShares(table)).add(-replaced).add(share).value)
   }
@@ -51,12 +57,15 @@ function sumShares(table: Table): ExactSum {
   return sum
 }
 
-/** The share in a row; 0 for a deletion, and for the row -1. */
+/** Returns the share in a row, or 0 if the row is a deletion or -1. */
 export function shareAt(table: Table, row: number): number {
   return row >= 0 && table.stateAt(row) === State.value ? decodeShare(table.at(row).record) : 0
 }
 
-/** Anything but a finite number counts as 0. This runs inside the protocol, so it neither throws nor reports. */
+/**
+ * Decodes a share, treating anything but a finite number as 0. This runs inside the protocol, so it must not throw or
+ * report errors.
+ */
 function decodeShare(record: Uint8Array): number {
   try {
     const share = record.length > recordHeaderBytes + maxShareBytes ? 0 : decodeValue(record, recordHeaderBytes)

@@ -23,12 +23,12 @@ export class Counter extends EventEmitter<CounterEvents> {
   readonly name: string
   readonly #shared: SharedTables
   readonly #handles: Pick<HandleCache<Handle>, 'updateRetention'>
-  /** Undefined while the name has no entries. */
+  /** The counter's table, or undefined while it has no entries. */
   #table: Table | undefined
-  /** The value that was read last, and the table's `changes` at that time. */
+  /** The cached sum, and the table's `changes` when it was computed. */
   #sum = 0
   #summedAtChange = -1
-  /** The sum that listeners know. */
+  /** The last value that was emitted to listeners. */
   #reported: number | undefined
   #isReporting = false
 
@@ -94,7 +94,7 @@ export class Counter extends EventEmitter<CounterEvents> {
     }
     const former = table === undefined ? 0 : shareAt(table, table.find(writerId))
     const share = former + amount
-    // Only a huge amount needs a check of the sum: near the largest number, rounding absorbs any smaller amount.
+    // Only a huge amount can overflow the sum, because near the largest double, smaller amounts are lost to rounding.
     const isRisky = table !== undefined && Math.abs(amount) > 1e290
     if (!Number.isFinite(share) || (isRisky && !this.#shared.totals.staysFinite(table, former, share))) {
       throw invalidArgument('amount', amount, `a number that keeps ${this.name} finite`, 'ERR_VALUE')

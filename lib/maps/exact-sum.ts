@@ -1,11 +1,12 @@
 /**
- * A sum that does not depend on the order of its terms: it is kept exactly, as doubles that do not overlap, and rounded
- * once (Shewchuk, "Adaptive precision floating-point arithmetic and fast robust geometric predicates", 1997).
+ * A floating-point sum that doesn't depend on the order of its terms. It is stored exactly, as a list of
+ * non-overlapping doubles, and rounded only when it is read (Shewchuk, "Adaptive precision floating-point arithmetic
+ * and fast robust geometric predicates", 1997).
  */
 export class ExactSum {
-  /** The smallest first. */
+  /** The non-overlapping partial sums, smallest first. */
   #parts: number[] = []
-  /** Terms so large that the parts could overflow are summed apart, and scaled down. */
+  /** Terms that are large enough to overflow the partial sums are scaled down and summed separately. */
   #large: ExactSum | undefined
 
   add(term: number): this {
@@ -36,7 +37,7 @@ export class ExactSum {
     return copy
   }
 
-  /** The nearest double. It can be infinite. */
+  /** The sum, rounded to the nearest double. It can be infinite. */
   get value(): number {
     return this.#rounded() + (this.#large === undefined ? 0 : this.#large.#rounded() * largeScale)
   }
@@ -51,7 +52,7 @@ export class ExactSum {
       low = part - (sum - high)
       high = sum
     }
-    // Halfway between two doubles, the parts below decide.
+    // If the sum is exactly halfway between two doubles, the remaining smaller parts break the tie.
     if (low * Math.sign(parts[at - 1] ?? 0) > 0 && high + 2 * low - high === 2 * low) return high + 2 * low
     return high
   }

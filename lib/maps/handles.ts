@@ -1,16 +1,17 @@
 import { EventEmitter } from 'node:events'
 
-/** A map, a counter or a presence list, as the program holds it. */
+/** The object through which the application uses a map, a counter or a presence list. */
 export interface Handle {
   readonly name: string
-  /** Whether the handle has state of its own beside its listeners. */
+  /** Whether the handle has state other than its listeners. */
   readonly isInUse?: boolean
   eventNames(): readonly unknown[]
 }
 
 /**
- * The handles of one kind, by name. A name has one handle for as long as the program can tell. A handle that can be
- * made again is held weakly, because it takes more memory than a small table, and a program may read ever new names.
+ * Caches the handles of one kind by name, so that the application always sees the same handle for a name. A handle that
+ * can be recreated is held weakly, because it takes more memory than a small table, and an application may read an
+ * unbounded number of names.
  */
 export class HandleCache<T extends Handle> {
   readonly #create: (name: string) => T
@@ -25,7 +26,7 @@ export class HandleCache<T extends Handle> {
     this.#create = create
   }
 
-  /** Finds or creates the handle of a name. */
+  /** Finds or creates the handle for a name. */
   open(name: string): T {
     let handle = this.find(name)
     if (handle !== undefined) return handle
@@ -53,7 +54,10 @@ export class HandleCache<T extends Handle> {
   }
 }
 
-/** The handles that got `setMaxListeners`. Their limit may equal a default that changes later. */
+/**
+ * The handles on which `setMaxListeners` was called. Comparing with the default limit wouldn't reveal this, because the
+ * default can change later.
+ */
 const handlesWithListenerLimit = new WeakSet<Handle>()
 
 /** The methods that change an emitter's listeners. `once` and `prependOnceListener` go through these methods. */
@@ -68,8 +72,8 @@ const listenerMethods = [
 ] as const
 
 /**
- * Makes the emitters of a class report each change of their listeners. Listeners of `newListener` cannot do that:
- * `removeAllListeners()` removes them too.
+ * Calls `changed` whenever the listeners of an instance of a class change. A `newListener` listener wouldn't work for
+ * this, because `removeAllListeners()` removes it too.
  */
 export function afterListenerChange<T extends Handle>(prototype: T, changed: (handle: T) => void): void {
   for (const method of listenerMethods) {

@@ -1,6 +1,6 @@
 /**
- * A shared map as users see it. Its entries are in a table (`lib/gossip/tables/table.ts`), and
- * `lib/gossip/tables/winner.ts` decides which of two writes to a key wins.
+ * The public API of a shared map. Its entries are stored in a table (`lib/gossip/tables/table.ts`), and
+ * `lib/gossip/tables/winner.ts` resolves conflicting writes.
  */
 import { EventEmitter } from 'node:events'
 import { invalidArgument } from '../common/arguments.js'
@@ -51,7 +51,9 @@ export interface SharedMapEvents<V = unknown> {
   change: [key: string, value: V | undefined, by: string, expiresAt: number | undefined]
 }
 
-/** Room that a value needs when it is copied for release 1.1.0: flags and the name of its writer. */
+/**
+ * The extra bytes that a value needs if it is copied to another log for release 1.1.0: the flags and the writer's name.
+ */
 const copyOverheadBytes = recordHeaderBytes - stampBytes + 2 + maxNameBytes
 
 /**
@@ -68,9 +70,12 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
   readonly name: string
   readonly #shared: SharedTables
   readonly #handles: Pick<HandleCache<Handle>, 'updateRetention'>
-  /** Undefined while the name has no entries. */
+  /** The map's table, or undefined while it has no entries. */
   #table: Table | undefined
-  /** Created at first use: a program may open many maps in one turn, and their handles last until its end. */
+  /**
+   * Created lazily to save memory, because an application may open many maps synchronously, and their handles can't be
+   * garbage-collected until it yields.
+   */
   #watchers: Set<(change: SharedChange<V>) => void> | undefined
 
   static {
@@ -131,7 +136,7 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
   }
 
   /**
-   * A key with all that is known of it.
+   * Returns a key's value along with its writer and expiry time.
    *
    * @internal
    */
@@ -184,7 +189,7 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
    */
   setDefault(key: string, value: V): boolean {
     this.#shared.peer.checkName(key, 'key')
-    // The value is checked in any case: otherwise only the first start of a cluster would show the error.
+    // Encode the value even if the key is set. Otherwise, an invalid value would throw only on a cluster's first start.
     const record = this.#encode(value)
     return this.has(key) || this.#shared.writeDefault(this.#getOrCreateTable(), key, record)
   }
@@ -217,7 +222,9 @@ export class SharedMap<V = unknown> extends EventEmitter<SharedMapEvents<V>> {
     return this.#table === undefined ? this.#lazyKeys() : this.#shared.keys(this.#table)
   }
 
-  /** As with a Map, an iterator yields the keys that are set before its first step. */
+  /**
+   * Defers the table lookup, so that, as with a Map, the iterator includes keys that are set before its first `next()`.
+   */
   *#lazyKeys(): IterableIterator<string> {
     yield* this.#shared.keys(this.#table)
   }

@@ -53,9 +53,15 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
   readonly #handles: Pick<HandleCache<Handle>, 'updateRetention'>
   readonly #shared: SharedTables
   readonly #tracker: PresenceTracker
-  /** Entries whose stay is over are hidden, until they are removed and reported. */
+  /**
+   * The entries by name. An entry whose session has ended is hidden until it is removed and its `leave` event is
+   * emitted.
+   */
   readonly #entriesByName = new Map<string, Map<PresenceEntry<M>, PeerSession>>()
-  /** The number of visible names. It is counted again after a {@link Stay} has ended, which hides many names. */
+  /**
+   * The cached number of visible names. It is recomputed after a {@link PeerSession} ends, because that can hide many
+   * names.
+   */
   #size = 0
   #countedAtSession = -1
 
@@ -133,7 +139,7 @@ export class Presence<M = unknown, End = () => void> extends EventEmitter<Presen
   }
 
   /**
-   * A copy of the names, hidden ones included.
+   * Returns a copy of the names, including hidden ones.
    *
    * @internal
    */
@@ -196,43 +202,47 @@ const presencePrefix = '\0p'
 /** The delay before a returning peer's entries are restored, because it may have removed some while it was away. */
 const restoreDelayMs = 1_000
 
-/** What {@link Tracked} uses of its peer. */
+/** The dependencies of {@link PresenceTracker}. */
 export interface PresenceTrackerDeps {
   readonly gossip: Pick<Gossip, 'view' | 'set' | 'delete'>
-  /** Name of this peer. */
+  /** Returns the local peer's name. */
   name(): string
   now(): number
   /** Called when the local log has changed. */
   wrote(): void
   /** Calls `run` once after `ms`; returns a function that cancels it. */
   after(ms: number, run: () => void): () => void
-  /** The list of that name. */
+  /** Finds or creates the presence list with this name. */
   list(name: string): Presence
   decode(peer: string, value: BorrowedBytes): unknown
 }
 
-/** The entries of one stay of a peer. */
+/** The entries from one session of a peer. */
 interface PeerEntries extends PeerSession {
-  /** '' is this peer. */
+  /** The peer's name, or an empty string for the local peer. */
   readonly peer: string
   /** The entries, by stored key. */
   readonly entries: Map<string, PresenceEntry>
-  /** Cancels the pending restore of the entries from an earlier stay. */
+  /** Cancels the pending restore of the entries from an earlier session. */
   cancelRestore?: () => void
 }
 
 /**
- * Follows the entries of all peers. An entry is a key of its peer's log, and is valid while that peer is alive. So the
- * entries of a dead peer end all at once. They are reported in slices, and later changes of that peer wait for them.
+ * Tracks the presence entries of all peers. An entry is a key in its peer's log, and is valid while that peer is alive,
+ * so a dead peer's entries all expire together. Their `leave` events are emitted in slices, and later changes from that
+ * peer wait for them.
  */
 export class PresenceTracker {
-  /** How many stays have ended with entries. */
+  /** The number of sessions that have ended while they had entries. */
   endedSessions = 0
   readonly #deps: PresenceTrackerDeps
   readonly #local: PeerEntries = { peer: '', isOver: false, entries: new Map() }
-  /** The other live peers. */
+  /** The current sessions of the other live peers, by peer name. */
   readonly #live = new Map<string, PeerEntries>()
-  /** The stored keys of other peers, live or not. So a peer's return needs no search through its whole log. */
+  /**
+   * The presence keys of other peers, live or not, so that restoring a returning peer's entries doesn't require
+   * scanning its whole log.
+   */
   readonly #keys = new Map<string, Set<string>>()
   readonly #slices = new Slices()
   #cancelSlice: (() => void) | undefined
@@ -242,7 +252,7 @@ export class PresenceTracker {
     this.#deps = deps
   }
 
-  /** Number of valid entries. */
+  /** The number of entries from live peers, including this one. */
   get size(): number {
     let { size } = this.#local.entries
     for (const { entries } of this.#live.values()) size += entries.size
@@ -386,7 +396,10 @@ interface ParsedKey {
   readonly name: string
 }
 
-/** What a stored key names; undefined if it is malformed. `split` takes several times as long. */
+/**
+ * Splits a stored key into its list and name, or returns undefined if it is malformed. `String.split` would be several
+ * times slower.
+ */
 function parseKey(key: string): ParsedKey | undefined {
   const middle = key.indexOf('\0', presencePrefix.length)
   if (middle < 0) return undefined

@@ -1,21 +1,25 @@
-/** What `console.log` shows of a map, a counter or a presence list. */
+/** Formats a map, a counter or a presence list for `console.log` and `util.inspect`. */
 import { inspect, type InspectOptions } from 'node:util'
 
-/** An object as it is printed: `kind(size) 'name' { content }`. */
+/** The content to print, which is formatted as `kind(size) 'name' { content }`. */
 export type InspectContent = { readonly kind: string; readonly name: string } & (
   | { readonly value: number }
   | {
       readonly size: number
       readonly entries: Iterable<readonly [string, unknown]>
-      /** Levels around the program's own data, which do not count towards the depth. */
+      /**
+       * The number of nesting levels that wrap the application's own data. They don't count toward the inspection
+       * depth.
+       */
       readonly wrapperDepth?: number
     }
 )
 
 /**
- * Makes the objects of a class print their content.
+ * Adds a custom `util.inspect` method to a class, so that its instances print their content.
  *
- * @param printed returns undefined for a proxy or a derived object, which lacks the private fields and prints as usual
+ * @param getContent returns undefined for a proxy or a derived object, which has no private fields and is printed as
+ *   usual
  */
 export function defineInspect(prototype: object, getContent: (object: object) => InspectContent | undefined): void {
   function value(this: object, depth: number | null, options: InspectOptions): unknown {

@@ -1,4 +1,4 @@
-/** The maps, counters and presence lists of a peer by name, and the deletions of believed keys. */
+/** Looks up a peer's maps, counters and presence lists by name, and tracks deletions of keys adopted with `believe`. */
 import { invalidArgument } from '../common/arguments.js'
 import type { Notice } from '../gossip/effects.js'
 import { recordHeaderBytes, readTimestamp } from '../gossip/tables/record.js'
@@ -13,7 +13,7 @@ import { SharedMap, type SharedMapOptions } from './map.js'
 import { Presence, PresenceTracker } from './presence.js'
 import { SharedTables, type SharingPeer } from './shared-tables.js'
 
-/** Reading a counter takes about as long as so many pieces of an answer. */
+/** Reading a counter takes about as long as this many steps of encoding a response. */
 const stepsPerCounter = 48
 
 /** A map or a presence list, with its number of keys. */
@@ -22,13 +22,13 @@ export interface CollectionSize {
   readonly size: number
 }
 
-/** What all peers share and can change. */
+/** The registry of a peer's shared data: its maps, counters and presence lists. */
 export class SharedRegistry implements PeerObserver {
   readonly tables: SharedTables
-  /** What all peers track. */
+  /** Tracks the presence entries of all peers. */
   readonly presenceTracker: PresenceTracker
   readonly #store: TableStore
-  /** Deletions of keys that peers believe; see `Beliefs`. */
+  /** The deletions of keys that peers adopt with `believe`; see `Beliefs`. */
   readonly #beliefDeletions: Table
   readonly #maps: HandleCache<SharedMap> = new HandleCache((name) => new SharedMap(this.tables, this.#maps, name))
   readonly #counters: HandleCache<Counter> = new HandleCache((name) => new Counter(this.tables, this.#counters, name))
@@ -36,7 +36,7 @@ export class SharedRegistry implements PeerObserver {
     (name) => new Presence(this.tables, this.#presences, this.presenceTracker, name),
   )
 
-  /** @param deleted called when another peer has deleted a key that it believed */
+  /** @param deleted called when another peer has deleted a key that it had adopted with `believe` */
   constructor(peer: SharingPeer, deleted: (key: string) => void) {
     this.tables = new SharedTables(peer, {
       attach: (table, change) => {
@@ -44,7 +44,7 @@ export class SharedRegistry implements PeerObserver {
         handles?.find(table.name)?.attach(change === 'added' ? table : undefined)
       },
       changed: (table, row) => {
-        // A map that is held weakly has no listeners.
+        // Only strongly held maps need to be notified, because a weakly held one has no listeners.
         if (table.prefix[1] === 'M') this.#maps.retained.get(table.name)?.changed(table, row)
         else if (table.prefix[1] === 'C') this.#counters.find(table.name)?.changed()
         else if (table === this.#beliefDeletions) {
@@ -84,7 +84,7 @@ export class SharedRegistry implements PeerObserver {
     return this.#store.ofKind('C').size
   }
 
-  /** The names one by one. It ends although counters are added meanwhile. */
+  /** Yields the name of each counter. The iteration finishes even if counters keep being added. */
   *counterNames(): Iterable<string> {
     let left = this.counterCount
     for (const { name } of this.#store.ofKind('C')) {
@@ -93,15 +93,18 @@ export class SharedRegistry implements PeerObserver {
     }
   }
 
-  /** The value of a counter; undefined if it is unknown. It makes no {@link Counter}. */
+  /** Returns a counter's value, or undefined if it doesn't exist. Doesn't create a {@link Counter}. */
   counterValue(name: string): number | undefined {
     const table = this.#store.known('C', name)
     return table && this.tables.totals.get(table)
   }
 
-  /** The counters with their values, and undefined for each step between. It makes no {@link Counter}. */
+  /**
+   * Yields each counter with its value, followed by undefined for each slice step that it costs. Doesn't create
+   * {@link Counter} objects.
+   */
   *walkCounters(): Iterable<{ readonly name: string; readonly value: number } | undefined> {
-    // A copy, so that the walk ends although counters are added meanwhile.
+    // Iterate over a copy, so that the walk finishes even if counters keep being added.
     const tables = [...this.#store.ofKind('C')]
     for (const table of tables) {
       yield { name: table.name, value: this.tables.totals.get(table) }
@@ -109,17 +112,17 @@ export class SharedRegistry implements PeerObserver {
     }
   }
 
-  /** The maps with their numbers of keys. */
+  /** Returns each map's name and number of keys. */
   mapSizes(): Iterable<CollectionSize> {
     return iterateSizes([...this.#store.ofKind('M')])
   }
 
-  /** The presence lists with their numbers of names. */
+  /** Returns each presence list's name and number of names. */
   presenceSizes(): Iterable<CollectionSize> {
     return Array.from(this.#presences.retained.values(), ({ name, storedSize }) => ({ name, size: storedSize }))
   }
 
-  /** A presence list, if it has entries or listeners. */
+  /** Returns a presence list if it has entries or listeners, without creating one. */
   findPresence(name: string): Presence | undefined {
     return this.#presences.retained.get(name)
   }
@@ -129,12 +132,15 @@ export class SharedRegistry implements PeerObserver {
     return this.#store.known('M', name) !== undefined
   }
 
-  /** The keys of a map, as `Table.walkKeys` yields them; none if it is unknown. */
+  /** Iterates over a map's keys like `Table.walkKeys`. Yields nothing if the map doesn't exist. */
   mapKeys(name: string): Iterable<string | undefined> {
     return this.#store.known('M', name)?.walkKeys(this.tables.peer.clock.now()) ?? []
   }
 
-  /** A key of a map, as the dashboard shows it. Its value is decoded if the record takes at most `bytesMax`. */
+  /**
+   * Returns a map entry for display in the dashboard. The value is decoded only if its record is at most `maxBytes`
+   * long.
+   */
   inspectEntry(name: string, key: string, maxBytes: number): DecodedEntry | undefined {
     const table = this.#store.known('M', name)
     const entry = table && this.tables.read(table, key)
@@ -155,15 +161,15 @@ export class SharedRegistry implements PeerObserver {
     return this.#store.stats
   }
 
-  // ---- for the peer
+  // ---- hooks for the peer
 
-  /** The stamp of the latest deletion of a believed key; 0: none that is remembered. */
+  /** Returns the timestamp of the latest deletion of a key adopted with `believe`, or 0 if none is remembered. */
   getDeletionTimestamp(key: string): number {
     const entry = this.#beliefDeletions.isEmpty ? undefined : this.tables.read(this.#beliefDeletions, key)
     return entry === undefined ? 0 : readTimestamp(entry.record)
   }
 
-  /** Makes all peers that believe a key delete it. `stamp` is that of the deleted value. */
+  /** Deletes a key on all peers that have adopted it with `believe`. `timestamp` is that of the deleted value. */
   rememberDeletion(key: string, timestamp: number): void {
     try {
       this.tables.deleteAbove(this.#beliefDeletions, key, beliefTombstoneTtlMs, timestamp)
@@ -173,7 +179,7 @@ export class SharedRegistry implements PeerObserver {
   }
 
   started(): void {
-    // The observer that lists problems starts after this one.
+    // Defer this, because the observer that lists problems starts after this one.
     this.tables.defer(() => this.tables.growthMonitor.setRunning(true))
   }
 
@@ -182,7 +188,7 @@ export class SharedRegistry implements PeerObserver {
     this.presenceTracker.stop()
   }
 
-  /** Covers a cancelled start, which has loaded the saved shares. */
+  /** Checks counter growth once more, because even a canceled start has loaded the saved shares. */
   stopped(): void {
     this.tables.growthMonitor.check()
   }
@@ -190,7 +196,8 @@ export class SharedRegistry implements PeerObserver {
   notices(batch: readonly Notice[]): void {
     this.presenceTracker.notices(batch)
     const { growthMonitor } = this.tables
-    // A founder has no members to wait for, and may be a job that is about to exit.
+    // Check a founder immediately, because it has no members to wait for, and may be a short-lived job that is about to
+    // exit.
     if (growthMonitor.isCheckDue && batch.some(({ kind }) => kind === 'founded'))
       this.tables.defer(() => growthMonitor.check())
   }
@@ -201,7 +208,7 @@ function validateName(name: unknown): string {
   throw invalidArgument('name', name, 'a non-empty string without NUL', 'ERR_KEY')
 }
 
-/** Reads each size when it is asked for. The list is a copy, so a walk ends although more are added meanwhile. */
+/** Reads each size lazily. `all` is a copy, so the iteration finishes even if more collections are added. */
 function* iterateSizes(all: readonly CollectionSize[]): Iterable<CollectionSize> {
   for (const { name, size } of all) yield { name, size }
 }

@@ -2,7 +2,7 @@ import type { EntityStats } from '../work/routing/entity-stats.js'
 import { otherService } from '../work/stats.js'
 import { type Family, gauge } from './families.js'
 
-/** Types with a label of their own. The others share `_other`. */
+/** Maximum number of entity types that get their own label value. The rest are grouped under `_other`. */
 const maxTypeLabels = 64
 
 /** The metrics of the entities that this peer hosts. */

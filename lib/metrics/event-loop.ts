@@ -3,7 +3,7 @@ import { counter, type Family, unlabeled, type Quantiles } from './families.js'
 
 /** Interval of the timer whose delay is measured. */
 const resolutionMs = 20
-/** Length of a measurement. Quantiles cover the current one and the one before. */
+/** The length of a measurement window. Quantiles cover the current window and the previous one. */
 const windowMs = 30_000
 const quantiles = [0.5, 0.99, 1] as const
 const nsPerSecond = 1e9
@@ -14,10 +14,13 @@ export class EventLoopMonitor {
   #previous: IntervalHistogram | undefined
   #timer: NodeJS.Timeout | undefined
   #utilisationAtStart: EventLoopUtilization | undefined
-  /** Totals of the windows before these two. */
+  /** The sample count and total delay of all windows before the current and previous ones. */
   #count = 0
   #sum = 0
-  /** The highest sum so far. A timer that is early lowers the mean, and a sum that falls would read as a restart. */
+  /**
+   * The highest sum reported so far. A timer that fires early lowers the mean, and a decreasing sum would look like a
+   * counter reset.
+   */
   #reportedSum = 0
 
   start(): void {
@@ -81,7 +84,7 @@ function startHistogram(): IntervalHistogram {
   return histogram
 }
 
-/** Converts a value of the histogram, the time between two timer events in ns, to the delay in seconds. */
+/** Converts a histogram value, which is the time between two timer events in nanoseconds, to a delay in seconds. */
 function toDelaySeconds(ns: number): number {
   return Math.max(0, ns / nsPerSecond - resolutionMs / 1_000)
 }

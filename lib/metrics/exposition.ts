@@ -8,20 +8,23 @@ import {
 } from 'prom-client'
 import type { Families, Family, HistogramFamily, SummaryFamily } from './families.js'
 
-/** A text in Prometheus' exposition format. */
+/** Metrics in the Prometheus text exposition format. */
 export interface Exposition {
   readonly mediaType: string
   readonly text: string
 }
 
-/** Shared by all peers in the process. Each registry would observe the garbage collector again. */
+/**
+ * Shared by all peers in the process, because each additional registry would add another garbage collection observer.
+ */
 let processMetrics: Registry | undefined
 
-/** Reads the metrics of a peer. `withProcess` adds prom-client's default metrics of the Node.js process. */
+/** Renders a peer's metrics. `withProcess` adds prom-client's default metrics for the Node.js process. */
 export async function renderMetrics(families: Families, withProcess: boolean): Promise<Exposition> {
-  // the global registry belongs to the application, and a new one keeps no values of peers that stopped
+  // Use a new registry, because the global one belongs to the application, and a reused one would keep values from
+  // stopped peers.
   const registry = new Registry()
-  // read together, so that all values are from the same moment, except those of slow gauges
+  // Read all families together, so that their values are from the same moment, except for async gauges.
   await Promise.all(families.all.map((family) => register(registry, family)))
   const texts = [await registry.metrics()]
   if (withProcess) {
@@ -42,7 +45,7 @@ async function register(registry: Registry, family: Family): Promise<void> {
     }
     case 'gauge': {
       const gauge = new Gauge(config)
-      // prom-client sets a gauge without labels to 0, but a missing value must stay missing
+      // prom-client initializes a gauge without labels to 0, but a missing value must stay missing.
       if (labels.length === 0) gauge.remove()
       for (const [labelValues, value] of await family.read()) gauge.set(labelValues, value)
       return
@@ -55,8 +58,9 @@ async function register(registry: Registry, family: Family): Promise<void> {
 type Value = MetricValueWithName<string>
 
 /**
- * Adds a histogram or summary as complete counts. prom-client's own classes take single measurements, which costs a
- * microsecond for each call. Its public way for counts is `aggregate`, which takes the form of `getMetricsAsJSON()`.
+ * Registers a histogram or summary from precomputed counts. prom-client's own classes take individual observations,
+ * which cost a microsecond per call. Its only public API for counts is `aggregate`, which takes the format of
+ * `getMetricsAsJSON()`.
  */
 function registerCounts(registry: Registry, family: HistogramFamily | SummaryFamily): void {
   const { name, help, type } = family

@@ -2,30 +2,30 @@ import type { Distribution } from '../common/pure/distribution.js'
 import type { PeerPort } from '../peer/port.js'
 
 /**
- * Labels and their values. The number of different values must be bounded, even for names that other peers choose: each
- * one is a series that Prometheus stores.
+ * Label names and values. The number of distinct values must be bounded, even for names that other peers choose,
+ * because each one creates a Prometheus time series.
  */
 export type Labels = Readonly<Record<string, string>>
 
 interface FamilyMetadata {
-  /** Follows the conventions of Prometheus: a base unit at the end, `_total` for counters. */
+  /** The metric name. By Prometheus convention, it ends with a base unit, and with `_total` for counters. */
   readonly name: string
   readonly help: string
-  /** The labels of each value. */
+  /** The label names of each sample. */
   readonly labels: readonly string[]
 }
 
-/** A metric that only rises. */
+/** A metric that only increases. */
 export interface CounterFamily extends FamilyMetadata {
   readonly type: 'counter'
   /** Called for each scrape. */
   readonly read: () => Iterable<readonly [Labels, number]>
 }
 
-/** A metric that rises and falls. */
+/** A metric that can increase and decrease. */
 export interface GaugeFamily extends FamilyMetadata {
   readonly type: 'gauge'
-  /** Called for each scrape. A promise must not reject. */
+  /** Called for each scrape. If it returns a promise, that promise must not reject. */
   readonly read: () => Iterable<readonly [Labels, number]> | Promise<Iterable<readonly [Labels, number]>>
 }
 
@@ -49,10 +49,10 @@ export interface SummaryFamily extends FamilyMetadata {
   readonly read: () => Iterable<readonly [Labels, Quantiles]>
 }
 
-/** A metric family of Prometheus: the values of one name, which differ in their labels. */
+/** A Prometheus metric family: all samples that share a name and differ in their labels. */
 export type Family = CounterFamily | GaugeFamily | HistogramFamily | SummaryFamily
 
-/** The metric families of one peer. Each part of the peer adds its own. */
+/** The metric families of one peer. Each component adds its own. */
 export class Families {
   readonly #all = new Set<Family>()
 
@@ -70,12 +70,12 @@ export class Families {
   }
 }
 
-/** The metric families of a peer. They exist without HTTP too, so its parts can add theirs at any time. */
+/** Returns a peer's metric families. They exist even without HTTP, so components can add theirs at any time. */
 export function getMetricFamilies(port: PeerPort): Families {
   return port.getOrCreate(Families, () => new Families())
 }
 
-/** Makes a counter `telepathine_<name>`. */
+/** Creates a counter named `telepathine_<name>`. */
 export function counter(
   name: string,
   help: string,
@@ -85,12 +85,12 @@ export function counter(
   return { name: `telepathine_${name}`, help, type: 'counter', labels, read }
 }
 
-/** Makes a gauge `telepathine_<name>`. */
+/** Creates a gauge named `telepathine_<name>`. */
 export function gauge(name: string, help: string, labels: readonly string[], read: GaugeFamily['read']): GaugeFamily {
   return { name: `telepathine_${name}`, help, type: 'gauge', labels, read }
 }
 
-/** Makes a histogram `telepathine_<name>`. */
+/** Creates a histogram named `telepathine_<name>`. */
 export function histogram(
   name: string,
   help: string,
@@ -100,12 +100,12 @@ export function histogram(
   return { name: `telepathine_${name}`, help, type: 'histogram', labels, read }
 }
 
-/** The value of a metric without labels. */
+/** Returns the single sample of a metric without labels. */
 export function unlabeled<T>(value: T): readonly (readonly [Labels, T])[] {
   return [[{}, value]]
 }
 
-/** The values of a metric with one label, whose values are the names in a record. */
+/** Returns one sample per entry of a record, using the entry's key as the value of `label`. */
 export function byLabel(label: string, record: Readonly<Record<string, number>>): (readonly [Labels, number])[] {
   return Object.entries(record).map(([name, value]) => [{ [label]: name }, value] as const)
 }

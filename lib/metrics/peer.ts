@@ -4,7 +4,7 @@ import { counter, byLabel, type Family, gauge, histogram, unlabeled } from './fa
 /** The metrics of the peer itself: membership, state, anti-entropy and network traffic. */
 export function peerFamilies(counters: Counters): Family[] {
   let counted: ReturnType<Counters['census']> | undefined
-  // a scrape reads all families in one go, and needs only one count of all peers
+  // Cache the census until the next microtask, because a scrape reads all families together and needs only one.
   const census = (): ReturnType<Counters['census']> => {
     if (counted === undefined) queueMicrotask(() => (counted = undefined))
     return (counted ??= counters.census())

@@ -3,7 +3,7 @@ import type { Problems } from '../peer/health/problems.js'
 import { counter, byLabel, type Family, gauge, type Labels } from './families.js'
 import { lossCodes, withZeros } from './zeros.js'
 
-/** The metrics of what is wrong with a peer. */
+/** The metrics for a peer's problems, losses and warnings. */
 export function problemFamilies(problems: Problems): Family[] {
   return [
     gauge('problems', 'Active problems on this peer, by kind.', ['kind'], () => byLabel('kind', problems.counts)),

@@ -2,15 +2,15 @@ import type { QueueInfo } from '../work/index.js'
 import { otherService } from '../work/stats.js'
 import { type Family, gauge, type Labels, unlabeled } from './families.js'
 
-/** Services with a label of their own. The others share `_other`. */
+/** Maximum number of job names that get their own `service` label value. The rest are grouped under `_other`. */
 const maxServiceLabels = 64
 
 const states = ['waiting', 'delayed', 'running', 'dead', 'unreadable'] as const
 
 /**
- * The metrics of a peer's queue. While the engine does not answer, its job counts are absent, not out of date.
+ * The metrics for a peer's queue. While the engine is unresponsive, job counts are omitted rather than stale.
  *
- * @param query returns undefined without a queue; resolves with undefined if the engine does not answer
+ * @param query returns undefined if there is no queue, and resolves to undefined if the engine doesn't respond
  */
 export function queueFamilies(query: () => Promise<readonly QueueInfo[] | undefined> | undefined): Family[] {
   return [
@@ -24,7 +24,7 @@ export function queueFamilies(query: () => Promise<readonly QueueInfo[] | undefi
   ]
 }
 
-/** The number of jobs for each service and each state that the engine reports. */
+/** Returns the number of jobs for each job name and each state that the engine reports. */
 function jobCounts(queues: readonly QueueInfo[]): (readonly [Labels, number])[] {
   const sums = new Map<string, readonly [Labels, number]>()
   queues.forEach((queue, at) => {

@@ -1,7 +1,7 @@
 import type { SharedRegistry } from '../maps/shared.js'
 import { counter, byLabel, type Family, gauge, unlabeled } from './families.js'
 
-/** The metrics of what all peers share. */
+/** The metrics for shared maps, counters and presence lists. */
 export function sharedFamilies(shared: SharedRegistry): Family[] {
   return [
     gauge('shared_entries', 'Shared map keys, counter shares and presence entries.', ['kind'], () =>

@@ -4,7 +4,10 @@ import type { MessageRouter } from '../work/wire/message-router.js'
 import { counter, type Family, gauge, histogram, type Labels, unlabeled } from './families.js'
 import { callCodes, enqueueCodes, serveCodes, namesWithoutCounts, withZeros } from './zeros.js'
 
-/** Services with a label of their own, as in {@link OutcomeCounts}. The others share `_other`. */
+/**
+ * Maximum number of services that get their own label value, as in {@link OutcomeCounts}. The rest are grouped under
+ * `_other`.
+ */
 const maxServiceLabels = 64
 
 /** The metrics of calls: `calls` for the caller, `serves` for the worker. */
@@ -86,7 +89,7 @@ function durations(services: OutcomeCounts['services']) {
   return Array.from(services, ([service, { seconds }]) => [{ service }, seconds] as const)
 }
 
-/** A number for each service that this peer serves. */
+/** Returns one sample for each service that this peer serves. */
 function perService(
   router: MessageRouter | undefined,
   select: (slots: { readonly running: number; readonly waiting: number; readonly concurrency: number }) => number,

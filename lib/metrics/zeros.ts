@@ -1,6 +1,6 @@
 /**
- * The series that are exported before their first event. `increase()` and `rate()` need an earlier sample, so they miss
- * whatever a series has counted when it first appears.
+ * The series that are exported as 0 before their first event. `increase()` and `rate()` need an earlier sample, so they
+ * would miss anything that a series has already counted when it first appears.
  */
 import { errorCodes, type ErrorCode } from '../common/errors.js'
 import type { LossKind } from '../common/warnings.js'
@@ -52,8 +52,8 @@ export function withZeros(
 }
 
 /**
- * The expected services or apps that have no counts yet. They only fill the places that the counted ones leave free,
- * so they never displace one. The rest are represented by `_other`.
+ * Returns the expected services or apps that have no counts yet. They use only the label slots that counted names leave
+ * free, so they never displace one. The rest are represented by `_other`.
  */
 export function namesWithoutCounts(
   counted: ReadonlyMap<string, unknown>,

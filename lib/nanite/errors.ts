@@ -33,7 +33,10 @@ export class LostPushError extends CallError {
   }
 }
 
-/** Passes errors to the listeners of a peer's `error`, and reports losses and errors without a listener. */
+/**
+ * Emits errors as `error` events on a peer. Lost pushes, and errors that have no listener, also go to the peer's
+ * reporter.
+ */
 export class PeerErrorReporter {
   readonly #peer: Telepathine
   readonly #reporter: Reporter
@@ -43,7 +46,7 @@ export class PeerErrorReporter {
     this.#reporter = getPeerPort(peer).reporter
   }
 
-  /** Reports a loss, or an exception in user code. Never throws. */
+  /** Reports a lost push, or an exception thrown by user code. Never throws. */
   report(thrown: unknown): void {
     const error = toError(thrown)
     log('error: %O', error)

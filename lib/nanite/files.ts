@@ -16,14 +16,17 @@ import { checkFunction, createSnakeCaseReader } from './options.js'
 
 /** The service from which receivers read an offered file. */
 const readServiceName = 'nanite file'
-/** Most files sent at the same time, and received per subscription. */
+/**
+ * `maxConcurrentSends` limits the files that an agent sends concurrently. `maxConcurrentReceives` limits those received
+ * per subscription.
+ */
 const maxConcurrentSends = 64
 const maxConcurrentReceives = 4
-/** Most broadcasts of an agent that are not complete, and most waiting offers per subscription. */
+/** Maximum number of unfinished broadcasts per agent, and of waiting offers per subscription. */
 const maxPendingFiles = 10_000
-/** Largest `meta`, as for the calls of a dispatcher. */
+/** Maximum encoded size of `meta`, which is the same as for a dispatcher's calls. */
 const maxMetaBytes = 64 << 20
-/** Largest total size of the files written to one folder, in bytes. */
+/** Maximum total size of the files written to one directory, in bytes. */
 const maxDirectoryBytes = 2 ** 36
 const defaultTimeoutMs = 60_000
 const maxDomainLength = 100
@@ -62,17 +65,17 @@ export interface FileSettings {
   readonly maxFileBytes: number
 }
 
-/** The offer of a file to its subscribers. */
+/** The message that offers a file to subscribers. */
 interface FileOffer {
   readonly id: string
   readonly bytes: number
   readonly destination: string
   readonly meta: unknown
-  /** The file's permissions, set only if not all users may read the file. */
+  /** The file's permissions. Set only if the file isn't readable by all users. */
   readonly mode: number | undefined
 }
 
-/** The checked arguments of a broadcast. */
+/** The validated arguments of a broadcast. */
 interface FileBroadcast {
   readonly path: string
   readonly service: string
@@ -82,20 +85,20 @@ interface FileBroadcast {
 }
 
 /**
- * Transfers files between agents. The sender offers a file to all subscribers, and each reads it as a stream at its own
- * speed. So a slow receiver delays no other, and one that disappears leaves nothing to clean up.
+ * Transfers files between agents. The sender offers a file to all subscribers, and each of them streams it at its own
+ * pace. A slow receiver therefore doesn't delay the others, and a receiver that disappears leaves nothing to clean up.
  */
 export class FileExchange {
   readonly #peer: Telepathine
   readonly #work: Dispatcher
   readonly #settings: FileSettings
-  /** Files being sent, by the id of the offer. Bounded by {@link sendingMax}. */
+  /** The files being sent, keyed by offer ID. Bounded by {@link maxConcurrentSends}. */
   readonly #offeredFiles = new Map<string, OfferedFile>()
   readonly #sending = new AdmissionQueue<() => void>(maxConcurrentSends, maxPendingFiles)
   readonly #pending = new Set<Promise<unknown>>()
-  /** The last pending broadcast, by domain and destination. */
+  /** The most recent pending broadcast for each combination of domain and destination. */
   readonly #latestBroadcasts = new Map<string, Promise<unknown>>()
-  /** Functions that end the subscriptions. */
+  /** Functions that cancel the subscriptions. */
   readonly #withdrawals = new Set<Withdraw>()
   #directory: Promise<SharedDirectory> | undefined
   #isServing = false
@@ -137,14 +140,14 @@ export class FileExchange {
   subscribe(domain = 'global', write = false, reader: FileReader = () => undefined): Withdraw {
     checkFunction('reader', reader)
     const directory = write ? this.#openDirectory() : undefined
-    // An error is reported to each sender of a file.
+    // If opening the directory fails, the error is reported to each sender instead.
     directory?.catch(() => undefined)
     const withdraw = this.#work.serve(
       domainServiceName(domain),
       async (offer, call) => {
         const { id, bytes, destination, meta, mode } = this.#checkOffer(offer)
         const data = await this.#read(id, bytes, call)
-        // A file whose call has ended is not written, because it could replace a file that was sent later.
+        // Don't write a file whose call has ended, because it could overwrite a file that was sent later.
         const mayReplace = async (): Promise<boolean> => !call.signal.aborted
         await (await directory)?.write(destination, data, Date.now(), { mode, mayReplace })
         call.signal.throwIfAborted()
@@ -164,7 +167,9 @@ export class FileExchange {
     return this.#pending.size > 0
   }
 
-  /** Ends all subscriptions, and resolves when pending transfers are complete, or the grace of the stop is over. */
+  /**
+   * Cancels all subscriptions. Resolves once pending transfers have finished or the shutdown grace period has expired.
+   */
   async stop(stop: LayerShutdown): Promise<void> {
     const grace = stop.graceMs
     const sent = grace > 0 ? stop.wait([...this.#pending]) : undefined
@@ -178,10 +183,13 @@ export class FileExchange {
     return (this.#directory ??= SharedDirectory.open(fileRoot, limits))
   }
 
-  /** Files for one destination go one by one, so that a large one cannot replace a small one that was sent later. */
+  /**
+   * Files for the same destination are sent one at a time, so that a large file can't overwrite a small one that was
+   * sent later.
+   */
   async #sendAfter(earlier: Promise<unknown> | undefined, broadcast: FileBroadcast): Promise<FileDelivery> {
     await earlier?.catch(() => undefined)
-    // Until then the subscribers are unknown.
+    // The subscribers aren't known until the peer has joined.
     if (getPeerPort(this.#peer).isRunning) await this.#peer.joined()
     await new Promise<void>((start) => this.#sending.enter(start) === 'run' && start())
     try {
@@ -235,7 +243,7 @@ export class FileExchange {
     throw new TelepathineError('ERR_VALUE', `${from} offered ${bytes} bytes but sent a different amount`)
   }
 
-  /** Waits until the sender's service is known. Its offer can arrive earlier. */
+  /** Waits until the sender's read service has been discovered, since its offer can arrive first. */
   async #waitForSender(from: string, signal: AbortSignal): Promise<void> {
     for (;;) {
       const senders = this.#work.workers(readServiceName)
@@ -270,19 +278,22 @@ function domainServiceName(domain: unknown): string {
   throw invalidArgument('domain', domain, `a string of 1 to ${maxDomainLength} characters`)
 }
 
-/** @throws TelepathineError `ERR_KEY` for an absolute path, or one that leaves the folder */
+/** @throws TelepathineError `ERR_KEY` if the path is absolute or escapes the directory */
 function checkDestination(destination: unknown): string {
   const issue = typeof destination === 'string' ? fileNameError(destination) : 'is not a string'
   if (issue === undefined) return destination as string
   throw redactedError('ERR_KEY', `destination ${JSON.stringify(destination)}: the name ${issue}`)
 }
 
-/** The mode for copies of a file that not all users may read; otherwise undefined. A copy is never a program. */
+/**
+ * Returns the mode for copies of a file that isn't readable by all users, or undefined for any other file. Copies are
+ * never executable.
+ */
 function privateMode(mode: unknown): number | undefined {
   return typeof mode === 'number' && (mode & 0o044) !== 0o044 ? (mode & 0o644) | 0o400 : undefined
 }
 
-/** The error code with which an agent refused a file, or with which its read from the sender failed. */
+/** Returns the error code that explains why an agent rejected a file, or failed to read it from the sender. */
 function deliveryErrorCode(error: Error): string {
   const rejection = error.cause as RemoteError | undefined
   const { code } = (rejection?.code === 'ERR_HANDLER' ? (rejection.cause as RemoteError | undefined) : rejection) ?? {}

@@ -11,7 +11,7 @@ export class Keyed<T = unknown> {
   }
 }
 
-/** The key of intermediate results without one. */
+/** The key used for intermediate results that don't specify one. */
 export const defaultKey = 'defaultkey'
 
 /** Labels an intermediate result, as in `yield keyed('progress', 0.5)`. Unlabeled results use the key `defaultkey`. */

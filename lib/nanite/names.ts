@@ -1,11 +1,11 @@
 import { invalidArgument } from '../common/arguments.js'
 
-/** Longest route, in characters. */
+/** Maximum length of a route, in characters. */
 const maxRouteLength = 1_024
 
 /**
- * The default prefix of a class: `foo_bar` for `FooBar`, `headline_cnn_news` for `HeadlineCNNNews`, `foo_bar/baz` for
- * `FooBar::Baz`.
+ * Returns the default route prefix for a class: `foo_bar` for `FooBar`, `headline_cnn_news` for `HeadlineCNNNews`, and
+ * `foo_bar/baz` for `FooBar::Baz`.
  */
 export function defaultPrefix(className: string): string {
   return className
@@ -15,7 +15,7 @@ export function defaultPrefix(className: string): string {
     .toLowerCase()
 }
 
-/** The route of a method: `/foo/bar`. */
+/** Returns the route for a method, such as `/foo/bar`. */
 export function toRoute(prefix: string, method: string): string {
   return `/${prefix}/${method}`.replaceAll(/\/+/g, '/')
 }

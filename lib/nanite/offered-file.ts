@@ -4,12 +4,13 @@ import { open, type FileHandle } from 'node:fs/promises'
 import { invalidArgument } from '../common/arguments.js'
 import { TelepathineError } from '../common/errors.js'
 
-/** Size of a read, in bytes. */
+/** The size of each read, in bytes. */
 const chunkBytes = 64 * 1024
 
 /**
- * A file as it was when it was offered. Each receiver reads it from the disk at its own time, so a checksum keeps a
- * rewritten file from arriving half old and half new. The file may grow, or be replaced by a rename.
+ * A file that is being offered to subscribers. Each receiver reads it from disk at a different time, so a checksum
+ * prevents a rewritten file from arriving half old and half new. Appending to the file, or replacing it by renaming, is
+ * safe.
  */
 export class OfferedFile {
   readonly bytes: number
@@ -17,7 +18,7 @@ export class OfferedFile {
   readonly #handle: FileHandle
   readonly #checksum: string
 
-  /** @param checkSize throws for a file that is too large */
+  /** @param checkSize throws if the file is too large */
   static async open(path: string, checkSize: (bytes: number) => void): Promise<OfferedFile> {
     const handle = await open(path)
     try {
@@ -40,7 +41,11 @@ export class OfferedFile {
     this.#checksum = checksum
   }
 
-  /** The content. @throws TelepathineError `ERR_BUSY` at the end, if it has changed */
+  /**
+   * Yields the file's contents.
+   *
+   * @throws TelepathineError `ERR_BUSY` after the last chunk, if the contents have changed
+   */
   async *chunks(): AsyncGenerator<Buffer> {
     const hash = createHash('sha256')
     for await (const chunk of readChunks(this.#handle, this.bytes)) {

@@ -1,15 +1,15 @@
 import { Keyed, defaultKey } from './keyed.js'
 
-/** The single service of all agents, regardless of their actors. So `prefetch` limits an agent as a whole. */
+/** Every agent serves this one service, regardless of its actors, so that `prefetch` limits the agent as a whole. */
 export const serviceName = 'nanite'
 
 /**
- * The service for pushes, of agents with a capacity in their advert. Its input is an encoded request. It replies with
- * `accepted` and later `done`, or at any time with a key of {@link pushFailures}.
+ * The service for pushes, offered by agents that advertise a capacity. Its input is an encoded request. It replies with
+ * `accepted` and later `done`, or with a key of {@link pushFailures} at any point.
  */
 export const pushServiceName = 'nanite push'
 
-/** Why an agent has not finished a push. Only with `ERR_PEER_LOST` has the action begun. */
+/** The reasons why an agent can fail to finish a push. Only `ERR_PEER_LOST` means that the action had started. */
 export const pushFailures = {
   ERR_BUSY: 'is full',
   ERR_DENIED: 'denied it',
@@ -22,12 +22,12 @@ export const pushFailures = {
 
 export type PushFailure = keyof typeof pushFailures
 
-/** The name of a route in the queue. */
+/** Returns the job name under which a route's requests are queued. */
 export function queueJobName(type: string): string {
   return `${serviceName}:${type}`
 }
 
-/** Longest token accepted. */
+/** Maximum length of a token, in characters. */
 const maxTokenLength = 200
 
 /** A request from a mapper to an agent. */
@@ -49,7 +49,7 @@ export function decodeRequest(input: unknown): WireRequest | undefined {
   return { type, payload, token }
 }
 
-/** A reply of an agent: any number of intermediate results, then the result. */
+/** A reply from an agent, which sends any number of intermediate results followed by the final result. */
 export type Reply = { readonly result: unknown } | { readonly key: string; readonly value: unknown }
 
 export function encodeResult(result: unknown): readonly unknown[] {
@@ -69,7 +69,10 @@ export function decodeReply(chunk: unknown): Reply | undefined {
   return chunk.length === 2 && typeof first === 'string' ? { key: first, value } : undefined
 }
 
-/** The stored outcome of a queued request: the agent, and its result or the exception in the action. */
+/**
+ * The stored outcome of a queued request: the agent's identity, and either the result or the exception that the action
+ * threw.
+ */
 export interface QueuedOutcome {
   readonly identity: string
   readonly result: unknown

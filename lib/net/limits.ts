@@ -2,36 +2,41 @@ import { thresholds } from '../common/pure/thresholds.js'
 
 /** Limits for the sockets of one peer. Sizes are in bytes, durations in milliseconds. */
 export interface SocketLimits {
-  /** Unsent bytes per link. A frame beyond it is dropped, except when the queue is empty. */
+  /** Maximum unsent bytes per link. A frame that would exceed it is dropped, unless the queue is empty. */
   readonly maxLinkBytes: number
-  /** Backlog of a link at which the sender should pause. */
+  /** The link backlog at which the sender should pause. */
   readonly highWaterBytes: number
-  /** Backlog of a link at which `drained` lets the sender continue. */
+  /** The link backlog at which `drained` tells the sender to resume. */
   readonly lowWaterBytes: number
-  /** Incoming connections in total. */
+  /** Maximum total number of incoming connections. */
   readonly maxInbound: number
-  /** Incoming connections from one remote address, unless it is loopback. */
+  /** Maximum number of incoming connections from one remote address. Loopback is exempt. */
   readonly maxInboundPerHost: number
-  /** Incoming connections without a hello. One more evicts the oldest. */
+  /** Maximum number of incoming connections that haven't sent a hello. At the limit, a new one evicts the oldest. */
   readonly maxUnidentified: number
-  /** Time to establish a dialled connection. */
+  /** The timeout for establishing an outgoing connection. */
   readonly dialTimeoutMs: number
-  /** Time for each step after connecting: the first bytes, the TLS handshake, the hello. */
+  /** The timeout for each step after connecting: the first bytes, the TLS handshake and the hello. */
   readonly helloTimeoutMs: number
-  /** Time to receive the rest of a chunk, which has at most 64 KiB. */
+  /** The timeout for receiving the rest of a chunk, which is at most 64 KiB. */
   readonly chunkTimeoutMs: number
-  /** Time without an answer after which the peer is asked for one. */
+  /** How long to wait for a response before explicitly requesting one from the peer. */
   readonly pingAfterMs: number
-  /** Time without an answer after which a connection is replaced, if the system does not report retransmissions. */
+  /** How long to wait for a response before replacing the connection, if the OS doesn't report retransmissions. */
   readonly deadAfterMs: number
-  /** Idle time after which the side that dialled closes a connection, unless the peer is kept. */
+  /** How long a connection can be idle before the side that dialed closes it, unless the peer is in the `keep` list. */
   readonly idleTimeoutMs: number
-  /** Pause before a kept peer is dialled again. Doubles with each failure, up to `retryMaxMs`. */
+  /** The delay before redialing a peer in the `keep` list. It doubles with each failure, up to `maxRetryDelayMs`. */
   readonly minRetryDelayMs: number
   readonly maxRetryDelayMs: number
-  /** Interval between checks of all connections: the precision of `stallMs`, `answerMs`, `deadMs` and `idleMs`. */
+  /**
+   * The interval at which all connections are checked. It determines the precision of `chunkTimeoutMs`, `pingAfterMs`,
+   * `deadAfterMs` and `idleTimeoutMs`.
+   */
   readonly sweepIntervalMs: number
-  /** Time for the input of all connections in one turn of the event loop; see `tcp/input-limit.ts`. */
+  /**
+   * The time budget for processing input from all connections in one event loop iteration. See `tcp/input-limit.ts`.
+   */
   readonly inputBudgetMs: number
 }
 

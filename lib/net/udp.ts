@@ -13,7 +13,7 @@ const socketBufferBytes = 4 << 20
 const slackBytes = 128
 
 export interface DatagramOptions {
-  /** Size before encryption. */
+  /** Maximum size of a datagram before encryption. */
   readonly maxDatagramBytes: number
   /** Encrypts and decrypts all datagrams if the cluster has a network key. */
   readonly seal: Seal | undefined
@@ -37,7 +37,7 @@ export class DatagramSocket {
   readonly #socket: Socket
   readonly #family: 4 | 6
   readonly #options: DatagramOptions
-  /** Host names whose datagrams wait for a look-up. */
+  /** Hostnames with datagrams waiting for a DNS lookup. */
   readonly #unresolved = new Set<string>()
   #bound = false
   #handlers: TransportHandlers | undefined
@@ -53,7 +53,7 @@ export class DatagramSocket {
     })
   }
 
-  /** Binds the socket and resolves with its port. If the system refuses, the socket is closed. */
+  /** Binds the socket and resolves with its port. If binding fails, the socket is closed. */
   async bind(port: number, host: string): Promise<number> {
     const listening = once(this.#socket, 'listening')
     this.#socket.bind({ port, address: host, exclusive: true })
@@ -71,7 +71,7 @@ export class DatagramSocket {
       try {
         this.#socket[set](socketBufferBytes)
       } catch {
-        // Some systems refuse a size above their limit. The default size remains.
+        // Some systems reject a size above their limit, in which case the default size is kept.
       }
     }
     return this.#socket.address().port
@@ -95,7 +95,7 @@ export class DatagramSocket {
     })
   }
 
-  /** Returns the message in a datagram, or the reason why it is not accepted. */
+  /** Returns the message in a datagram, or the reason for rejecting it. */
   #open(bytes: Uint8Array): Uint8Array | RejectionReason {
     const { seal, maxDatagramBytes } = this.#options
     const maxBytes = maxDatagramBytes + (seal === undefined ? 0 : sealOverheadBytes) + slackBytes
@@ -120,7 +120,9 @@ export class DatagramSocket {
     })
   }
 
-  /** See `Transport.unsent`. The system takes a datagram at once, unless its address is unknown. */
+  /**
+   * See `Transport.unsent`. A datagram is handed to the OS immediately, unless its hostname is still being resolved.
+   */
   unsent({ host }: Destination): (() => boolean) | undefined {
     return this.#unresolved.has(host) ? () => this.#unresolved.has(host) : undefined
   }

@@ -3,36 +3,36 @@ import { tmpdir, userInfo } from 'node:os'
 import { join, resolve } from 'node:path'
 import { redactedError } from '../common/arguments.js'
 
-/** The channel for requests to a server. */
+/** The channel on which agents send requests to their server. */
 export const controlChannel = 'control'
 
 const maxChannelNameLength = 64
-/** Longest event name, in bytes of UTF-8. */
+/** Maximum length of an event name, in UTF-8 bytes. */
 export const maxEventBytes = 1_024
-/** Longest path that every supported system accepts for a Unix socket. */
+/** The longest Unix socket path that all supported systems accept, in bytes. */
 const maxSocketPathBytes = 103
 
-/** Returns the rule for channel names if a value violates it; otherwise undefined. */
+/** Returns a description of what a channel name must be if `name` is invalid, or undefined if it is valid. */
 export function channelNameError(name: unknown): string | undefined {
   if (isWellFormedString(name) && name.length <= maxChannelNameLength) return undefined
   return `a channel name of 1 to ${maxChannelNameLength} characters`
 }
 
-/** Whether a value is a non-empty string without lone surrogates, which UTF-8 would change. */
+/** Whether a value is a non-empty string without lone surrogates, which wouldn't survive UTF-8 encoding. */
 export function isWellFormedString(value: unknown): value is string {
   return typeof value === 'string' && value !== '' && !/\p{Surrogate}/u.test(value)
 }
 
-/** The default folder of the sockets, which needs no privileges. */
+/** Returns the default socket directory, which doesn't require any privileges. */
 export function defaultSocketDir(): string {
   const runtime = process.env['XDG_RUNTIME_DIR']
   if (runtime !== undefined && runtime !== '') return join(runtime, 'netcluster')
-  // In containers, users often have no name.
+  // Prefer the user ID, because users in containers often have no name.
   return join(tmpdir(), `netcluster-${process.getuid?.() ?? userInfo().username}`)
 }
 
 /**
- * The path of a channel's socket; on Windows, the name of its pipe.
+ * Returns the path to a channel's socket or, on Windows, the name of its pipe.
  * @throws TelepathineError `ERR_OPTION` if the path is too long for a socket
  */
 export function socketPath(dir: string | undefined, channel: string): string {
@@ -50,7 +50,7 @@ export function socketPath(dir: string | undefined, channel: string): string {
   return path
 }
 
-/** Encodes a channel name as a file name, with percent signs for all special characters. */
+/** Converts a channel name to a file name by percent-encoding special characters. */
 function toFileName(channel: string): string {
   return encodeURIComponent(channel).replaceAll('*', '%2A').replace(/^\./, '%2E')
 }

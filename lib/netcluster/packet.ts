@@ -15,22 +15,26 @@ export interface NCPacket<T = unknown> {
 }
 
 /**
- * The kinds of frames on the sockets. A message is
+ * The kinds of frames sent over the sockets. A message has this layout:
  *
- *     kind (u8) = message | broadcast (u8) | channel: length (u8), UTF-8 | event: length (u16), UTF-8 | data
+ * ```
+ * kind (u8) = message | broadcast (u8) | channel: length (u8), UTF-8 | event: length (u16), UTF-8 | data
+ * ```
  *
- * A server that stops in order sends `closing` last: it has not taken any message that it did not acknowledge.
+ * A server that shuts down gracefully sends `closing` last, which means that it didn't accept any unacknowledged
+ * message.
  *
- * Messages between servers have the same format. Servers read only the channel; agents with a listener decode the rest.
+ * Messages between servers use the same format. Servers read only the channel, and agents with a matching listener
+ * decode the rest.
  */
 export const frameKinds = { hello: 1, welcome: 2, message: 3, acknowledged: 4, missed: 5, closing: 6 } as const
 
-/** Largest encoded data of a message: 8 MiB. */
+/** Maximum size of a message's encoded data: 8 MiB. */
 export const maxDataBytes = 8 * 1024 * 1024
-/** Largest frame on a socket. */
+/** Maximum size of a frame, in bytes. */
 export const maxFrameBytes = maxDataBytes + maxEventBytes + 1_024
 
-/** Encodes the head of a message, which the data follows. */
+/** Encodes a message's header, which precedes its data. */
 export function encodeHeader(channel: string, event: string, broadcast = false): Buffer {
   const channelBytes = Buffer.from(channel)
   const eventBytes = Buffer.from(event)
@@ -44,7 +48,9 @@ export function encodeHeader(channel: string, event: string, broadcast = false):
   return header
 }
 
-/** Finds the parts of a message. Returns undefined for bytes that are no message. */
+/**
+ * Returns the offsets at which a message's channel and event name end, or undefined if the frame isn't a valid message.
+ */
 export function parseMessageOffsets(frame: Uint8Array): { channelEnd: number; eventEnd: number } | undefined {
   const channelEnd = 3 + (frame[2] ?? 0)
   const eventEnd = channelEnd + 2 + ((frame[channelEnd] ?? 0) << 8) + (frame[channelEnd + 1] ?? 0)
@@ -52,19 +58,19 @@ export function parseMessageOffsets(frame: Uint8Array): { channelEnd: number; ev
   return fits && eventEnd > channelEnd + 2 && eventEnd < frame.length ? { channelEnd, eventEnd } : undefined
 }
 
-/** The channel of a message; `channelEnd` is from {@link messageParts}. */
+/** Reads a message's channel. `channelEnd` comes from {@link parseMessageOffsets}. */
 export function readChannel(frame: Uint8Array, channelEnd: number): string {
   return readString(frame, 3, channelEnd)
 }
 
-/** The event of a message; both ends are from {@link messageParts}. */
+/** Reads a message's event name. Both offsets come from {@link parseMessageOffsets}. */
 export function readEventName(frame: Uint8Array, channelEnd: number, eventEnd: number): string {
   return readString(frame, channelEnd + 2, eventEnd)
 }
 
 /**
  * Decodes a message.
- * @throws TelepathineError `ERR_VALUE` for bytes that are no message
+ * @throws TelepathineError `ERR_VALUE` if the frame isn't a valid message
  */
 export function decodePacket(frame: Uint8Array): NCPacket {
   const parts = parseMessageOffsets(frame)
@@ -78,10 +84,10 @@ export function decodePacket(frame: Uint8Array): NCPacket {
   }
 }
 
-/** Longest printed packet, in characters. */
+/** Maximum length of a printed packet, in characters. */
 const maxPrintedLength = 4_096
 
-/** Formats a packet for the console, as a single line of JSON without characters that control a terminal. */
+/** Formats a packet for the console as a single line of JSON, with terminal control characters escaped. */
 export function formatPacket(packet: NCPacket): string {
   const line = JSON.stringify(packet, (_, value: unknown) =>
     typeof value === 'bigint' ? `${value}n` : value,
@@ -90,12 +96,12 @@ export function formatPacket(packet: NCPacket): string {
   return `${line.slice(0, maxPrintedLength)}… (${line.length} characters)`
 }
 
-/** Encodes a frame with JSON: `hello` or `welcome`. */
+/** Encodes a `hello` or `welcome` frame, whose body is JSON. */
 export function encodeHandshake(kind: number, handshake: object): Buffer {
   return Buffer.concat([Buffer.of(kind), Buffer.from(JSON.stringify(handshake))])
 }
 
-/** Decodes a frame of {@link encodeNote}. Returns undefined for another kind or invalid content. */
+/** Decodes a frame created by {@link encodeHandshake}. Returns undefined if it is invalid or of a different kind. */
 export function decodeHandshake(kind: number, frame: Uint8Array): Record<string, unknown> | undefined {
   if (frame[0] !== kind || frame.length > 4_096) return undefined
   try {
@@ -106,7 +112,7 @@ export function decodeHandshake(kind: number, frame: Uint8Array): Record<string,
   }
 }
 
-/** Encodes a frame with a number: `acknowledged` or `missed`. */
+/** Encodes an `acknowledged` or `missed` frame, whose body is a number. */
 export function encodeCount(kind: number, count: number): Buffer {
   const frame = Buffer.allocUnsafe(5)
   frame[0] = kind
@@ -114,7 +120,7 @@ export function encodeCount(kind: number, count: number): Buffer {
   return frame
 }
 
-/** Decodes a frame of {@link encodeCount}. Returns 0 for invalid content. */
+/** Decodes a frame created by {@link encodeCount}. Returns 0 if it is invalid. */
 export function decodeCount(frame: Uint8Array): number {
   return frame.length === 5 ? new DataView(frame.buffer, frame.byteOffset).getUint32(1) : 0
 }

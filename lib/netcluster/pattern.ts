@@ -4,18 +4,18 @@ import { invalidArgument } from '../common/arguments.js'
 
 /**
  * Tests an event or channel name against a regular expression. RE2 matches in linear time, so no pattern can stall the
- * process; it supports neither look-ahead nor back references.
+ * process, but it doesn't support lookahead or backreferences.
  */
 export type Matcher = (name: string) => boolean
 
-/** Longest pattern, in characters. */
+/** Maximum length of a pattern, in characters. */
 const maxPatternLength = 256
-/** Largest compiled pattern, in RE2 instructions. Bounds the cost of each character of a name. */
+/** Maximum size of a compiled pattern, in RE2 instructions. This bounds the matching cost per character. */
 const maxProgramSize = 1_000
 
 /**
- * The pattern of a listener. A string must match the whole name. A `RegExp` is the program's own code, and keeps its
- * meaning and its engine.
+ * Creates the matcher for a listener's pattern. A string must match the entire name. A `RegExp` comes from the
+ * application's own code, so it keeps its usual semantics and runs on the native engine.
  * @throws TelepathineError `ERR_KEY`
  */
 export function eventMatcher(pattern: unknown): Matcher {
@@ -25,7 +25,7 @@ export function eventMatcher(pattern: unknown): Matcher {
 }
 
 /**
- * A pattern that must match the whole name.
+ * Creates a matcher that requires the pattern to match the entire name.
  * @throws TelepathineError `ERR_KEY`
  */
 export function fullMatcher(pattern: unknown): Matcher {
@@ -35,7 +35,7 @@ export function fullMatcher(pattern: unknown): Matcher {
 }
 
 /**
- * A pattern that must match a part of the name.
+ * Creates a matcher that lets the pattern match any part of the name.
  * @throws TelepathineError `ERR_KEY`
  */
 export function partialMatcher(pattern: unknown): Matcher {
@@ -43,7 +43,7 @@ export function partialMatcher(pattern: unknown): Matcher {
   return (name) => compiled.test(name)
 }
 
-/** Returns the rule that a pattern violates; undefined if it is valid. */
+/** Returns the requirement that a pattern violates, or undefined if it is valid. */
 export function patternError(pattern: unknown): string | undefined {
   const compiled = tryCompile(pattern)
   return typeof compiled === 'string' ? compiled : undefined

@@ -3,8 +3,8 @@ import { controlChannel } from './names.js'
 import { partialMatcher } from './pattern.js'
 
 /**
- * The channels that receive the messages of each channel: itself first, then the matches of `propagatetochannels`. A
- * pattern reaches `control` only if it contains that word, so `.*` does not.
+ * Maps each channel to the channels that receive its messages: the channel itself, followed by those that match
+ * `propagatetochannels`. A pattern matches `control` only if it contains that word, so `.*` doesn't.
  */
 export function buildRoutes(channels: ReadonlyMap<string, Required<NCChannelConfig>>): Map<string, readonly string[]> {
   const routes = new Map<string, readonly string[]>()

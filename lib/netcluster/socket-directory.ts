@@ -8,16 +8,17 @@ import { redactedError } from '../common/arguments.js'
 import type { TelepathineError } from '../common/errors.js'
 import { defaultSocketDir } from './names.js'
 
-/** Opening the sockets takes far less time. An older lock belongs to a process that died. */
+/** Opening the sockets takes far less time than this, so an older lock must belong to a dead process. */
 const staleLockMs = 10_000
 const lockRetryMs = 20
 
 /**
- * The folder of a server's sockets. Access to the folder gives access to the server, so it must belong to this user.
+ * The directory that contains a server's sockets. Anyone with access to it can access the server, so it must belong to
+ * the current user.
  *
- * The file of a socket outlives a killed process. A connection attempt shows whether a server still listens; if not,
- * the file is replaced. Between the attempt and the replacement another server may start, so servers open their sockets
- * one at a time, inside `exclusively`.
+ * A socket file remains after its process is killed. A connection attempt shows whether a server is still listening,
+ * and if not, the file is replaced. Another server could start between the attempt and the replacement, so servers open
+ * their sockets one at a time, inside `withLock`.
  */
 export class SocketDirectory {
   readonly #path: string
@@ -29,8 +30,8 @@ export class SocketDirectory {
   }
 
   /**
-   * Refuses a default folder that another user created, since every user can create folders among temporary files. A
-   * configured folder is not checked, and a missing one is accepted.
+   * Rejects a default directory that another user created, since any user can create one in the system's temporary
+   * directory. An explicitly configured directory isn't checked, and a missing one is accepted.
    *
    * @throws TelepathineError `ERR_DENIED`
    */
@@ -39,7 +40,9 @@ export class SocketDirectory {
     if (stats !== undefined) this.#assertOwnedByUser(stats)
   }
 
-  /** Creates the folder, and runs `work` while no other server opens sockets in it. */
+  /**
+   * Creates the directory, and runs `work` while holding a lock that keeps other servers from opening sockets in it.
+   */
   async withLock<T>(work: () => Promise<T>): Promise<T> {
     if (process.platform === 'win32') return work()
     await this.#prepare()
@@ -70,18 +73,19 @@ export class SocketDirectory {
 }
 
 /**
- * Makes a server listen on a Unix socket that only this user can access. Replaces a socket without a listening server.
- * Must be called within {@link SocketFolder.exclusively}.
+ * Makes a server listen on a Unix socket that only the current user can access, replacing any stale socket file. Must
+ * be called inside {@link SocketDirectory.withLock}.
  *
- * @throws the system's `EADDRINUSE` if another server listens there
- * @throws TelepathineError `ERR_DENIED` if the path exists and is no socket
+ * @throws a system error with the code `EADDRINUSE` if another server is listening on the path
+ * @throws TelepathineError `ERR_DENIED` if the path exists and isn't a socket
  */
 export async function listenOnSocket(server: Server, path: string): Promise<void> {
   const isFile = process.platform !== 'win32'
   if (isFile) await removeStaleSocket(path)
   await new Promise<void>((done, failed) => {
     server.once('error', failed)
-    // `listen` creates the socket at once, with the mode that the umask leaves. Worker threads cannot change the umask.
+    // `listen` creates the socket synchronously, with a mode determined by the umask. Worker threads can't change the
+    // umask.
     const mask = isFile && isMainThread ? process.umask(0o177) : undefined
     try {
       server.listen(path, () => {
@@ -108,7 +112,10 @@ async function removeStaleSocket(path: string): Promise<void> {
   await rm(path, { force: true })
 }
 
-/** Whether a server listens. Only a refused connection proves the opposite; a full queue, for example, does not. */
+/**
+ * Whether a server is listening. Only a refused connection or a missing socket proves that it isn't, whereas an error
+ * such as a full accept queue doesn't.
+ */
 function isListening(path: string): Promise<boolean> {
   return new Promise((done) => {
     const socket = connect(path)
@@ -120,7 +127,10 @@ function isListening(path: string): Promise<boolean> {
   })
 }
 
-/** Creates the lock, a folder. Only one process can create it. A lock left by a dead process is moved away first. */
+/**
+ * Acquires the lock by creating a directory, which only one process can do. A lock left by a dead process is removed
+ * first.
+ */
 async function acquireLock(lock: string): Promise<void> {
   for (;;) {
     try {

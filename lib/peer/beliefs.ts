@@ -9,13 +9,13 @@ import { readTimestamp } from '../gossip/tables/record.js'
 import { isLater, isSameValue, stampBytes } from './hybrid-logical-clock.js'
 import { compilePattern, Topics, type Subscription } from './events/topics.js'
 
-/** How long the deletion of a believed key holds. */
+/** How long the deletion of a key that is shared through `believe` is remembered. */
 export const beliefTombstoneTtlMs = 24 * 3_600_000
 
 /** The user's handler, called with `(peer, value, key, expiresAt)`. */
 type BelieveHandler = (...values: never[]) => unknown
 
-/** What {@link Beliefs} use of their peer. */
+/** The dependencies of {@link Beliefs}. */
 export interface BeliefsDeps {
   readonly gossip: Gossip
   readonly clock: Clock
@@ -23,11 +23,11 @@ export interface BeliefsDeps {
   isRunning(): boolean
   /** Makes `joined()` wait until the returned function is called. */
   delayJoined(): () => void
-  /** The stamp of a key's deletion by a believer; 0: none that is remembered. */
+  /** Returns the timestamp at which a peer that believes the key deleted it, or 0 if no deletion is remembered. */
   deletionStamp(key: string): number
-  /** An own key has changed. */
+  /** Called when a local key has changed. */
   onLocalWrite(): void
-  /** An adopted value differs from the one before: call the handlers. */
+  /** Calls the user's handlers when an adopted value differs from the previous one. */
   onAdopted(
     handlers: readonly Subscription<BelieveHandler>[],
     peer: string,
@@ -39,14 +39,17 @@ export interface BeliefsDeps {
 }
 
 /**
- * Adopts values of other peers for the keys that match a pattern. A value that was set later than the own one becomes
- * the own one, byte for byte, with its time stamp. All peers order the stamps alike, so all of them settle on the
- * latest value.
+ * Implements `believe`, which adopts other peers' values for the keys that match a pattern. A remote value that is
+ * newer than the local one is copied byte for byte, including its timestamp. All peers order timestamps in the same
+ * way, so they converge on the latest value.
  */
 export class Beliefs {
   readonly #deps: BeliefsDeps
   readonly #topics = new Topics<BelieveHandler>()
-  /** Keys that could not be adopted for lack of room; `settle` tries again. Bounded by the keys of the other peers. */
+  /**
+   * Keys that couldn't be adopted because this peer was overloaded, to be retried by `retryPostponed`. The set is
+   * bounded by the number of keys on other peers.
+   */
   #postponedKeys = new Set<string>()
   #slices = new Slices()
   #isSliceScheduled = false
@@ -55,12 +58,12 @@ export class Beliefs {
     this.#deps = deps
   }
 
-  /** Whether this peer believes no key. */
+  /** Whether there are no `believe` subscriptions. */
   get isEmpty(): boolean {
     return this.#topics.isEmpty
   }
 
-  /** Adopts matching keys from now on, and those known already. Returns a function that ends it. */
+  /** Starts adopting matching keys, including those already received. Returns a function that unsubscribes. */
   add(pattern: string, handler: BelieveHandler): () => void {
     const off = this.#topics.add(pattern, handler)
     const searched = compilePattern(pattern) === undefined ? undefined : this.#deps.delayJoined()
@@ -72,7 +75,10 @@ export class Beliefs {
     return off
   }
 
-  /** The believed keys of some peers, each once, and undefined for each other entry. */
+  /**
+   * Yields each believed key of the given peers once. Yields undefined for every other entry, so that the caller can
+   * limit its work per slice.
+   */
   *#believedKeys(peers: readonly string[]): Iterable<string | undefined> {
     const { gossip, clock } = this.#deps
     const seen = new Set<string>()
@@ -104,7 +110,8 @@ export class Beliefs {
     this.#isSliceScheduled = true
     this.#deps.clock.soon(() => {
       this.#isSliceScheduled = false
-      // New slices have all their steps. A peer that has stopped receives all keys again after its next start.
+      // Replacing the `Slices` resets its step budget. Pending work can be dropped, because a stopped peer receives all
+      // keys again when it restarts.
       if (this.#slices.isIdle || !this.#deps.isRunning()) this.#slices = new Slices()
       else {
         this.#scheduleSlice()
@@ -113,7 +120,7 @@ export class Beliefs {
     })
   }
 
-  /** Another peer set a key. */
+  /** Adopts a value that another peer has set, if the key is believed and the value is newer than the local one. */
   onRemoteSet(peer: string, key: string, value: Uint8Array, deadline: number | undefined): void {
     if (this.#topics.isEmpty) return
     const handlers = this.#topics.find(key)
@@ -135,7 +142,10 @@ export class Beliefs {
     if (isNew) this.#deps.onAdopted(handlers, peer, key, value, deadline)
   }
 
-  /** Another believer deleted a key: gives up the own value, unless it is later. */
+  /**
+   * Deletes the local value of a believed key that another peer has deleted, unless the value is newer than the
+   * deletion.
+   */
   onRemoteDelete(key: string): void {
     const known = this.localStamp(key)
     if (known === 0 || known > this.#deps.deletionStamp(key)) return
@@ -143,7 +153,10 @@ export class Beliefs {
     if (gossip.delete(storedKey(key), clock.now())) this.#deps.onLocalWrite()
   }
 
-  /** A value exceeds a limit of this peer. An earlier own one must not stand in for it. */
+  /**
+   * Handles a remote value that was omitted because it exceeds a local limit. An older local value is deleted, because
+   * it would otherwise appear to be current.
+   */
   onValueOmitted(key: string, head: Uint8Array): void {
     const known = this.localStamp(key)
     if (known === 0 || head.length < stampBytes || known >= readTimestamp(head)) return
@@ -151,7 +164,10 @@ export class Beliefs {
     if (gossip.delete(storedKey(key), clock.now())) this.#deps.onLocalWrite()
   }
 
-  /** A peer is back after a long time without contact. It may hold values whose deletion has ended meanwhile. */
+  /**
+   * Handles a peer that is back after a long time without contact. It may still have values whose deletions are no
+   * longer remembered.
+   */
   onPeerReturned(peer: string, apartMs: number): void {
     if (this.#topics.isEmpty) return
     this.#scheduleAdoption(this.#believedKeys([peer]))
@@ -167,7 +183,7 @@ export class Beliefs {
     })
   }
 
-  /** The stamp of the own value of a key that this peer believes; otherwise 0. */
+  /** Returns the timestamp of a believed key's local value, or 0 if the key isn't believed or has no value. */
   localStamp(key: string): number {
     if (this.#topics.isEmpty || this.#topics.find(key).length === 0) return 0
     const { gossip, clock } = this.#deps
@@ -175,7 +191,7 @@ export class Beliefs {
     return own === undefined ? 0 : readTimestamp(own)
   }
 
-  /** There is room again: tries the postponed keys. */
+  /** Retries the postponed keys, once the send backlog has drained. */
   retryPostponed(): void {
     const keys = this.#postponedKeys
     if (keys.size === 0) return

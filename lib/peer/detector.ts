@@ -18,7 +18,7 @@ const detectorOptions = new OptionReader<PhiAccrualOptions>(
  */
 export class PhiAccrualDetector extends Detector {
   constructor(options: PhiAccrualOptions = {}) {
-    // the protocol's own class cannot print a warning
+    // The options are checked here because the protocol's detector class can't print warnings.
     super(detectorOptions.read(options))
   }
 }

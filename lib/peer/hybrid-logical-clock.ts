@@ -2,51 +2,63 @@ import type { BorrowedBytes } from '../common/pure/borrowed.js'
 import { writeTimestamp, readTimestamp } from '../gossip/tables/record.js'
 
 /**
- * Every value begins with the time at which it was set. The stamp is a hybrid logical clock: it follows the wall clock
- * and exceeds every stamp that its writer has seen. Of two encoded values the greater one, compared byte by byte, is
- * the later one. All peers compare alike, so they settle on one value (see `believe`).
+ * Every value starts with a timestamp (its stamp) from a hybrid logical clock, which follows the wall clock but always
+ * exceeds every stamp that the writer has seen. Comparing two encoded values byte by byte therefore shows which is
+ * newer. All peers compare in the same way, so they converge on one value (see `believe`).
  */
 
 /** Size of a stamp: 53 bits, big-endian, in 7 bytes. */
 export const stampBytes = 7
 
-/** Steps in a millisecond. So many values can be stamped in it without running ahead of the clock. */
+/**
+ * Clock ticks per millisecond. This many values can be stamped each millisecond without running ahead of the wall
+ * clock.
+ */
 const ticksPerMs = 1_024
-/** A stamp further ahead of the wall clock than 24 hours is ignored, so that one wrong clock cannot advance all. */
+/**
+ * Stamps more than 24 hours ahead of the wall clock are ignored, so that one wrong clock can't advance every peer's
+ * clock.
+ */
 const maxSkewTicks = 24 * 3_600_000 * ticksPerMs
 
-/** Latest time that a stamp takes from the wall clock, in the year 2109. So many later writes still have a stamp. */
+/**
+ * The largest stamp taken from the wall clock, which is reached in 2109. It leaves room for as many logical ticks
+ * again.
+ */
 const maxWallStamp = 2 ** 52
-/** The stamps up to this one are those of defaults in shared maps: one for each millisecond until 2109. */
+/** Stamps up to this value are reserved for default values in shared maps, one for each millisecond until 2109. */
 const maxDefaultStamp = maxWallStamp / ticksPerMs
 
 /** One peer's hybrid logical clock. */
 export class HybridLogicalClock {
   readonly #wall: () => number
   #last = 0
-  /** Stamps below this are at most a millisecond after one that was compared with the wall clock. */
+  /** Stamps below this value skip the skew check, because they are within a millisecond of one that has passed it. */
   #checkedUntil = 0
 
-  /** @param wall Unix time in milliseconds; may jump */
+  /** @param wall returns the Unix time in milliseconds, which may jump */
   constructor(wall: () => number) {
     this.#wall = wall
   }
 
   /**
-   * Writes a stamp into the first bytes: later than all stamps written or seen before, and than `known`, the stamp of
-   * the value that this one replaces. However far ahead that is, it does not advance the clock.
+   * Writes a stamp at the start of `bytes`. It is later than all stamps written or seen so far, and later than `known`,
+   * the stamp of the value being replaced. `known` never advances the clock, however far ahead it is.
    */
   write(bytes: BorrowedBytes, known = 0): void {
     writeTimestamp(bytes, Math.max(this.#next(), known + 1))
   }
 
-  /** The next stamp for a shared table. It exceeds those of defaults, also on a machine whose clock starts in 1970. */
+  /**
+   * Returns the next stamp for a shared table. It exceeds the stamps of all default values, even on a machine whose
+   * clock starts in 1970.
+   */
   nextShared(): number {
     const stamp = this.#next()
     return Math.max(stamp, maxDefaultStamp + Math.ceil(stamp / 2))
   }
 
-  /** The stamp for a default in a shared map. It falls with time, so the earliest default wins. */
+  /** Returns the stamp for a default value in a shared map. It decreases over time, so the earliest default wins. */
   stampForDefault(): number {
     return Math.max(1, maxDefaultStamp - Math.max(0, Math.floor(this.#wall())))
   }
@@ -56,7 +68,7 @@ export class HybridLogicalClock {
     return (this.#last = Math.max(this.#last + 1, wall))
   }
 
-  /** Advances the clock to a stamp of another peer. */
+  /** Advances the clock to the stamp of a value from another peer. */
   observe(bytes: Uint8Array): void {
     const stamp = (writeTimeMs(bytes) ?? 0) * ticksPerMs
     if (stamp <= this.#last) return
@@ -68,12 +80,14 @@ export class HybridLogicalClock {
   }
 }
 
-/** When a value was set, by its writer's clock: unix time in milliseconds; undefined without a stamp. */
+/**
+ * Returns when a value was set, as Unix time in milliseconds on its writer's clock, or undefined if it has no stamp.
+ */
 export function writeTimeMs(value: Uint8Array): number | undefined {
   return value.length < stampBytes ? undefined : readTimestamp(value) / ticksPerMs
 }
 
-/** Whether the first value was set later than the second. Equal times are decided alike on all peers. */
+/** Whether the first value was set later than the second. All peers break ties in the same way. */
 export function isLater(value: Uint8Array, other: Uint8Array): boolean {
   return Buffer.compare(value, other) > 0
 }

@@ -1,7 +1,7 @@
 import { AsyncResource } from 'node:async_hooks'
 import type { Clock } from '../common/time/clock.js'
 
-/** A timer, single or repeated. */
+/** A one-shot or repeating timer. */
 interface PeerTimer {
   readonly ms: number
   readonly run: () => void
@@ -10,8 +10,8 @@ interface PeerTimer {
 }
 
 /**
- * Timers of a peer, which run only while it does. Delays count from the start. Repeated timers and single ones that
- * have not fired begin again with the next start.
+ * A peer's timers, which run only while the peer is running. The delay of a timer that was added earlier is measured
+ * from the peer's start. After a restart, repeating timers and one-shot timers that haven't fired start over.
  */
 export class PeerTimers {
   readonly #clock: Clock
@@ -23,7 +23,7 @@ export class PeerTimers {
   }
 
   add(ms: number, run: () => void, repeats: boolean): void {
-    // As with setTimeout, the function keeps the async context of its caller.
+    // As with `setTimeout`, the callback runs in the caller's async context.
     const timer: PeerTimer = { ms, run: AsyncResource.bind(run), repeats, cancel: undefined }
     this.#timers.add(timer)
     if (this.#running) this.#schedule(timer)

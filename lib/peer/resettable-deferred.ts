@@ -1,13 +1,13 @@
 import { deferred } from '../common/async/wait.js'
 import { warnOnce } from '../common/warnings.js'
 
-/** A promise that is settled from outside, and can be renewed. */
+/** A deferred promise that can be replaced with a fresh one after it has settled. */
 export class ResettableDeferred<T> {
   readonly #deferred = deferred<T>()
   #settled = false
   #wasRequested = false
 
-  /** Returns the promise for the caller of a public method. */
+  /** Returns the promise, and records that the application has requested it. */
   request(): Promise<T> {
     this.#wasRequested = true
     return this.#deferred.promise
@@ -42,7 +42,7 @@ export class ResettableDeferred<T> {
     this.#deferred.promise.catch(() => undefined)
   }
 
-  /** Returns this object, or a new object if the promise is settled. */
+  /** Returns this deferred if it is still pending, or a new one if it has settled. */
   resetIfSettled(): ResettableDeferred<T> {
     return this.#settled ? new ResettableDeferred() : this
   }
@@ -52,12 +52,12 @@ interface Named {
   readonly name: string
 }
 
-/** Peers that were not started, with the methods that may wait for that. */
+/** Peers that haven't been started, with the methods that may be waiting for them to start. */
 const unstartedPeers = new Map<Named, Map<string, () => boolean>>()
 
 /**
- * Warns when the process ends while a method waits for a `start()` that never came. Without timers and sockets,
- * Node.js would end silently.
+ * Prints a warning if the process exits while a method is waiting for a `start()` that was never called. With no timers
+ * or sockets open, Node.js would otherwise exit silently.
  */
 export function warnIfUnstarted(peer: Named, method: string, isWaiting: () => boolean): void {
   if (unstartedPeers.size === 0) process.once('beforeExit', printUnstartedWarnings)
@@ -65,7 +65,7 @@ export function warnIfUnstarted(peer: Named, method: string, isWaiting: () => bo
   unstartedPeers.set(peer, waits.set(method, isWaiting))
 }
 
-/** The peer was started or stopped, so its waits can end. */
+/** Cancels the warning once the peer is started or stopped, because either one ends the wait. */
 export function cancelUnstartedWarning(peer: Named): void {
   if (unstartedPeers.delete(peer) && unstartedPeers.size === 0) process.off('beforeExit', printUnstartedWarnings)
 }

@@ -7,37 +7,37 @@ import type { SeedRejections } from './health/seed-rejections.js'
 import { stampBytes } from './hybrid-logical-clock.js'
 import { decodeValue } from '../common/codec/values.js'
 
-/** A key's value, decoded. */
+/** A key's decoded value and metadata. */
 export interface DecodedEntry {
-  /** Undefined if the value is larger than requested, or cannot be decoded. */
+  /** Undefined if the value exceeds the requested size limit or can't be decoded. */
   readonly value: unknown
   /** The encoded length of the value. */
   readonly bytes: number
   readonly version: number
-  /** Unix time in milliseconds; undefined: never. */
+  /** The expiry as Unix time in milliseconds, or undefined if there is none. */
   readonly expiresAt: number | undefined
 }
 
-/** Sources of the state. */
+/** The dependencies of {@link ClusterState}. */
 export interface StateDeps {
   readonly view: GossipView
   readonly clock: Clock
   readonly metadata: unknown
-  /** Seeds, without this peer's own address. */
+  /** Returns the seeds, excluding this peer's own address. */
   readonly seeds: () => readonly string[]
-  /** Seeds that refuse this peer. */
+  /** The seeds that reject this peer. */
   readonly seedRejections: SeedRejections
-  /** A value cannot be decoded. */
+  /** Called when a value can't be decoded. */
   rejected(from: string, reason: string, cause: RejectionCause): void
 }
 
 /** Marks a value that could not be decoded. */
 export const undecodable = Symbol('undecodable')
 
-/** What a peer knows of its cluster: peers, their keys and values, and what the protocol measures. */
+/** A peer's view of its cluster: the peers, their keys and values, and the protocol's measurements. */
 export class ClusterState {
   readonly view: GossipView
-  /** The option `metadata` of this peer. */
+  /** This peer's `metadata` option. */
   readonly metadata: unknown
   readonly seeds: StateDeps['seeds']
   readonly seedRejections: SeedRejections
@@ -56,7 +56,7 @@ export class ClusterState {
     return this.view.peer(peer, this.#deps.clock.now())
   }
 
-  /** The latest suspicions and their refutations; `at` is unix time in milliseconds. */
+  /** Returns the most recent suspicions and refutations, with `at` converted to Unix time in milliseconds. */
   membershipMessages(): MembershipMessage[] {
     const { view, clock } = this.#deps
     const now = clock.now()
@@ -64,7 +64,7 @@ export class ClusterState {
     return view.membershipMessages(now).map((message) => ({ ...message, at: Math.round(message.at + offset) }))
   }
 
-  /** The keys of a peer. */
+  /** Returns a peer's user keys. */
   keys(peer: string): string[] {
     const { view, clock } = this.#deps
     const keys: string[] = []
@@ -76,22 +76,22 @@ export class ClusterState {
   }
 
   /**
-   * Yields the keys of a peer one by one, for a reader that pauses. Each key that exists throughout comes once, and
-   * none comes twice. Undefined stands for an entry that is left out, so that the reader can bound its work.
+   * Iterates over a peer's keys, for a caller that may pause between them. A key that exists throughout is yielded
+   * exactly once, and no key is yielded twice. Skipped entries yield undefined, so that the caller can limit its work.
    */
   *walkKeys(peer: string): Iterable<string | undefined> {
     const { view, clock } = this.#deps
     for (const key of view.walkKeys(peer, clock.now())) yield key === undefined ? key : userKey(key)
   }
 
-  /** The value of a peer's key; undefined for an unknown peer or key. */
+  /** Returns the value of a peer's key, or undefined if the peer or key is unknown. */
   read(peer: string, key: string): unknown {
     const { view, clock } = this.#deps
     const found = view.get(peer, storedKey(key), clock.now())
     return found && this.#decodeStamped(peer, found.value)
   }
 
-  /** A key of a peer; its value is decoded if it takes at most `bytesMax`. */
+  /** Returns the entry for a peer's key. Its value is decoded only if it is no larger than `maxBytes`. */
   getEntry(peer: string, key: string, maxBytes = Infinity): DecodedEntry | undefined {
     const { view, clock } = this.#deps
     const found = view.get(peer, storedKey(key), clock.now())
@@ -104,7 +104,7 @@ export class ClusterState {
     return { value: decoded, bytes, version: counted, expiresAt: this.unixTime(deadline) }
   }
 
-  /** Decodes a value from `start` on. A value that cannot be decoded is reported as rejected. */
+  /** Decodes a value at offset `start`. If that fails, it reports a rejection and returns `undecodable`. */
   decode(peer: string, bytes: BorrowedBytes, start: number): unknown {
     try {
       return decodeValue(bytes, start)
@@ -114,7 +114,7 @@ export class ClusterState {
     }
   }
 
-  /** Unix time in milliseconds of a time on the peer's clock. */
+  /** Converts a time on the peer's clock to Unix time in milliseconds. */
   unixTime(deadline: number): number
   unixTime(deadline: number | undefined): number | undefined
   unixTime(deadline: number | undefined): number | undefined {

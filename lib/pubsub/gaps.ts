@@ -3,8 +3,9 @@ import type { Notice } from '../gossip/effects.js'
 import type { PeerPort } from '../peer/port.js'
 
 /**
- * The notices that can follow a lost event. `missed` needs the sender's log, which a restart or a crash takes away. A
- * dead peer may go on publishing behind a partition, and never return.
+ * The notices that may indicate a lost event. `missed` isn't enough, because it relies on the sender's log, which is
+ * lost in a restart or crash. A peer that is declared dead may also keep publishing behind a partition and never
+ * return.
  */
 const gapNoticeKinds = new Set<Notice['kind']>([
   'missed',
@@ -16,9 +17,9 @@ const gapNoticeKinds = new Set<Notice['kind']>([
   'peer:forgotten',
 ])
 
-/** Calls `gap` when the peer may have missed events, at most once in a turn of the event loop. */
+/** Calls `onGap` when the peer may have missed events, at most once per event loop iteration. */
 export function watchGaps(port: PeerPort, onGap: () => void): void {
-  // `observe` first reports the peers that are known already, and those are no gap.
+  // Start muted, because `observe` first replays the peers that are already known, which doesn't indicate a gap.
   let isMuted = true
   const signal = (): void => {
     if (isMuted) return
@@ -28,7 +29,7 @@ export function watchGaps(port: PeerPort, onGap: () => void): void {
       onGap()
     })
   }
-  // During a stall, a sender can come, go and be forgotten.
+  // During a stall, a sender can join, leave and be forgotten without this peer noticing.
   const stalls = new StallDetector(port.coalescer, signal)
   port.observe({
     started: () => stalls.start(),

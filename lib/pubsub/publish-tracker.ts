@@ -3,26 +3,31 @@ import { deferred } from '../common/async/wait.js'
 import { awaited } from '../common/time/clock.js'
 import type { PeerPort } from '../peer/port.js'
 
-/** The longest wait of `publish`. */
+/** The maximum time that `publish` waits for its message to be sent. */
 const maxWaitMs = 5_000
 const pollIntervalMs = 2
 
-/** The messages of one turn of the event loop. */
+/** The messages published in one event loop iteration. */
 interface PublishedBatch {
   readonly dueAt: number
   readonly resolve: () => void
 }
 
-/** Lets publishers wait until their messages have left the process. One check at a time covers all that wait. */
+/**
+ * Lets publishers wait until their messages have left the process. A single polling loop serves all waiting publishers.
+ */
 export class PublishTracker {
   readonly #port: PeerPort
   #currentBatch: { readonly sent: Promise<void>; readonly steps: (() => void)[] } | undefined
-  /** The batches that the present check covers, and those that have come since. Both are ordered by age. */
+  /**
+   * The batches that the current check covers. `#queuedBatches` holds those published since it started. Both are oldest
+   * first.
+   */
   #checkedBatches: PublishedBatch[] = []
   #queuedBatches: PublishedBatch[] = []
   #isChecking = false
   #hasStopped = false
-  /** Whether a later batch has a message from before the peer had joined. */
+  /** Whether a queued batch contains a message that was published before the peer had joined. */
   #hasPreJoinMessage = false
 
   constructor(port: PeerPort) {
@@ -34,7 +39,10 @@ export class PublishTracker {
     })
   }
 
-  /** Resolves when the events so far are sent. Runs `step` before that, at the end of this turn. */
+  /**
+   * Resolves when all events published so far have been sent. `step` runs before that, at the end of this event loop
+   * iteration.
+   */
   add(step?: () => void): Promise<void> {
     const { clock, hasJoined } = this.#port
     if (this.#currentBatch === undefined) {
@@ -68,11 +76,14 @@ export class PublishTracker {
       if (this.#checkedBatches.length === 0) this.#startCheck()
       else refTimers(clock).after(pollIntervalMs, poll)
     }
-    // Connections are written in the next turn.
+    // Connections aren't flushed until the next event loop iteration.
     clock.soon(poll)
   }
 
-  /** No broadcast carries a message from before the join. Only receipts show that the others have fetched it. */
+  /**
+   * Tracks messages published before the peer joined. They aren't broadcast, so only receipts show that the other peers
+   * have fetched them.
+   */
   #trackByReceipts(dueAt: number): () => boolean {
     const port = this.#port
     let hasAsked = false

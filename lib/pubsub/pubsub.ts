@@ -65,7 +65,7 @@ function createPubSub(port: PeerPort): PubSub {
       checkChannel(channel)
       checkListener(listener)
       const deliver = (message: unknown, event: string): void => {
-        // `hear` and `Topics` read a `*` as a wildcard.
+        // Compare the name exactly, because `hear` and `Topics` treat `*` as a wildcard.
         if (event === channel) call(listener, channel, message, channel)
       }
       const offLocal = subscribers.add(channel, deliver)

@@ -1,16 +1,16 @@
-/** Explains a connection that fails because the program has ruled out certificate authorities. */
+/** Explains TLS errors that occur because the application has replaced the default certificate authorities (CAs). */
 import * as tls from 'node:tls'
 import { errorCodeOf } from '../common/thrown.js'
 
 type CaSource = 'default' | 'bundled' | 'system' | 'extra'
 
-/** Node.js has these since 22.19 and 24.5. */
+/** The `tls` functions for the default CAs. Both are available since Node.js 22.19 and 24.5. */
 export const caStore = tls as {
   readonly getCACertificates?: (source?: CaSource) => string[]
   readonly setDefaultCACertificates?: (certificates: readonly string[]) => void
 }
 
-/** OpenSSL's codes for a chain that leads to no trusted authority. */
+/** OpenSSL's error codes for a certificate chain that doesn't lead to a trusted CA. */
 const untrustedCodes = new Set<unknown>([
   'DEPTH_ZERO_SELF_SIGNED_CERT',
   'SELF_SIGNED_CERT_IN_CHAIN',
@@ -20,12 +20,12 @@ const untrustedCodes = new Set<unknown>([
 ])
 
 /**
- * The cause and remedy for the error of a connection that uses the default authorities. Undefined if the program's list
- * cannot be the cause.
+ * Returns the cause of and fix for a TLS error on a connection that uses the default CAs. Returns undefined if the
+ * application's CA list can't be the cause.
  */
 export function explainUntrustedCert(error: unknown): string | undefined {
   if (!untrustedCodes.has(errorCodeOf(error)) || !hasRemovedDefaultCas()) return undefined
-  // Node.js appends the advice to use --use-system-ca, which the list overrides.
+  // Strip the advice to use --use-system-ca that Node.js appends, because the application's list overrides that flag.
   const [failure] = (error as Error).message.split(';')
   return (
     `${failure}: the program has replaced the default certificate authorities with tls.setDefaultCACertificates(), ` +
@@ -33,12 +33,12 @@ export function explainUntrustedCert(error: unknown): string | undefined {
   )
 }
 
-/** Whether this thread lacks an authority that Node.js trusted at its start. */
+/** Whether this thread no longer trusts a CA that Node.js trusted at startup. */
 function hasRemovedDefaultCas(): boolean {
   if (caStore.setDefaultCACertificates === undefined) return false
   const flags = [...process.execArgv, ...(process.env['NODE_OPTIONS'] ?? '').split(/[\s"]+/)]
   const [present, extra] = [getCaCertificates('default'), getCaCertificates('extra')]
-  // Node.js does not list OpenSSL's authorities, and any list replaces them.
+  // Node.js doesn't list OpenSSL's CAs, and setting any list replaces them.
   if (flags.includes('--use-openssl-ca')) return present.join() !== extra.join()
   const usesSystem = flags.includes('--use-system-ca') || process.env['NODE_USE_SYSTEM_CA'] === '1'
   return [...getCaCertificates('bundled'), ...extra, ...(usesSystem ? getCaCertificates('system') : [])].some(
@@ -46,7 +46,7 @@ function hasRemovedDefaultCas(): boolean {
   )
 }
 
-/** Without line breaks, which differ between the sources. */
+/** Returns the CA certificates from a source, with whitespace removed because line breaks differ between sources. */
 function getCaCertificates(source: CaSource): string[] {
   return caStore.getCACertificates?.(source).map((pem) => pem.replaceAll(/\s/g, '')) ?? []
 }

@@ -4,7 +4,7 @@ import type { Capabilities, Capability } from './engine.js'
 const postgres = 'a queue on PostgreSQL (postgres:)'
 const allButRabbit = `${postgres}, a queue in a directory (file:) or on NATS JetStream (nats:)`
 
-/** The engines that have each capability. The error for a missing capability names them. */
+/** Describes the engines that support each capability, for use in the error message when it is missing. */
 const supportingEngines: Readonly<Record<Capability, string>> = {
   locks: allButRabbit,
   records: allButRabbit,
@@ -21,10 +21,10 @@ const supportingEngines: Readonly<Record<Capability, string>> = {
 }
 
 /**
- * A capability of an engine.
+ * Returns a capability of an engine.
  *
- * @param feature what the user asked for, as the subject of the error
- * @throws TelepathineError `ERR_OPTION` if the engine lacks it
+ * @param feature the feature that the user requested, which the error message names
+ * @throws TelepathineError `ERR_OPTION` if the engine doesn't support the capability
  */
 export function requireCapability<C extends Capability>(
   engine: Capabilities,

@@ -1,13 +1,13 @@
-/** A dead letter as one message, in the engines that talk to a server. */
+/** Encodes a dead letter as a single message, for the engines that use a message broker. */
 
-/** The body of a dead letter: the length of the outcome in 4 bytes, the outcome, the job. */
+/** Encodes a dead letter as the outcome's length (4 bytes), followed by the outcome and then the job. */
 export function encodeDeadLetter(outcome: Uint8Array, job: Uint8Array): Uint8Array {
   const head = Buffer.alloc(4)
   head.writeUInt32BE(outcome.length)
   return Buffer.concat([head, outcome, job])
 }
 
-/** Undefined if the bytes are no dead letter. */
+/** Decodes a dead letter. Returns undefined if the bytes are malformed. */
 export function decodeDeadLetter(
   bytes: Uint8Array,
 ): { readonly outcome: Uint8Array; readonly job: Uint8Array } | undefined {

@@ -1,11 +1,14 @@
-/** What the engines share about jobs that wait for others. */
+/** Helpers for job dependencies that all engines share. */
 import { describeValue } from '../common/arguments.js'
 import { reportToAll } from '../common/warnings.js'
 
-/** The state of a predecessor. `open`: it waits or runs. `unknown` counts as done. */
+/** The status of a dependency. `open` means that it is waiting or running. `unknown` is treated as `done`. */
 export type DependencyStatus = 'open' | 'dead' | 'done' | 'failed' | 'unknown'
 
-/** Reports a job that will run although its predecessor may have failed. Each such job is counted as a loss. */
+/**
+ * Reports a job that will run even though its dependency is unknown and may have failed. Each such job is counted as a
+ * loss.
+ */
 export function warnUnknownDependency(service: string, token: string, unknown: string): void {
   reportToAll({
     code: 'ERR_OPTION',
@@ -18,18 +21,21 @@ export function warnUnknownDependency(service: string, token: string, unknown: s
   })
 }
 
-/** Shortest and longest time until a waiting job's predecessors are looked at again. */
+/**
+ * The minimum (`minRecheckMs`) and maximum (`maxRecheckMs`) delay before a waiting job's dependencies are checked
+ * again.
+ */
 const minRecheckMs = 200
 const maxRecheckMs = 30_000
 
-/** When to look at a job's predecessors again: the longer it has waited, the later. */
+/** Returns the delay before a job's dependencies are checked again, which grows with the time that it has waited. */
 export function recheckDelayMs(waitedMs: number): number {
   return Math.round(Math.min(Math.max(minRecheckMs, waitedMs / 10), maxRecheckMs))
 }
 
 /**
- * Whether an outcome is a result, and not a failure. This is all that an engine reads of one: `lib/work/jobs/job.ts`
- * encodes it as a short MessagePack list, whose second item is this flag.
+ * Whether an outcome is a success rather than a failure. Engines read nothing else from an outcome.
+ * `lib/work/jobs/job.ts` encodes it as a short MessagePack array whose second element is this flag.
  */
 export function isSuccess(outcome: Uint8Array): boolean {
   return outcome[2] === 0xc3

@@ -1,35 +1,44 @@
 /**
- * The interface of a queue engine. An engine stores jobs and outcomes as bytes. `lib/work/jobs/durable.ts` decides who
- * may run a job and what its outcome is. `attempts.ts` has the rule for attempts, which is the same for all engines.
+ * The interface that every queue engine implements. An engine stores jobs and outcomes as bytes.
+ * `lib/work/jobs/durable.ts` decides who may run a job and what its outcome is. `attempts.ts` defines how all engines
+ * count attempts.
  *
- * A job is in one state at a time: waiting (perhaps for its delay to end), held by one consumer, or a dead letter. It
- * leaves the engine when it is finished, cancelled or discarded, which stores a final outcome in its place. A final
- * outcome MUST NOT be replaced.
+ * A job is in one state at a time: waiting (possibly delayed), held by one consumer, or a dead letter. When it is
+ * finished, cancelled or discarded, the engine replaces it with a final outcome. A final outcome MUST NOT be replaced.
  */
 import type { Random } from '../common/pure/random.js'
 
 /** A job to be stored. */
 export interface NewJob {
-  /** Identifies the job in the whole cluster: letters, digits, `-` and `_`. Jobs with the same key share one token. */
+  /**
+   * Identifies the job across the cluster, using letters, digits, `-` and `_`. Jobs with the same key have the same
+   * token.
+   */
   readonly token: string
   readonly service: string
   readonly bytes: Uint8Array
-  /** Time before the first delivery, milliseconds. */
+  /** Delay before the first delivery, in ms. */
   readonly delayMs: number
   /** 0 to {@link Engine.priorityMax}; higher priorities are delivered first. */
   readonly priority: number
-  /** Whether a job with this token may exist already, in which case this one is dropped. Otherwise the token is new. */
+  /**
+   * Whether the token comes from an idempotency key. If so, this job is dropped if the token already exists. Otherwise,
+   * the token is always new.
+   */
   readonly isKeyed: boolean
-  /** Only for engines with {@link Capabilities.control}. */
+  /** The jobs that this job depends on. Requires an engine with {@link Capabilities.control}. */
   readonly after?: JobDependencies | undefined
 }
 
-/** A new job with an id that is free again when the job has ended; see {@link EngineDeduping}. */
+/** A new job with a deduplication ID, which can be reused once the job has finished; see {@link EngineDeduping}. */
 export interface DedupedJob extends NewJob {
-  /** A hash of the service and the user's id, with the characters of a token. */
+  /** A hash of the job name and the user's `dedupe` ID, using the same characters as a token. */
   readonly id: string
   readonly replaces: boolean
-  /** The job's limit of attempts, and its expiry in unix milliseconds. Both decide whether a waiting job can begin. */
+  /**
+   * `attempts` is the job's maximum number of attempts, and `expiresAt` is when it expires, as Unix time in ms. Both
+   * determine whether a waiting job can still start.
+   */
   readonly attempts: number
   readonly expiresAt: number
   /** The blob that holds the job's input. The engine removes the blob if the input is not stored, or is replaced. */
@@ -37,38 +46,49 @@ export interface DedupedJob extends NewJob {
 }
 
 /**
- * What became of a new job.
+ * The result of adding a job.
  *
- * - `stored`: the queue has it.
- * - `dropped`: its token is known. The job was not stored and never will be.
- * - `known`: its token is known, perhaps from an earlier try of the same call. The job may be stored.
- * - `unknown`: the queue has it, and did not know this predecessor in the step that stored it.
+ * - `stored`: the job was stored.
+ * - `dropped`: the token already exists. The job wasn't stored and never will be.
+ * - `known`: the token already exists, possibly because of an earlier attempt of the same call, so the job may have
+ *   been stored.
+ * - `{ unknown }`: the job was stored, but the dependency with this token didn't exist at that time.
  */
 export type AddResult = 'stored' | 'dropped' | 'known' | { readonly unknown: string }
 
-/** `bytes`: the job's record, if the engine is certain that no copy of the job is left. */
+/**
+ * The result of discarding a dead letter. `bytes` is the encoded job, and is set only if the engine is certain that no
+ * copy of the job remains.
+ */
 export type DiscardResult = { readonly kind: 'missing' } | { readonly kind: 'discarded'; readonly bytes?: Uint8Array }
 
 /**
- * The jobs that must succeed before a job begins. A predecessor that is unknown when the job is stored counts as done.
+ * A job's dependencies: the jobs that must succeed before it starts. A dependency that is unknown when the job is
+ * stored is treated as successful.
  */
 export interface JobDependencies {
   readonly tokens: readonly string[]
-  /** When the job is delivered although it still waits, as it has expired; unix milliseconds. */
+  /**
+   * When the job expires, as Unix time in ms. It is delivered at that time even if it is still waiting for its
+   * dependencies.
+   */
   readonly expiresAt: number
 }
 
-/** Whether the predecessors of a job have succeeded; otherwise the token of one that has failed or is a dead letter. */
+/**
+ * The result of checking a job's dependencies: all have succeeded (`ready`), some are unfinished (`waits`), or the one
+ * with the token `failed` has failed or is a dead letter.
+ */
 export type Readiness = 'ready' | 'waits' | { readonly failed: string }
 
-/** The pauses and rate limits of all services. */
+/** The pause states and rate limits of all job names. */
 export interface JobControls {
   readonly paused: ReadonlySet<string>
-  /** Jobs a second, over all consumers. */
+  /** The rate limit for each job name, in jobs per second across all consumers. */
   readonly limits: ReadonlyMap<string, number>
 }
 
-/** `perSecond` is Infinity for no limit. */
+/** A change to a job name's pause state or rate limit. A `perSecond` of Infinity removes the limit. */
 export type JobControlChange = { readonly isPaused: boolean } | { readonly perSecond: number }
 
 /** A job as a consumer receives it. */
@@ -78,26 +98,27 @@ export interface Delivery {
   readonly token: string
   readonly service: string
   readonly bytes: Uint8Array
-  /** The attempt that this delivery would be; see `attempts.ts`. */
+  /** The attempt number that this delivery has if the job runs; see `attempts.ts`. */
   readonly attempt: number
   /**
-   * Whether an earlier consumer may still run the job: the engine lost contact with it, and cannot tell a dead process
-   * from a broken connection. Always false if the engine can.
+   * Whether this is a possible redelivery of a job that an earlier consumer is still running. That happens when the
+   * engine has lost contact with the consumer, and can't distinguish a dead process from a broken connection. Always
+   * false for engines that can.
    */
   readonly isPossibleRedelivery: boolean
-  /** Whether the delivery has used a start of its service's rate limit. */
+  /** Whether the delivery has used a permit from its job name's rate limit. */
   readonly hasPermit?: boolean
   /**
-   * Whether the job has lost its worker twice; see `quarantine.ts`. It arrives parked. The engine delivers no other
-   * such job until this one is settled, or its turn is over.
+   * Whether the job is quarantined because it has lost its worker twice; see `quarantine.ts`. Such a job is delivered
+   * parked. The engine delivers no other quarantined job until this one is settled or its time slot runs out.
    */
   readonly isQuarantined?: boolean
 }
 
-/** Whether a delivery that ends counts as an attempt; see `attempts.ts`. */
+/** Whether a finished delivery uses up an attempt; see `attempts.ts`. */
 export type Counting = 'counted' | 'uncounted'
 
-/** A job that was given up. */
+/** A job that has failed permanently. */
 export interface DeadLetter {
   readonly token: string
   readonly service: string
@@ -109,41 +130,41 @@ export interface DeadLetter {
 export interface ListedJob {
   readonly token: string
   readonly bytes: Uint8Array
-  /** When its delay ends, unix milliseconds; only of delayed jobs. */
+  /** When a delayed job is due, as Unix time in ms. Undefined for other jobs. */
   readonly dueAt: number | undefined
-  /** Attempts that were begun; of held jobs only in a {@link FoundJob}. */
+  /** The number of attempts started so far. For held jobs, it is set only in a {@link FoundJob}. */
   readonly attempts?: number
   /** The outcome, which only dead letters have. */
   readonly outcome?: Uint8Array
 }
 
-/** A job or its outcome, as far as the engine has stored it. */
+/** Everything that the engine has stored about a job or its outcome. */
 export interface FoundJob extends Omit<ListedJob, 'bytes' | 'outcome'> {
-  /** `finished`: the outcome is final. `unknown`: the engine cannot look up an unfinished job. */
+  /** `finished` means that the outcome is final. `unknown` means that the engine can't look up unfinished jobs. */
   readonly state: 'waiting' | 'delayed' | 'running' | 'dead' | 'finished' | 'unknown'
   readonly service?: string
   readonly bytes?: Uint8Array
   readonly outcome?: Uint8Array
-  /** When the final outcome was stored, unix milliseconds. */
+  /** When the final outcome was stored, as Unix time in ms. */
   readonly finishedAt?: number
 }
 
-/** How a list is read. */
+/** Options for reading a page of jobs. */
 export interface PageOptions {
-  /** Only for dead letters. */
+  /** Whether to list the newest jobs first. Supported only for dead letters. */
   readonly isNewestFirst?: boolean
-  /** Whether the page ends early, even empty, after many jobs of other services. */
+  /** Whether to return a short or even empty page after skipping many jobs with other job names. */
   readonly isBounded?: boolean
 }
 
-/** A part of the jobs of a service in one state. */
+/** One page of the jobs with a given job name and state. */
 export interface JobPage<Job = ListedJob> {
   readonly jobs: readonly Job[]
-  /** Where the next page begins; undefined after the last one. */
+  /** The cursor for the next page, or undefined if this is the last page. */
   readonly next: string | undefined
 }
 
-/** The number of jobs of a service by state; undefined where the engine cannot count them. */
+/** The number of jobs in each state for one job name. A count is undefined if the engine can't determine it. */
 export interface Depth {
   readonly service: string
   readonly waiting: number
@@ -154,20 +175,22 @@ export interface Depth {
 
 export type CountedState = Exclude<keyof Depth, 'service'>
 
-/** The jobs of a service, from a number of rows that does not grow with them. */
+/** Job counts for one job name, obtained by reading a bounded number of rows however many jobs there are. */
 export interface JobCounts extends Depth {
-  /** The states whose counting was cut short. */
+  /** The states whose counts are lower bounds, because counting stopped early. */
   readonly atLeast?: readonly CountedState[]
-  /** The first due job of each priority: when it became due, or its bytes if it was never delayed. */
+  /**
+   * For each priority, the time at which its first waiting job became due, or that job's bytes if it was never delayed.
+   */
   readonly heads?: readonly (number | Uint8Array)[]
 }
 
-/** Called when a job may have an outcome; with the outcome if it is at hand. */
+/** Called when a job may have an outcome. The outcome is passed if the engine already has it. */
 export type OutcomeListener = (outcome?: Uint8Array) => void
 
 export type CancelListener = (delivery: Pick<Delivery, 'id' | 'token'>) => void
 
-/** The engine's side of a consumer. */
+/** The handle that an engine returns for a consumer. */
 export interface EngineConsumer {
   /** Resolves when no more jobs will be delivered. Jobs that were delivered stay held until they are settled. */
   stop(): Promise<void>
@@ -176,41 +199,41 @@ export interface EngineConsumer {
 /** A request for a lock. */
 export interface LockRequest {
   readonly name: string
-  /** Ends the wait when it aborts, but not before the engine has tried once. */
+  /** Aborting this signal cancels the wait, although the engine always makes one attempt first. */
   readonly signal: AbortSignal
   /**
-   * Called when another process may get the lock soon although this one did not release it. MUST be called before that
-   * happens, unless this process stands still.
+   * Called when another process may soon acquire the lock even though this one hasn't released it. It MUST be called
+   * before that happens, unless this process is stalled.
    */
   readonly lost: (why: string) => void
 }
 
 /** A lock that this process holds. */
 export interface EngineLock {
-  /** Higher than that of each earlier holder of this lock, and at least the unix time in milliseconds. */
+  /** The fencing token. It is greater than every previous holder's token, and at least the Unix time in ms. */
   readonly token: number
-  /** Never rejects. Resolves when another process can get the lock. */
+  /** Releases the lock, and resolves when another process can acquire it. Never rejects. */
   release(): Promise<void>
 }
 
-/** A small record that processes change by compare-and-set. */
+/** A small record that processes update by compare-and-set. */
 export interface EngineRecord {
   readonly name: string
-  /** Changes with the record. 0: no record. */
+  /** Changes whenever the record changes. 0 means that the record doesn't exist. */
   readonly revision: number
-  /** Undefined to remove the record. */
+  /** The record's content, or undefined to remove the record. */
   readonly bytes: Uint8Array | undefined
 }
 
-/** Locks, which one process holds at a time. */
+/** Distributed locks, each of which is held by one process at a time. */
 export interface EngineLocks {
-  /** Waits for a lock. Resolves to undefined if the wait was ended. */
+  /** Waits for a lock. Resolves to undefined if the wait was aborted. */
   lock(request: LockRequest): Promise<EngineLock | undefined>
 }
 
-/** The records that have changed since a mark. */
+/** The records that have changed since the previous call to {@link EngineRecords.changes}. */
 export interface RecordChanges {
-  /** The mark to pass to the next call. Only the engine that made it can read it. */
+  /** An opaque cursor to pass to the next call. It is valid only for the engine that returned it. */
   readonly mark: string
   /**
    * The names of changed and removed records. The list MAY include unchanged records. Undefined if any record may have
@@ -219,58 +242,73 @@ export interface RecordChanges {
   readonly names: readonly string[] | undefined
 }
 
-/** Records that change by compare-and-set. */
+/** Records that are updated by compare-and-set. */
 export interface EngineRecords {
-  /** All records, except those of a later release. */
+  /** Resolves to all records, except those written by a later release. */
   all(): Promise<EngineRecord[]>
-  /** One record, in a time that does not grow with their number. Undefined if {@link EngineRecords.all} lacks it. */
+  /**
+   * Reads one record, in a time that is independent of the number of records. Resolves to undefined if
+   * {@link EngineRecords.all} wouldn't return it.
+   */
   get(name: string): Promise<EngineRecord | undefined>
   /**
-   * The changes since an earlier call. A change that a later read does not see MUST be reported by the next call.
+   * Resolves to the changes since an earlier call. If a subsequent read misses a change, the next call MUST report it.
    * Without this method, each peer reads all records every five seconds.
    *
-   * @param mark undefined in the first call, whose `names` are undefined too
+   * @param mark the cursor from the previous call. Pass undefined in the first call, whose `names` is then undefined
+   *   too.
    */
   changes?(mark: string | undefined): Promise<RecordChanges>
   /**
-   * Replaces a record if it still has this revision, and adds jobs: both or neither. All jobs are keyed. Resolves to
-   * the new revision; to undefined if the record has changed.
+   * Atomically replaces a record and adds jobs, provided that the record still has this revision. All of the jobs have
+   * idempotency keys. Resolves to the new revision, or to undefined if the record has changed.
    */
   replace(record: EngineRecord, jobs: readonly NewJob[]): Promise<number | undefined>
 }
 
-/** A stored value and its revision: a safe integer above 0, which rises with each change, also across a removal. */
+/**
+ * A stored value and its revision. The revision is a positive safe integer that increases with every change, even if
+ * the value is removed and recreated.
+ */
 export interface EngineValue {
   readonly revision: number
   readonly bytes: Uint8Array
 }
 
 /**
- * Many values that change by compare-and-set, such as the states of entities. They never expire, and no process holds
- * or polls them all. A group is any well-formed text of 1 to 256 bytes, a key of 1 to 512. A value has up to 768 KiB.
- * Calls that overlap share a request or a commit where the engine can, and still succeed or fail one by one.
+ * A large set of values that are updated by compare-and-set, such as entity states. They never expire, and no process
+ * caches or polls all of them. A group is a well-formed string of 1 to 256 bytes, and a key is one of 1 to 512 bytes. A
+ * value can be up to 768 KiB. Concurrent calls share a request or commit where possible, but still succeed or fail
+ * individually.
  */
 export interface EngineValues {
-  /** MUST see each change that was confirmed before the call, in any process. */
+  /** Reads a value. It MUST see every change that any process had confirmed before the call. */
   get(group: string, key: string): Promise<EngineValue | undefined>
   /**
-   * Replaces a value if it still has this revision. Resolves to the new revision; to undefined if it has changed.
-   * The engine MUST NOT answer undefined because of its own earlier try: it rejects if it cannot tell.
+   * Replaces a value if it still has this revision. Resolves to the new revision, or to undefined if the value has
+   * changed. The engine MUST NOT report a conflict that was caused by its own earlier attempt, and rejects if it can't
+   * tell.
    *
-   * @param revision 0 for "there is no value"
-   * @param bytes undefined to remove the value; the new revision is then 0
+   * @param revision the expected revision, or 0 if the value must not exist
+   * @param bytes the new value, or undefined to remove it, in which case the new revision is 0
    */
   replace(group: string, key: string, revision: number, bytes: Uint8Array | undefined): Promise<number | undefined>
-  /** The values of a group by key, as current as {@link EngineValues.get}. Other groups do not slow it down. */
+  /**
+   * Resolves to all values in a group by key, with the same consistency as {@link EngineValues.get}. Its speed doesn't
+   * depend on the size of other groups.
+   */
   all(group: string): Promise<Map<string, EngineValue>>
   /**
-   * The first `limit` keys of a group behind `after`, in an order of the engine's own. They are as current as
-   * {@link EngineValues.get}.
+   * Resolves to the first `limit` keys in a group that follow `after`, in an engine-specific order and with the same
+   * consistency as {@link EngineValues.get}.
    *
-   * @param after an empty text for the first page
+   * @param after the last key of the previous page, or an empty string for the first page
    */
   keys(group: string, after: string, limit: number): Promise<string[]>
-  /** Identifies the database. A copied or moved database has another value. Empty if the server does not reveal it. */
+  /**
+   * Resolves to a string that identifies the database, and that changes if it is copied or moved. Empty if the server
+   * doesn't reveal its identity.
+   */
   place?(): Promise<string>
 }
 
@@ -282,97 +320,115 @@ export function isLeaseGroup(group: string): boolean {
 /** The value of a key in a store. */
 export interface ItemValue {
   readonly bytes: Uint8Array
-  /** Whole unix milliseconds, by the engine's clock; Infinity for never. */
+  /** When the value expires, as an integer Unix time in ms on the engine's clock, or Infinity for never. */
   readonly expiresAt: number
 }
 
-/** A stored value. Its revision is above 0, and differs from all earlier ones of its key. */
+/** A stored value. Its revision is positive, and differs from all earlier revisions of the same key. */
 export interface Item extends ItemValue {
   readonly revision: number
 }
 
-/** `value` is undefined for a removal. */
+/** A write to one key of a store. An undefined `value` removes the key. */
 export interface ItemChange {
   readonly value: ItemValue | undefined
   /** The revision that the key must have, with 0 for no value. Undefined accepts any revision. */
   readonly revision?: number
   /**
-   * Set for a change that keeps conflicting: the unix time of its first try. After another conflict, the engine MAY
-   * reserve the key for this change's next try, ahead of all changes that began later.
+   * Set for a write that keeps conflicting, to the Unix time of its first attempt. After another conflict, the engine
+   * MAY reserve the key for this write's next attempt, ahead of all writes that started later.
    */
   readonly claim?: number | undefined
 }
 
-/** A change is not done if the key has another revision, or no value to remove. `found` is what the key has then. */
+/**
+ * The result of a write. `isDone` is false if the key has a different revision or there is no value to remove, in which
+ * case `found` is the key's current item.
+ */
 export type ItemResult = { readonly isDone: true } | { readonly isDone: false; readonly found: Item | undefined }
 
-/** The keys of a store that begin with a prefix. */
+/** The keys in a store that start with a prefix. */
 export interface ItemRange {
   readonly store: string
   readonly prefix: string
-  /** The first key of the page: the prefix, or the `next` of the page before. */
+  /** The first key of the page: either the prefix, or `next` from the previous page. */
   readonly from: string
 }
 
 /**
- * The items of `queue.store()`. Unlike {@link EngineValues} they expire: an expired item counts as missing, and the
- * engine removes it. Each call sees all changes that were confirmed before it, in any process. Calls that overlap share
- * a request or a commit. The caller MUST NOT overlap two calls for one key.
+ * The storage behind `queue.store()`. Unlike {@link EngineValues}, items can expire. An expired item is treated as
+ * missing, and the engine removes it. Each call sees every change that any process had confirmed before it. Concurrent
+ * calls share a request or commit, but the caller MUST NOT make concurrent calls for the same key.
  */
 export interface EngineStores {
   get(store: string, key: string): Promise<Item | undefined>
-  /** The engine MUST NOT apply a change twice, nor refuse it because of its own earlier try. */
+  /** Writes one key. The engine MUST NOT apply a write twice, or reject it because of its own earlier attempt. */
   change(store: string, key: string, change: ItemChange): Promise<ItemResult>
   /**
-   * Calls `decide` within a transaction, so its change cannot conflict. If `decide` runs again, its last result counts.
+   * Calls `decide` inside a transaction, so that the change it returns can't conflict. If `decide` runs more than once,
+   * its last result is used.
    */
   changeInPlace?(store: string, key: string, decide: (found: Item | undefined) => ItemChange | undefined): Promise<void>
-  /** One page of keys, in the order of their UTF-8. A page may be empty although others follow. */
+  /** Resolves to one page of keys, in UTF-8 byte order. A page can be empty even though more pages follow. */
   keys(range: ItemRange): Promise<{ readonly keys: readonly string[]; readonly next: string | undefined }>
-  /** Removes one page. Resolves to the first key of the next one. */
+  /** Removes one page of items. Resolves to the first key of the next page. */
   clear(range: ItemRange): Promise<string | undefined>
 }
 
 /**
- * Cancellations, pauses, rate limits and dependencies. The engine stores them, and applies them itself: it delivers no
- * job of a paused service, none beyond a limit, and none that is known to wait for others.
+ * Cancellation, pausing, rate limits and dependencies. The engine stores and enforces these itself, so it doesn't
+ * deliver a job that is paused, would exceed a rate limit, or is known to be waiting for other jobs.
  */
 export interface EngineControl {
-  /** Whether a job waits, is held, is a dead letter, or has an outcome that is still stored. */
+  /** Whether a job is waiting, held or a dead letter, or has an outcome that is still stored. */
   has(token: string): Promise<boolean>
   /**
-   * Replaces a job that waits or is held by an outcome. What its consumer settles later has no effect. Resolves to the
-   * job's bytes; to undefined if it is a dead letter, has an outcome, or is unknown.
+   * Replaces a waiting or held job with an outcome. If its consumer settles it later, that has no effect. Resolves to
+   * the job's bytes, or to undefined if the job is a dead letter, already has an outcome or is unknown.
    */
   cancel(token: string, outcome: Uint8Array): Promise<Uint8Array | undefined>
-  /** Reports cancelled jobs that this process holds. They must still be settled. Returns a function that ends that. */
+  /**
+   * Calls the listener when a job held by this process is cancelled. The job must still be settled. Returns a function
+   * that removes the listener.
+   */
   onCancel(listener: CancelListener): () => void
   rules(): Promise<JobControls>
-  /** When it resolves, the rule applies to all jobs that are delivered later. */
+  /**
+   * Changes a job name's pause state or rate limit. Once it resolves, the change applies to all subsequent deliveries.
+   */
   setRule(service: string, change: JobControlChange): Promise<void>
-  /** Stores that a held job has not begun, so that the loss of this process costs it no attempt. */
+  /** Records that a held job hasn't started yet, so that it doesn't lose an attempt if this process dies. */
   park(delivery: Delivery): Promise<void>
-  /** Stores that a parked job begins. Resolves to false, and ends the delivery, if the job may not begin any more. */
+  /**
+   * Records that a parked job is starting. If the job is no longer allowed to start, this ends the delivery and
+   * resolves to false.
+   */
   begin(delivery: Delivery): Promise<boolean>
-  /** A paced job is not begun: another job may use its start. Called before the delivery is settled. */
+  /**
+   * Returns the rate limit permit of a job that won't start, so that another job can use it. Called before the delivery
+   * is settled.
+   */
   refund(delivery: Delivery): Promise<void>
   /**
-   * Looks at the predecessors of a held job, whose final outcomes the engine stores with it. `waits` ends the delivery.
+   * Checks the dependencies of a held job, and stores their final outcomes with the job. A result of `waits` ends the
+   * delivery.
    *
-   * @param after for a job that an earlier release stored
+   * @param after the job's dependencies, which are needed if an earlier release stored the job
    */
   readiness(delivery: Delivery, after: JobDependencies): Promise<Readiness>
 }
 
-/** Jobs of which at most one waits and one runs for each id. */
+/** Job deduplication. For each ID, at most one job is waiting and at most one is running. */
 export interface EngineDeduping {
   /**
-   * Resolves to the token of the job that waits for this id afterwards. Calls for one id take effect in their order.
+   * Adds a deduplicated job, and resolves to the token of the job that is then waiting for its ID. Calls for the same
+   * ID take effect in order.
    *
-   * - If a job waits, it stays. It gets the new bytes, delay, priority and all attempts if the new job `replaces`, or
-   *   if it could not begin any more.
-   * - If a job is held, the new one is its successor: it is delivered once that job is finished or a dead letter.
-   *   If that job is cancelled, the successor also waits until its consumer has settled it, or is gone.
+   * - If a job is already waiting, it keeps its token. If the new job has `replaces` set, or the waiting job can no
+   *   longer start, it gets the new bytes, delay and priority, and its attempts are reset.
+   * - If a job is held, the new job becomes its *successor*, and is delivered once the held job has finished or become
+   *   a dead letter. If the held job is cancelled, the successor also waits until its consumer has settled it or is
+   *   gone.
    */
   add(job: DedupedJob): Promise<string>
 }
@@ -380,9 +436,9 @@ export interface EngineDeduping {
 /** Lists of jobs by state. */
 export interface EngineLists {
   /**
-   * The jobs of a service in one state, in the order in which they are due.
+   * Resolves to a page of the jobs with a given job name and state, in the order in which they are due.
    *
-   * @param from the `next` of the page before: numbers with hyphens between them
+   * @param from the `next` cursor from the previous page, which consists of numbers separated by hyphens
    */
   page(
     service: string,
@@ -391,67 +447,77 @@ export interface EngineLists {
     from: string | undefined,
     options?: PageOptions,
   ): Promise<JobPage>
-  /** The jobs of a service that consumers hold. */
+  /** Resolves to the jobs with this job name that consumers currently hold. */
   held(service: string): Promise<ListedJob[]>
-  /** Like {@link Engine.depths}, but cheap enough to repeat every second. */
+  /** Like {@link Engine.depths}, but cheap enough to call every second. */
   survey(): Promise<JobCounts[]>
 }
 
-/** How many of the newest outcomes of all services {@link EngineHistory} looks at. */
+/** How many of the newest outcomes, across all job names, {@link EngineHistory} searches. */
 export const maxHistoryScan = 10_000
 
-/** Final outcomes by service. */
+/** Lists final outcomes by job name. */
 export interface EngineHistory {
-  /** The newest first. @param from as for {@link EngineLists.page} */
+  /**
+   * Resolves to a page of finished jobs, newest first.
+   *
+   * @param from a cursor, as for {@link EngineLists.page}
+   */
   page(service: string, limit: number, from: string | undefined): Promise<JobPage<FoundJob>>
 }
 
-/** Copies of a queue whose engine has no tools of its own for that. */
+/** Backups, for an engine that has no backup tools of its own. */
 export interface EngineBackup {
-  /** Copies the queue, as it is at one moment, to a new folder. */
+  /** Writes a point-in-time copy of the queue to a new directory. */
   copyTo(dir: string): Promise<void>
 }
 
-/** The peers that use the queue, so that they can meet without DNS. */
+/** A registry of the peers that use the queue, so that they can discover each other without DNS. */
 export interface EngineDirectory {
-  /** Lists this peer until the engine is closed, or its process has been silent for a lease. */
+  /** Lists this peer until the engine is closed or its process's lease expires. */
   announce(peer: string): Promise<void>
-  /** The names of the live peers that were announced or have joined, this one too: once for each process. */
+  /**
+   * Resolves to the names of all live peers that were announced or have joined, including this one. A name appears once
+   * for each process that uses it.
+   */
   peers(): Promise<string[]>
   /** The source address of the connection to the server; undefined for a Unix socket. */
   localAddress(): Promise<string | undefined>
 }
 
 /**
- * What has changed in a queue. A notice only saves time: an engine that misses a notice finds the changes at its next
- * look.
+ * Describes what has changed in a queue. Notices only reduce latency, because an engine that misses one finds the
+ * changes the next time it polls.
  */
 export interface QueueNotice {
-  /** Services that may have jobs. */
+  /** The job names that may have runnable jobs. */
   readonly services: readonly string[]
-  /** Jobs that have a new outcome. */
+  /** The tokens of jobs that have a new outcome. */
   readonly tokens: readonly string[]
-  /** Locks that may be free. */
+  /** The names of locks that may have become free. */
   readonly locks: readonly string[]
   /** Whether a held job was cancelled. */
   readonly hasCancelled: boolean
   /** Whether a transaction of this process may have added jobs. This field is not sent to other peers. */
   readonly hasStaged?: boolean
   /**
-   * Jobs of users' transactions that this process has stored despite an unknown predecessor. This field is not sent to
-   * other peers.
+   * Jobs from user transactions that this process has stored even though one of their dependencies is unknown. This
+   * field is not sent to other peers.
    */
   readonly orphans?: readonly { readonly service: string; readonly token: string; readonly unknown: string }[]
 }
 
-/** For an engine whose server reports no changes. The peers carry its notices: `lib/work/queues/queue-notices.ts`. */
+/**
+ * Change notifications for an engine whose server doesn't provide any. The peers relay them instead; see
+ * `lib/work/queues/queue-notices.ts`.
+ */
 export interface EngineNotices {
   /** Identifies this process in the queue. */
   readonly process: string
-  /** Reports the changes that this process has made. Returns a function that ends that. */
+  /** Calls the listener with the changes that this process makes. Returns a function that removes the listener. */
   listen(listener: (notice: QueueNotice) => void): () => void
   receive(notice: QueueNotice): void
-  /** The port of a process refuses connections: returns its jobs to the queue. Its locks MUST NOT pass on. */
+  /** Requeues the jobs of a process whose port refuses connections. Its locks MUST NOT be released. */
   refused(process: string): void
 }
 
@@ -461,12 +527,13 @@ export interface DatabaseClient {
   query(text: string, values: unknown[]): Promise<unknown>
 }
 
-/** Jobs in the user's own transactions. */
+/** Adds jobs within the user's own database transactions. */
 export interface EngineTransactions {
   /**
-   * Stores a job and its blob if and only if the client's transaction commits. Sends its one statement before it
-   * returns, and blocks only changes of the same id. `unknown` are the predecessors that this transaction may not see.
-   * A {@link DedupedJob} gets the `token` of {@link EngineDeduping.add}.
+   * Stores a job and its blob if and only if the client's transaction commits. It sends its single statement before
+   * returning, and blocks only writes with the same `dedupe` ID. In the result, `unknown` lists the dependencies that
+   * this transaction may not see. For a {@link DedupedJob}, `token` is the same as the result of
+   * {@link EngineDeduping.add}.
    */
   add(
     client: DatabaseClient,
@@ -475,7 +542,10 @@ export interface EngineTransactions {
   ): Promise<{ readonly isInTransaction: boolean; readonly unknown: readonly string[]; readonly token?: string }>
 }
 
-/** What only some engines can do. An engine has a capability whole or not at all; see `capabilities.ts`. */
+/**
+ * Optional features that only some engines support. An engine implements a capability either fully or not at all; see
+ * `capabilities.ts`.
+ */
 export interface Capabilities {
   readonly locks?: EngineLocks
   readonly records?: EngineRecords
@@ -494,32 +564,40 @@ export interface Capabilities {
 export type Capability = keyof Capabilities
 
 /**
- * A durable queue. When a promise resolves, its effect survives the crash of any process. When it rejects, the effect
- * may have happened or not; every call MAY then be repeated.
+ * A durable queue. Once a method's promise resolves, its effect survives the crash of any process. If it rejects, the
+ * operation may or may not have taken effect, and any call MAY be retried.
  */
 export interface Engine extends Capabilities {
-  /** The highest priority; 0 if the engine has no priorities. */
+  /** The highest supported priority, or 0 if the engine doesn't support priorities. */
   readonly maxPriority: number
-  /** What the engine has found out while it opened, for the code that opened it. It can be copied between threads. */
+  /**
+   * Information that the engine gathered while opening, for the code that opened it. It can be cloned between threads.
+   */
   readonly setup?: unknown
-  /** In a simulation, the source of tokens, so that a seed repeats the run. */
+  /** In a simulation, the random source for tokens, so that a seed reproduces the run. */
   readonly random?: Random | undefined
-  /** Publishes for which peer this engine holds jobs. Called before the first {@link Engine.consume}. */
+  /**
+   * Records the name of the peer on whose behalf this engine holds jobs. Called before the first
+   * {@link Engine.consume}.
+   */
   join(peer: string): Promise<void>
   /** Stores a job. MUST NOT resolve before the job would survive a crash of this process and of the engine. */
   add(job: NewJob): Promise<AddResult>
   /**
-   * Delivers jobs of a service, the oldest of the highest priority first, with at most `concurrency` unsettled ones.
-   * A held job MUST NOT be delivered to another consumer while this process lives, even if its event loop is blocked.
-   * If it rejects, jobs MAY have been delivered, but the consumer MUST end by itself.
+   * Delivers the jobs with a job name, by priority and then oldest first, with at most `concurrency` unsettled jobs at
+   * a time. A held job MUST NOT be delivered to another consumer while this process is alive, even if its event loop is
+   * blocked. If the call rejects, some jobs MAY have been delivered, but the consumer MUST stop automatically.
    */
   consume(service: string, concurrency: number, deliver: (delivery: Delivery) => void): Promise<EngineConsumer>
   /**
-   * Whether a doubtful delivery is still the job itself. Otherwise it is an outdated or duplicate copy, and is dropped.
-   * Called once no other peer holds the job.
+   * Checks whether a possible redelivery is still the valid copy of the job. If it is outdated or a duplicate, it is
+   * dropped. Called once no other peer holds the job.
    */
   isCurrent(delivery: Delivery): Promise<boolean>
-  /** Removes a finished job and stores its outcome for a limited time. The outcome MUST NOT be stored later. */
+  /**
+   * Removes a finished job and stores its outcome for a limited time. The outcome MUST be stored no later than the job
+   * is removed.
+   */
   finish(delivery: Delivery, outcome: Uint8Array): Promise<void>
   /** Returns a job to the queue, to be delivered again after `delayMs`. */
   requeue(delivery: Delivery, delayMs: number, counting: Counting): Promise<void>
@@ -528,43 +606,58 @@ export interface Engine extends Capabilities {
   /** The outcome of a job, or undefined. */
   outcome(token: string): Promise<Uint8Array | undefined>
   /**
-   * Calls the listener if the job has an outcome, and whenever it may have a new one. No outcome is missed after this
-   * resolves. Resolves to a function that ends the watch.
+   * Calls the listener if the job already has an outcome, and whenever it may have a new one. Once this resolves, no
+   * outcome is missed. Resolves to a function that stops watching.
    */
   watch(token: string, listener: OutcomeListener): Promise<() => void>
-  /** A job in any state. An engine without lists reports a delayed or held job as `waiting` or `unknown`. */
+  /**
+   * Looks up a job in any state. An engine without the `lists` capability reports a delayed or held job as `waiting` or
+   * `unknown`.
+   */
   find(token: string): Promise<FoundJob | undefined>
   /**
-   * The dead letters of a service, by default the oldest first. RabbitMQ keeps no order: it returns more than `limit`
-   * for `isNewestFirst`, so that the caller can choose.
+   * Resolves to the dead letters for a job name, oldest first by default. RabbitMQ doesn't preserve their order, so
+   * with `isNewestFirst` it returns more than `limit` and lets the caller pick the newest.
    */
   dead(service: string, limit: number, options?: PageOptions): Promise<DeadLetter[]>
-  /** Returns a dead letter to the queue, with all its attempts. False if there is no such dead letter. */
+  /** Requeues a dead letter and resets its attempts. Resolves to false if there is no such dead letter. */
   revive(token: string): Promise<boolean>
   /** Removes a dead letter and stores this outcome. */
   discard(token: string, outcome: Uint8Array): Promise<DiscardResult>
-  /** For an engine that reads all dead letters to discard one. Resolves to the number that it has discarded. */
+  /**
+   * Discards several dead letters in one pass, for an engine that has to read all of them to discard any. Resolves to
+   * the number discarded.
+   */
   discardMany?(tokens: readonly string[], outcome: Uint8Array): Promise<number>
-  /** The number of jobs by service, for the services that the engine knows. */
+  /** Resolves to the job counts for each job name that the engine knows. */
   depths(): Promise<Depth[]>
-  /** For an engine that can't count running jobs: the number of consumers of a service, in all processes. */
+  /**
+   * Resolves to the number of consumers of a job name across all processes. Only for engines that can't count running
+   * jobs.
+   */
   consumerCount?(service: string): Promise<number>
-  /** Stores a large value; with `expires` only as long as an outcome. */
+  /** Stores a large value. If `expires` is true, it is kept only as long as an outcome. */
   putBlob(id: string, bytes: Uint8Array, expires: boolean): Promise<void>
   blob(id: string): Promise<Uint8Array | undefined>
   dropBlob(id: string): Promise<void>
-  /** Membership reports a peer as dead: returns the jobs it held to the queue, once its process is certainly gone. */
+  /**
+   * Called when cluster membership reports a peer as dead. Requeues the peer's jobs once its process is certain to be
+   * gone.
+   */
   lost(peer: string): void
-  /** The queue begins to close. Only for an engine whose operations wait for a server that restarts. */
+  /**
+   * Stops operations from waiting for an unavailable server. Called when the queue starts closing, and only needed by
+   * engines whose operations wait for a server restart.
+   */
   endOutageWaits?(): Promise<void>
   /** Returns all held jobs to the queue, and releases the engine's resources. */
   close(): Promise<void>
 }
 
-/** Settings of every engine. */
+/** Settings common to all engines. */
 export interface EngineSettings {
-  /** Separates several queues on one server: letters, digits, `-` and `_`. */
+  /** The queue name, which separates multiple queues on one server. It consists of letters, digits, `-` and `_`. */
   readonly name: string
-  /** How long outcomes are kept, milliseconds. */
+  /** How long outcomes are retained, in ms. */
   readonly keepMs: number
 }

@@ -1,10 +1,15 @@
-/** What a failure of the queue says about the operation that met it, and about those that wait behind it. */
+/** Describes how a queue error affects the operation that failed and the operations queued behind it. */
 import { TelepathineError } from '../common/errors.js'
 
 export interface FailureInfo {
-  /** The operation has sent no write, or only refused ones. Users see that as `maybeExecuted: false`. */
+  /**
+   * Whether the operation sent no writes, or only writes that were rejected. Users see this as `maybeExecuted: false`.
+   */
   readonly isUnsent: boolean
-  /** Operations that were not sent go on: the engine still waits for a lost server, or only a write was refused. */
+  /**
+   * Whether unsent operations should continue, because the engine is still waiting for the server to come back or only
+   * a write was rejected.
+   */
   readonly isTransient: boolean
 }
 
@@ -15,7 +20,10 @@ export function getFailureInfo(error: unknown): FailureInfo {
   return { isUnsent: Reflect.get(error, 'maybeExecuted') === false, isTransient: transientErrors.has(error) }
 }
 
-/** An `ERR_QUEUE` with other facts. It is a copy, because many operations share one error. Other errors pass. */
+/**
+ * Returns an `ERR_QUEUE` error with updated failure info. It makes a copy, because many operations can share one error.
+ * Other errors are returned unchanged.
+ */
 export function withFailureInfo<Thrown>(error: Thrown, changes: Partial<FailureInfo>): Thrown | TelepathineError {
   const old = getFailureInfo(error)
   const { isUnsent, isTransient } = { ...old, ...changes }
@@ -25,17 +33,20 @@ export function withFailureInfo<Thrown>(error: Thrown, changes: Partial<FailureI
   return isUnsent ? Object.assign(copy, { maybeExecuted: false }) : copy
 }
 
-/** The error for an operation that has sent no write. */
+/** Returns the error marked as coming from an operation that sent no writes. */
 export function markUnsent<Thrown>(error: Thrown): Thrown | TelepathineError {
   return withFailureInfo(error, { isUnsent: true })
 }
 
-/** Rethrows the failure of a later part of an operation, whose earlier part has written. */
+/**
+ * Rethrows an error from a multi-step operation whose earlier steps have already written, so that it isn't reported as
+ * unsent.
+ */
 export function failAfterWrite(error: unknown): never {
   throw withFailureInfo(error, { isUnsent: false })
 }
 
-/** Runs an operation that changes nothing. It runs a second time if its connection is lost. */
+/** Runs a read-only operation, and retries it once if its connection is lost. */
 export async function runReadOnly<T>(read: () => Promise<T>): Promise<T> {
   try {
     return await read().catch((error: unknown) => (getFailureInfo(error).isTransient ? read() : Promise.reject(error)))

@@ -1,18 +1,24 @@
-/** What distinguishes queues besides their contents; see `lib/work/queues/queue-identity.ts`. */
+/** Identifies a queue by where it is stored rather than by its contents; see `lib/work/queues/queue-identity.ts`. */
 import { readFile, stat } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { unescape } from 'node:querystring'
 import type { EngineSettings } from './engine.js'
 
-/** Differs between copies of a folder, such as those of a container image. Containers that share one agree on it. */
+/**
+ * Returns an identity that differs between copies of a directory, such as those made from a container image, but is the
+ * same for containers that share one directory.
+ */
 export async function directoryIdentity(path: string): Promise<string> {
   const machine = await readFile('/proc/sys/kernel/random/boot_id', 'utf8').catch(hostname)
   const file = await stat(join(path, 'data.mdb'), { bigint: true }).catch(() => undefined)
   return `file ${machine} ${file?.ino}`
 }
 
-/** RabbitMQ cannot store an identity. The host is left out, as one broker has many addresses. */
+/**
+ * Derives an identity from the URL, because RabbitMQ can't store one. The host is omitted, because one broker can have
+ * many addresses.
+ */
 export function brokerIdentity(url: string, { name }: EngineSettings): string {
   const virtualHost = unescape(new URL(url).pathname.slice(1)) || '/'
   return `amqp ${name} ${virtualHost}`

@@ -1,13 +1,13 @@
 /**
- * Pauses and rate limits as records, for engines that have those. Each is a list in MessagePack:
+ * Stores pause states and rate limits as records, for engines that support records. Each record is a MessagePack array:
  *
  * ```
- * \0pauses          version, service, service, …
- * \0limits          version, [service, jobs a second], …
- * \0rate <service>  version, unix time of the last start under the limit
+ * \0pauses          version, job name, job name, …
+ * \0limits          version, [job name, jobs per second], …
+ * \0rate <service>  version, Unix time of the last rate-limited start
  * ```
  *
- * No schedule has such a name. Workers of 1.1.0 read and write the same records.
+ * These names can't collide with the name of a schedule. Workers on release 1.1.0 read and write the same records.
  */
 import { Packr } from 'msgpackr/pack'
 import { TelepathineError } from '../common/errors.js'
@@ -17,14 +17,18 @@ const version = 1
 const maxRecordBytes = 512 << 10
 export const pausesRecordName = '\0pauses'
 export const limitsRecordName = '\0limits'
-/** Longest time until a worker notices a rule that a peer of 1.1.0 has changed, as that sends no notice. */
+/**
+ * Maximum time until a worker notices a pause or rate limit changed by a peer on release 1.1.0, which sends no notice.
+ */
 export const controlsPollMs = 5_000
 
 const packr = new Packr({ useRecords: false })
 
 type Limit = readonly [service: string, perSecond: number]
 
-/** Decodes rules, and remembers the last ones, as they are read for each batch of jobs. */
+/**
+ * Decodes the pause states and rate limits. It caches the last result, because they are read for every batch of jobs.
+ */
 export class JobControlReader {
   #last: { readonly pauses: EngineRecord | undefined; readonly limits: EngineRecord | undefined } | undefined
   #controls: JobControls = { paused: new Set(), limits: new Map() }
@@ -41,7 +45,7 @@ export class JobControlReader {
   }
 }
 
-/** By content: revisions start again when a server has lost its records. */
+/** Compares records by content, because revisions restart when a server has lost its records. */
 function hasSameContent(one: EngineRecord | undefined, other: EngineRecord | undefined): boolean {
   if (one?.bytes === undefined || other?.bytes === undefined) return one?.bytes === other?.bytes
   return Buffer.compare(one.bytes, other.bytes) === 0
@@ -71,7 +75,10 @@ export async function storeJobControl(
   if (rate !== undefined) await records.replace({ ...rate, bytes: undefined }, [])
 }
 
-/** Changes the fields of a record until no other process does so at the same time. Undefined leaves them. */
+/**
+ * Updates a record's fields by compare-and-set, retrying on conflicts. If `change` returns undefined, the record is
+ * left unchanged.
+ */
 async function updateRecord(
   records: EngineRecords,
   name: string,
@@ -88,12 +95,12 @@ export function rateRecordName(service: string): string {
   return `\0rate ${service}`
 }
 
-/** The time in a rate record; 0 without one. */
+/** Returns the last start time stored in a rate record, or 0 if there is no record. */
 export function getLastStart(record: EngineRecord | undefined): number {
   return (decodeRecord(record)[0] ?? 0) as number
 }
 
-/** The record that replaces `known`. */
+/** Creates the rate record that replaces `current`. */
 export function createRateRecord(service: string, current: EngineRecord | undefined, lastStart: number): EngineRecord {
   return encodeRecord(rateRecordName(service), current, [lastStart])
 }

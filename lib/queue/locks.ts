@@ -13,7 +13,7 @@ import type { Engine, EngineLock } from './engine.js'
 
 const defaultWaitMs = 30_000
 const maxNameBytes = 200
-/** How long functions have to end when the queue is closed, and a lock to be released. */
+/** How long to wait for a lock to be released, and for functions that hold locks to finish when the queue is closed. */
 const shutdownTimeoutMs = 5_000
 
 /** Options for {@link Queue.lock}. */
@@ -39,7 +39,7 @@ export interface LockHold {
 export class Locks {
   readonly #engine: Engine
   readonly #clock: Clock
-  /** Functions that abort a lock or the wait for it, each with a promise that resolves when that has ended. */
+  /** Maps the abort function of each held or requested lock to a promise that resolves when that call has finished. */
   readonly #active = new Map<(why: TelepathineError) => void, Promise<unknown>>()
 
   constructor(engine: Engine, clock: Clock) {
@@ -53,7 +53,10 @@ export class Locks {
     return this.hold(`lock ${name}`, act, parseLockOptions(options))
   }
 
-  /** Runs a function while it holds a lock. A name begins with the purpose of the lock. */
+  /**
+   * Runs a function while holding a lock. The name starts with a word that identifies the lock's purpose, such as
+   * `lock`.
+   */
   async hold<T>(
     name: string,
     act: (hold: LockHold) => T | PromiseLike<T>,
@@ -97,7 +100,7 @@ export class Locks {
     }
   }
 
-  /** Aborts all locks and waits. Resolves when their functions have ended, at most five seconds later. */
+  /** Aborts all held locks and pending requests. Resolves when their functions have finished, or after five seconds. */
   async abortAll(why: string): Promise<void> {
     const active = [...this.#active]
     for (const [abort] of active) abort(new TelepathineError('ERR_QUEUE', why))
@@ -105,7 +108,10 @@ export class Locks {
     if (ends.length > 0) await settledWithin(refTimers(this.#clock), shutdownTimeoutMs, ends)
   }
 
-  /** An engine always completes the first try, which may wait for the server. An aborted caller does not wait. */
+  /**
+   * Stops waiting for a lock when the signal aborts, and releases it if it is granted later. This is needed because an
+   * engine always completes its first attempt, which may be waiting for the server.
+   */
   async #unlessAborted(
     signal: AbortSignal,
     acquired: Promise<EngineLock | undefined>,
@@ -151,7 +157,7 @@ function checkName(name: unknown): void {
   const isName = typeof name === 'string' && name !== '' && Buffer.byteLength(name) <= maxNameBytes
   if (!isName) throw invalidArgument('lock name', name, `a string of 1 to ${maxNameBytes} bytes`, 'ERR_KEY')
   if (name.isWellFormed()) return
-  // Another encoding would let an earlier release hold the same lock at the same time.
+  // Only warn, because encoding the name differently would let an earlier release hold the same lock at the same time.
   const cause =
     `lock name should not contain a lone surrogate, got ${describeValue(name)}; ` +
     'different names can map to the same lock'

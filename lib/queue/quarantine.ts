@@ -1,27 +1,32 @@
 /**
- * A job that crashes its worker costs all jobs of that process an attempt, and they return together. To separate them,
- * a job that has lost its worker twice is *quarantined*: in each process, such jobs begin one at a time.
+ * A job that crashes its worker costs every job in that process an attempt, and they are all requeued together. To
+ * isolate it, a job that has lost its worker twice is *quarantined*, and each process starts such jobs one at a time.
  *
- * Quarantined jobs wait in the queue, at ranks behind those of the priorities. So the search for ordinary jobs never
- * passes over them, and earlier releases take them for jobs of a low priority.
+ * Quarantined jobs wait in the queue at ranks after those used for priorities. The search for ordinary jobs therefore
+ * never has to skip them, and earlier releases treat them as low-priority jobs.
  */
 import type { Timers } from '../common/async/timers.js'
 
-/** A job is quarantined once it has lost so many workers. */
+/** A job is quarantined once it has lost this many workers. */
 export const quarantineThreshold = 2
 
-/** After a job has run for so long, the next one begins beside it. The first may be waiting for the second. */
+/**
+ * After a quarantined job has run for this long, the next one starts alongside it, because the first may be waiting for
+ * the second.
+ */
 export const quarantineSlotMs = 60_000
 
 /**
- * The ranks below this number are those of the priorities, and a job's own is the remainder of its rank.
+ * The first rank for quarantined jobs. Lower ranks correspond to priorities, and a job's original rank is its rank
+ * modulo this number.
  *
- * The next block of ranks has the job that a lost worker began last, and the third has all other quarantined jobs.
- * Without that order, a job that outlasts its turn would meet each crash of the job behind it.
+ * The second tier of ranks contains the job that a lost worker started last, and the third tier contains all other
+ * quarantined jobs. Without this order, a job that runs for longer than `quarantineSlotMs` would be hit by every crash
+ * of the job after it.
  */
 export const quarantineRank = 11
 
-/** The right to begin a quarantined job. */
+/** The single slot that a quarantined job must hold in order to start. */
 export class QuarantineSlot<Holder> {
   readonly #timers: Timers
   readonly #onFree: () => void
@@ -41,7 +46,7 @@ export class QuarantineSlot<Holder> {
     this.#holder = holder
   }
 
-  /** Ends this holder's turn {@link turnMs} from now. */
+  /** Releases this holder's slot automatically after {@link quarantineSlotMs}. */
   startTimeout(holder: Holder): void {
     if (holder !== this.#holder) return
     this.#cancelTimer?.()

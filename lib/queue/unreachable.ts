@@ -1,8 +1,8 @@
-/** Describes failed connections to a broker, in the same words when a queue opens and when it reconnects. */
+/** Describes errors in connecting to a broker, using the same wording for the initial connection and for reconnects. */
 import { errorReason } from '../common/thrown.js'
 import { explainUntrustedCert } from './authorities.js'
 
-/** Client errors that don't name their cause. */
+/** Explanations for client errors whose messages don't state the cause. */
 const explanations: readonly (readonly [RegExp, string])[] = [
   [/^Expected ConnectionOpenOk/, 'check that the virtual host exists, and that the user may access it'],
   [/node provided an undefined error/, 'the server closed the connection without a greeting'],
@@ -14,7 +14,7 @@ export function describeConnectionError(error: unknown): string {
   return explanation === undefined ? reason : `${reason} (${explanation})`
 }
 
-/** Extends the message of a failed operation with the reason why its connection is still down, if that is known. */
+/** Appends the reason that the connection is still down, if known, to the error message of a failed operation. */
 export function withReconnectFailure(message: string, failure: string | undefined): string {
   return failure === undefined ? message : `${message}; reconnecting failed: ${failure}`
 }

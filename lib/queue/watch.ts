@@ -1,12 +1,12 @@
-/** The start of a watch for outcomes, in the engines that talk to a server. */
+/** A helper for starting an outcome watch, shared by the engines that talk to a server. */
 import type { OutcomeListener } from './engine.js'
 
 /**
- * Passes an outcome that exists already to the listener of a watch. The watch must have begun before the outcome was
- * looked up: otherwise an outcome between the two would be missed.
+ * Passes any existing outcome to a watch's listener. The watch must have started before the lookup, or an outcome
+ * stored between the two would be missed.
  *
- * @param end ends the watch; called if the lookup fails
- * @returns `end`
+ * @param stopWatching stops the watch. It is called if the lookup fails.
+ * @returns `stopWatching`
  */
 export async function startWatch(
   stopWatching: () => void,

@@ -5,16 +5,16 @@ import { TelepathineError } from '../common/errors.js'
 
 /** Maximum queue size in bytes, including the batch in transit. */
 const maxQueueBytes = 80 << 20
-/** Largest batch, in bytes. A larger event is sent alone. */
+/** Maximum size of a batch, in bytes. A larger event is sent in a batch of its own. */
 const maxBatchBytes = 1 << 20
 /** Estimated overhead of an event in a batch, in bytes. */
 const eventOverheadBytes = 32
 /** How long `close` waits for the peer. */
 const closeTimeoutMs = 10_000
 
-/** What an {@link EventQueue} needs. */
+/** The dependencies of an {@link EventQueue}. */
 export interface EventQueueDeps {
-  /** The name of the peer. */
+  /** The receiving peer's name. */
   readonly name: string
   readonly clock: Clock
   readonly stalls: StallDetector
@@ -25,8 +25,9 @@ export interface EventQueueDeps {
 }
 
 /**
- * Events for one peer. Large calls can overtake each other, so only one batch is in transit at a time; events emitted
- * meanwhile form the next one. That keeps them in order. Each event is either confirmed or reported.
+ * Queues outgoing events for one peer. Large calls can overtake each other, so to preserve order, only one batch is in
+ * flight at a time, and events emitted in the meantime form the next batch. Every event is either acknowledged or
+ * reported as lost.
  */
 export class EventQueue {
   readonly #deps: EventQueueDeps
@@ -38,7 +39,10 @@ export class EventQueue {
     this.#deps = deps
   }
 
-  /** Adds an event, whose bytes must not change. Reports it and returns false if the queue is full. */
+  /**
+   * Adds an event, whose bytes must not be modified afterwards. If the queue is full, reports the event as lost and
+   * returns false.
+   */
   add(event: Uint8Array): boolean {
     if (!this.#buffer.addShared([event])) {
       const message = `too many events for ${this.#deps.name}: an event was lost`
@@ -49,17 +53,23 @@ export class EventQueue {
     return true
   }
 
-  /** Sends no further batch, so that none reaches the peer's successor. The batch in transit may still be confirmed. */
+  /**
+   * Stops sending batches, so that none reaches a new servent at the same address. The batch in flight may still be
+   * acknowledged.
+   */
   markPeerGone(): void {
     this.#isPeerGone = true
   }
 
-  /** Resolves when the present events are confirmed or reported, after 10 s at most. Undefined if there are none. */
+  /**
+   * Resolves once the queued events have been acknowledged or reported, or after `ms`. Returns undefined if the queue
+   * is empty.
+   */
   flushed(ms = closeTimeoutMs): Promise<void> | undefined {
     return this.#buffer.isEmpty ? undefined : this.#buffer.flushed(this.#deps.clock, ms)
   }
 
-  /** Resolves when each event is confirmed or reported, after 10 s at most. */
+  /** Waits up to 10 s for all events to be acknowledged, and reports any that remain as lost. */
   async close(): Promise<void> {
     await this.#buffer.flushed(this.#deps.clock, closeTimeoutMs)
     this.#failRemaining('ERR_TIMEOUT', `did not respond within ${closeTimeoutMs} ms`)
@@ -67,7 +77,7 @@ export class EventQueue {
 
   async #send(): Promise<void> {
     this.#isSending = true
-    // Events emitted in the same turn go into the first batch.
+    // Yield first, so that events emitted in the same tick go into the first batch.
     await Promise.resolve()
     while (this.#buffer.hasUnsent && !this.#isPeerGone) {
       const recovery = this.#deps.stalls.recovery()

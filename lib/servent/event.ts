@@ -1,13 +1,13 @@
 import { invalidArgument } from '../common/arguments.js'
 import { decodeValue, encodeValue, toOwnedBytes } from '../common/codec/values.js'
 
-/** Largest encoded event, in bytes. */
+/** Maximum size of an encoded event, in bytes. */
 const maxEventBytes = 16 << 20
 
-/** Events that a servent emits itself: {@link ServentEvents}, and those of every emitter. */
+/** The events that a servent emits itself: the {@link ServentEvents}, plus the standard `EventEmitter` events. */
 const reservedEvents = new Set(['listening', 'peer', 'close', 'error', 'newListener', 'removeListener'])
 
-/** Whether an event name is reserved, so that other servents cannot emit it. */
+/** Whether an event name is reserved, which means that other servents can't emit it. */
 export function isReservedEvent(event: string): boolean {
   return reservedEvents.has(event)
 }
@@ -24,7 +24,7 @@ export function encodeEvent(event: unknown, args: readonly unknown[]): Uint8Arra
   return toOwnedBytes(encodeValue([event, args], maxEventBytes))
 }
 
-/** Decodes an event; undefined if the bytes are invalid. */
+/** Decodes an event. Returns undefined if the bytes are invalid. */
 export function decodeEvent(bytes: unknown): [event: string, args: readonly unknown[]] | undefined {
   try {
     const content = bytes instanceof Uint8Array ? decodeValue(bytes) : undefined

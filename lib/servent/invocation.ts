@@ -4,7 +4,10 @@ import { type InvokeCallback, type Method, Reply, type ReplyDeps } from './peer.
 import { callSafely } from './safely.js'
 import { createUid } from './uid.js'
 
-/** Sends an invocation with `request`, and passes the result to the callback, or else to the returned promise. */
+/**
+ * Sends an invocation using `request`. The result goes to `callback` if there is one, and to the returned promise
+ * otherwise.
+ */
 export async function invoke(
   request: (id: string) => Promise<unknown>,
   method: string,
@@ -25,15 +28,17 @@ export async function invoke(
   return undefined
 }
 
-/** What {@link serveInvocation} needs from its servent. */
+/** The dependencies that a servent provides to {@link serveInvocation}. */
 export interface InvocationDeps extends Pick<ReplyDeps, 'peer' | 'broadcast'> {
-  /** Searched in this order. */
+  /** The method registries to search, in order. */
   readonly methods: readonly MethodRegistry<Method>[]
-  /** Reports an error that can no longer be sent as the answer. */
+  /** Reports an error that was thrown after the response had already been sent. */
   failed(error: unknown): void
 }
 
-/** Runs an invoked method and resolves with its reply. The request comes from the network and is checked first. */
+/**
+ * Runs an invoked method and resolves to its response. The request comes from the network, so it is validated first.
+ */
 export function serveInvocation(request: readonly unknown[], deps: InvocationDeps): Promise<unknown> {
   const [id, name, params] = request
   return new Promise((resolve, reject) => {
@@ -63,7 +68,7 @@ function toMethodError(thrown: unknown, method: string, params: readonly unknown
   return new MethodError(message, code, method, params, { cause: thrown.cause })
 }
 
-/** Creates the built-in method `list`, which returns the names of all methods. */
+/** Creates the built-in `list` method, which returns the names of all methods. */
 function createListMethod(names: readonly string[]): Method {
   return function list() {
     for (const name of names) this.set(name, 'function')

@@ -23,17 +23,17 @@ export interface JobEvents<T = unknown> {
   end: []
 }
 
-/** The result at one node: its data in an array, which is empty if the node has no such worker. */
+/** The result from one node. Its data is wrapped in an array, which is empty if the node doesn't have the worker. */
 export type NodeOutcome = GatherOutcome<readonly unknown[]>
 
-/** What a job needs from its worker. */
+/** The dependencies that a worker provides to its jobs. */
 export interface JobDeps {
   runOnAllNodes(
     params: readonly unknown[],
     ttlMs: number,
     onOutcome: (outcome: NodeOutcome) => void,
   ): Promise<readonly Missing[]>
-  /** Reports an exception in a listener. */
+  /** Reports an exception thrown by a listener. */
   failed(error: unknown): void
 }
 

@@ -1,7 +1,7 @@
 import type { PeerPort } from '../peer/port.js'
 import type { Missing } from '../work/index.js'
 
-/** How long jobs wait for a servent that is still joining others. */
+/** How long jobs wait for a servent that is still joining the cluster. */
 const joinTimeoutMs = 2_000
 const pollIntervalMs = 5
 
@@ -10,20 +10,20 @@ interface WaitingJob {
   resolve(missing: readonly Missing[]): void
 }
 
-/** Holds jobs back after `listen` and `connect`, until the servent knows the nodes behind its seeds. */
+/** Delays jobs after `listen` and `connect`, until the servent has discovered the nodes that its seeds know. */
 export class JoinGate {
   readonly #port: PeerPort
   readonly #isDiscovering: () => boolean
   /**
-   * Addresses from which no answer is known. A peer can have another name than its address, so any new peer counts as
-   * the answer.
+   * Seed addresses that aren't known to have responded. A peer's name can differ from its address, so any new peer is
+   * treated as the response.
    */
   readonly #unresponsiveSeeds = new Set<string>()
   readonly #jobs = new Set<WaitingJob>()
   #deadline = -Infinity
   #cancelCheck: (() => void) | undefined
 
-  /** @param isDiscovering whether a live peer has published its id, and its service is still unknown */
+  /** @param isDiscovering returns whether any live peer has published its ID, but its service isn't known yet */
   constructor(port: PeerPort, isDiscovering: () => boolean) {
     this.#port = port
     this.#isDiscovering = isDiscovering
@@ -35,23 +35,23 @@ export class JoinGate {
     return this.#unresponsiveSeeds.size > 0 || !this.#port.hasJoined || this.#isDiscovering()
   }
 
-  /** The addresses that have not answered, for a job that runs alone. */
+  /** The seeds that haven't responded, which are reported as missing if a job runs on this node only. */
   get unresponsiveSeeds(): readonly Missing[] {
     return [...this.#unresponsiveSeeds].map((peer) => ({ peer, reason: 'ERR_TIMEOUT' }))
   }
 
-  /** The servent begins to join. `addresses` belong to no live peer. */
+  /** Starts waiting for the servent to join. `addresses` are the seeds that don't match any live peer. */
   start(addresses: readonly string[]): void {
     for (const address of addresses) this.#unresponsiveSeeds.add(address)
     this.#deadline = this.#port.clock.now() + joinTimeoutMs
   }
 
-  /** A peer has become alive. */
+  /** Call this when a peer becomes alive. */
   markResponded(): void {
     this.#unresponsiveSeeds.clear()
   }
 
-  /** Resolves when the servent has joined, after `ms` at most, with the addresses that have not answered. */
+  /** Waits up to `ms` for the servent to join, and resolves to the seeds that haven't responded. */
   wait(ms: number): Promise<readonly Missing[]> {
     return new Promise((resolve) => {
       this.#jobs.add({ until: this.#port.clock.now() + ms, resolve })
@@ -59,7 +59,7 @@ export class JoinGate {
     })
   }
 
-  /** Lets all jobs go on. */
+  /** Releases all waiting jobs. */
   stop(): void {
     this.#deadline = -Infinity
     this.#cancelCheck?.()

@@ -22,38 +22,38 @@ import { getDispatcherInternals } from '../work/dispatcher.js'
 
 const log = createDebug('telepathine:servent')
 
-/** The service of every servent, and the key that holds its id. */
+/** Every servent serves `serviceName`, and publishes its ID under `idKey`. */
 const serviceName = 'servent'
 const idKey = 'servent:id'
-/** Effectively unlimited: only the limits on bytes apply. */
+/** Effectively unlimited, so that only the byte limits apply. */
 const concurrency = 65_536
-/** How long an event waits for its sender to be discovered. It can arrive before the gossip about the sender. */
+/** How long an event waits for its sender to be discovered, since it can arrive before any gossip about the sender. */
 const discoveryTimeoutMs = 5_000
 
-/** Handles the events of a {@link ServentMesh}, and answers its calls. */
+/** Handles the events and incoming calls of a {@link ServentMesh}. */
 export interface MeshHandlers {
   readonly id: string
   readonly peerDeps: PeerDeps
   discovered(peer: Peer): void
   gone(peer: Peer): void
-  /** A peer emitted an event. */
+  /** Called when a peer has emitted an event. */
   event(peer: Peer, event: string, args: readonly unknown[]): void
   /** Runs a worker on this node, and resolves like {@link Worker.perform}. */
   perform(name: unknown, params: unknown): Promise<readonly unknown[]>
-  /** Answers an invocation. */
+  /** Handles a method invocation, and resolves to the response. */
   invoked(peer: Peer | undefined, request: readonly unknown[]): Promise<unknown>
-  /** Events for a peer may be lost. */
+  /** Called when events sent to a peer may have been lost. */
   lost(peer: Peer, error: UndeliveredError): void
   /** Called when the underlying peer is stopping or has stopped. Resolves when the servent has closed. */
   stopped(): Promise<void> | undefined
 }
 
 /**
- * Connects a servent with the others, from `listen` to `close`.
+ * Connects a servent to the other servents, from `listen` until `close`.
  *
- * A servent is a peer of the cluster that serves calls under the name `servent` and publishes its id as a key. Others
- * discover it only when they know both, because the service may become known a moment after the key. Otherwise a job
- * that runs in a listener for `peer` would miss the new node.
+ * A servent is a cluster peer that offers the `servent` service and publishes its ID as a key. Other servents treat it
+ * as discovered only once they know both, because the service may become known slightly after the key. Otherwise, a job
+ * started from a `peer` listener would miss the new node.
  */
 export class ServentMesh {
   readonly telepathine: Telepathine
@@ -62,16 +62,19 @@ export class ServentMesh {
   readonly #port: PeerPort
   readonly #handlers: MeshHandlers
   readonly #work: Dispatcher
-  /** The other servents, by peer name. */
+  /** The other servents, keyed by peer name. */
   readonly #peers = new Map<string, Peer>()
-  /** The outgoing events for each peer. The queue of a dropped peer stays until it is empty. */
+  /** The outgoing event queue for each peer. A dropped peer's queue is kept until it is empty. */
   readonly #queues = new Map<Peer, EventQueue>()
-  /** The ids of removed peers, by name. */
+  /** The IDs of removed peers, keyed by peer name. */
   readonly #removed = new Map<string, string>()
-  /** Callbacks that wait for a peer to be discovered, by its name. Bounded by the concurrent calls. */
+  /**
+   * Callbacks that are waiting for a peer to be discovered, keyed by its name. Bounded by the number of concurrent
+   * calls.
+   */
   readonly #discoveryWaiters = new Map<string, Set<(peer: Peer) => void>>()
   readonly #cleanups: (() => void)[] = []
-  /** Workers and methods that run here. */
+  /** The number of workers and methods that are running on this node. */
   #runningCount = 0
   readonly #shutdown: LayerShutdown
   #isRetired = false
@@ -142,7 +145,7 @@ export class ServentMesh {
     for (const name of telepathine.livePeers()) this.#refreshPeer(name)
   }
 
-  /** Adds an address to join through. Returns false for a known address and for our own. */
+  /** Adds a seed address. Returns false if the address is already known, or is this servent's own. */
   join(address: string): boolean {
     if (address === this.telepathine.name) return false
     const isBack = this.#removed.delete(address)
@@ -152,7 +155,7 @@ export class ServentMesh {
     return isNew || isBack
   }
 
-  /** Ignores a peer until it restarts or is joined again. */
+  /** Ignores a peer until it restarts or its address is passed to `join` again. */
   remove(peer: Peer): void {
     if (this.#peers.get(peer.name) !== peer) return
     this.#removed.set(peer.name, peer.id)
@@ -160,9 +163,10 @@ export class ServentMesh {
   }
 
   /**
-   * Runs a worker at all nodes; see {@link Ask}.
+   * Runs a worker on all nodes. See {@link RunOnAllNodes}.
    *
-   * @param expected the peers when the job was run. Those that have gone since are missing.
+   * @param expected the peers that were known when the job was started. Any that have since left are reported as
+   *   missing.
    */
   async runOnAllNodes(
     name: string,
@@ -192,7 +196,7 @@ export class ServentMesh {
     return queue.add(event)
   }
 
-  /** Invokes a method of a peer. */
+  /** Invokes a method on a peer. */
   async invoke(peer: Peer, id: string, method: string, params: readonly unknown[]): Promise<unknown> {
     const recovery = this.stalls.recovery()
     const sent = recovery === undefined ? params : snapshot(params)
@@ -203,7 +207,10 @@ export class ServentMesh {
     return this.#work.request(serviceName, ['invoke', id, method, sent], { target: peer.name })
   }
 
-  /** After a stall: resolves one turn after the recovery, when the jobs that waited for it have begun on this node. */
+  /**
+   * Resolves one event loop iteration after this peer has recovered from a stall, by which time the jobs that were
+   * waiting have started. Returns undefined if there is no stall.
+   */
   waitForStallRecovery(): Promise<void> | undefined {
     return this.stalls.recovery()?.then(() => new Promise((resolve) => this.#port.clock.soon(resolve)))
   }
@@ -228,7 +235,7 @@ export class ServentMesh {
     await this.#work.stop({ grace: 0 })
   }
 
-  /** Updates the entry of a peer from the cluster's state: discovers, replaces or drops it. */
+  /** Adds, replaces or drops the entry for a peer, based on the cluster's current state. */
   #refreshPeer(name: string): void {
     const published = this.#isServing(name) ? this.telepathine.getRemote(name, idKey) : undefined
     if (isUid(published) && this.#removed.get(name) !== published) this.#removed.delete(name)
@@ -249,14 +256,14 @@ export class ServentMesh {
     return this.#work.workers(serviceName).some(({ peer }) => peer === name)
   }
 
-  /** Whether a seed is neither this peer nor a live one. For a host name, only the port can be compared. */
+  /** Whether a seed matches neither this peer nor a live one. For a hostname, only the port can be compared. */
   #isPendingSeed(seed: string): boolean {
     const { host, port } = parseAddress(seed)
     const isSame = (name: string): boolean => (isIP(host) === 0 ? parseAddress(name).port === port : name === seed)
     return this.#port.state.seeds().includes(seed) && !this.telepathine.livePeers().some(isSame)
   }
 
-  /** Whether a live peer is a servent that is not discovered yet. */
+  /** Whether any live peer is a servent that hasn't been discovered yet. */
   #isDiscovering(): boolean {
     return this.telepathine.livePeers().some((name) => {
       return !this.#peers.has(name) && !this.#removed.has(name) && isUid(this.telepathine.getRemote(name, idKey))
@@ -264,14 +271,15 @@ export class ServentMesh {
   }
 
   #createQueue(peer: Peer): EventQueue {
-    // A batch can still be in transit when its peer is wrongly declared dead. The key keeps the next queue's first
-    // batch from overtaking it.
+    // A batch can still be in flight when its peer is wrongly declared dead. The routing key prevents the next queue's
+    // first batch from overtaking it.
     const options = { target: peer.name, select: { key: 'events' }, timeout: 0, detached: true }
     return new EventQueue({
       name: peer.name,
       clock: this.#port.clock,
       stalls: this.stalls,
-      // A push would be confirmed before the receiver knows the sender, so dropped events would go unreported.
+      // Use a request, because a push would be acknowledged before the receiver knows the sender, and dropped events
+      // would go unreported.
       send: (batch) => this.#work.request(serviceName, ['events', this.#handlers.id, batch], options),
       failed: (error, events) => {
         this.#port.reporter.report({
@@ -329,7 +337,7 @@ export class ServentMesh {
     this.#cleanups.push(() => this.telepathine.off(event, listener))
   }
 
-  /** Events are confirmed synchronously, so that a listener can close the servent. */
+  /** Handles an incoming call. Events are acknowledged synchronously, so that a listener can close the servent. */
   #serve(message: unknown, { from }: Call): unknown {
     const [kind, ...rest] = Array.isArray(message) ? (message as unknown[]) : []
     const isRemoved = kind === 'events' ? this.#removed.get(from) === rest[0] : this.#removed.has(from)

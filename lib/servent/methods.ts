@@ -5,7 +5,7 @@ export interface MethodTable {
   readonly [name: string]: unknown
 }
 
-/** Error codes of invocations, as in partition.io: those of JSON-RPC without the minus sign. */
+/** Error codes for invocations. As in partition.io, they are the JSON-RPC codes without the minus sign. */
 export const methodErrorCodes = {
   invalidRequest: 32600,
   notFound: 32601,
@@ -37,7 +37,7 @@ export class MethodError extends Error {
   }
 }
 
-/** Exposed methods, by full name. */
+/** Stores exposed methods by their full dotted name. */
 export class MethodRegistry<Method extends (...params: never[]) => unknown> {
   readonly #methods = new Map<string, Method>()
 
@@ -59,7 +59,7 @@ export class MethodRegistry<Method extends (...params: never[]) => unknown> {
     return [...this.#methods.keys()]
   }
 
-  /** @param parents the tables around this one: a table that contains itself is exposed once */
+  /** @param parents the enclosing tables, used to expose a table that contains itself only once */
   #exposeTable(prefix: string, table: MethodTable, parents: readonly MethodTable[]): void {
     if (parents.includes(table)) return
     for (const [name, value] of Object.entries(table)) {

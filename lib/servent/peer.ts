@@ -13,7 +13,7 @@ export type InvokeCallback<R = Record<string, unknown>> = (
   id: string,
 ) => unknown
 
-/** Invokes a method of a peer; see {@link Peer.invoke}. */
+/** Invokes a method on a peer. See {@link Peer.invoke}. */
 export type Invoke = (
   peer: Peer,
   method: string,
@@ -21,7 +21,7 @@ export type Invoke = (
   callback: InvokeCallback | undefined,
 ) => Promise<unknown>
 
-/** What a peer needs from its servent. */
+/** The dependencies that a servent provides to each {@link Peer}. */
 export interface PeerDeps {
   emit(peer: Peer, event: string, args: readonly unknown[]): boolean
   invoke: Invoke
@@ -46,7 +46,7 @@ export class Peer extends EventEmitter {
   readonly host: string
   /** The port that the remote servent listens on. */
   readonly port: number
-  /** @internal Methods exposed to this peer alone. */
+  /** @internal The methods exposed to this peer only. */
   readonly methods = new MethodRegistry<Method>()
   readonly #deps: PeerDeps
 
@@ -105,7 +105,7 @@ export class Peer extends EventEmitter {
   }
 }
 
-/** What a reply needs from the invocation. */
+/** The invocation's details and callbacks, which a {@link Reply} needs in order to respond. */
 export interface ReplyDeps {
   readonly id: string
   readonly method: string
@@ -189,7 +189,7 @@ export class Reply {
     return this
   }
 
-  /** @internal Answers with an exception of the method. Returns false if the answer was sent already. */
+  /** @internal Responds with an exception that the method threw. Returns false if a response has already been sent. */
   fail(thrown: unknown): boolean {
     if (this.#isSent) return false
     const code = (thrown as { code?: unknown } | null)?.code

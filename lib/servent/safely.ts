@@ -2,8 +2,8 @@ import { isThenable } from '../common/arguments.js'
 import type { EventEmitter } from 'node:events'
 
 /**
- * Calls the listeners of an event. An exception or rejected promise of one listener is passed to `failed`, and the
- * others are still called. Returns whether there are any listeners.
+ * Calls an event's listeners. If one throws or rejects, the error is passed to `onError`, and the others are still
+ * called. Returns whether there were any listeners.
  */
 export function emitSafely(
   emitter: Pick<EventEmitter, 'rawListeners'>,
@@ -16,7 +16,7 @@ export function emitSafely(
   return listeners.length > 0
 }
 
-/** Calls user code, and passes its exception or rejected promise to `failed`. */
+/** Calls user code, and passes any exception or promise rejection to `onError`. */
 export function callSafely(run: () => unknown, onError: (error: unknown) => void): void {
   try {
     const result = run()

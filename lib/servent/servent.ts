@@ -50,12 +50,12 @@ export class Servent extends EventEmitter {
   readonly #givenPeer: Telepathine | undefined
   readonly #workers = new Map<string, Worker>()
   readonly #methods = new MethodRegistry<Method>()
-  /** Addresses to join through. */
+  /** The seed addresses to join the cluster through. */
   readonly #seeds = new Set<string>()
   readonly #meshHandlers: MeshHandlers
   #mesh: ServentMesh | undefined
   #isListening = false
-  /** Pending while the servent binds, or is about to after `connect`. */
+  /** Set while the servent is binding its port, or is about to because `connect` was called. */
   #starting: Promise<void> | undefined
   #closing: Promise<void> = Promise.resolve()
 
@@ -284,7 +284,7 @@ export class Servent extends EventEmitter {
     return telepathine
   }
 
-  /** Binds a free port, unless `listen` or `close` is called in this turn. */
+  /** Listens on a free port, unless `listen` or `close` is called in the same tick. */
   #listenSoon(): Promise<void> {
     const due: Promise<void> = Promise.resolve().then(() => {
       if (this.#starting !== due) return
@@ -315,7 +315,7 @@ export class Servent extends EventEmitter {
   async #close(mesh: ServentMesh): Promise<void> {
     this.#mesh = undefined
     this.#isListening = false
-    // Jobs that wait for the recovery from a stall go out first, or no other node would receive them.
+    // Let jobs that are waiting out a stall be sent first, or no other node would receive them.
     const stopped = mesh.waitForStallRecovery()?.then(() => mesh.stop()) ?? mesh.stop()
     await Promise.all([this.#closing, stopped])
     if (this.#givenPeer === undefined) await mesh.telepathine.stop()
@@ -329,7 +329,7 @@ export class Servent extends EventEmitter {
     return mesh?.joinGate.isActive === true && (this.#seeds.size > 0 || mesh.peers.length === 0)
   }
 
-  /** Runs a worker at all nodes, after this one has joined them or recovered from a stall. */
+  /** Runs a worker on all nodes, first waiting for this node to join or to recover from a stall if necessary. */
   async #runJob(
     worker: Worker,
     params: readonly unknown[],
@@ -351,7 +351,8 @@ export class Servent extends EventEmitter {
     ttlMs: number,
     onOutcome: (outcome: NodeOutcome) => void,
   ): Promise<readonly Missing[]> {
-    // The job may yet run in this process alone, where instances keep their classes.
+    // Keep a local copy too, because the job may end up running only in this process, where instances keep their
+    // classes.
     const [sent, local] = [snapshot(params), params.map(localSnapshot)]
     const expected = this.#mesh?.peers ?? []
     const clock =
@@ -360,7 +361,7 @@ export class Servent extends EventEmitter {
     while (this.#starting !== undefined) await this.#starting
     const mesh = this.#mesh
     await mesh?.stalls.recovery()
-    // Half of the time is left for the nodes that are known.
+    // Wait at most half of the timeout, to leave time for the known nodes to respond.
     const unresponsive = mesh?.joinGate.isActive === true ? await mesh.joinGate.wait(ttlMs / 2) : []
     const remainingMs = Math.max(1, ttlMs - (clock.now() - startedAt))
     if (mesh?.isStopped === false) {
@@ -388,11 +389,12 @@ export class Servent extends EventEmitter {
       peerDeps,
       discovered: (peer) => void this.#emit('peer', peer),
       gone: (peer) => void emitSafely(peer, 'end', [], (error) => this.#report(error)),
-      // User code runs outside the call, whose deadline would also end everything that the code starts.
+      // Run user code outside the call's context, or the call's deadline would also cancel everything that the code
+      // starts.
       event: (peer, event, args) => void outsideRequest(() => this.#emit(event, peer, ...args)),
       perform: async (name, params) => {
-        // A node without the worker answers as well. If only workers were asked, a job would miss a worker that was
-        // created a moment ago, and is not known here yet.
+        // Nodes without the worker respond too. If only nodes known to have it were asked, a job would miss a worker
+        // that has only just been created.
         const worker = this.#workers.get(name as string)
         if (worker === undefined || !Array.isArray(params)) return []
         return outsideRequest(() => worker.perform(params, snapshot))

@@ -1,12 +1,12 @@
 import { isDeepStrictEqual } from 'node:util'
 import { decodeValue, encodeValue } from '../common/codec/values.js'
 
-/** Largest value that is copied: the largest that a call can carry. */
+/** Maximum size of a value to copy, which is the most that a call can carry. */
 const maxSnapshotBytes = 64 << 20
 
 /**
- * Copies a value that is sent later, so that changes to it have no effect. A value that cannot be sent stays as it is,
- * and the call reports that.
+ * Copies a value that will be sent later, so that mutating the original has no effect. A value that can't be sent is
+ * returned unchanged, and the call then reports the error.
  */
 export function snapshot<T>(value: T): T {
   if (typeof value !== 'object' || value === null) return value
@@ -17,7 +17,7 @@ export function snapshot<T>(value: T): T {
   }
 }
 
-/** As {@link snapshot}, for a value that stays in the process. It is not copied if the copy would differ. */
+/** Like {@link snapshot}, but for a value that stays in this process. Returns the original if the copy would differ. */
 export function localSnapshot<T>(value: T): T {
   const copy = snapshot(value)
   return isDeepStrictEqual(copy, value) ? copy : value

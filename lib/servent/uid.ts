@@ -1,6 +1,9 @@
 import { randomBytes } from 'node:crypto'
 
-/** Creates a unique id of 24 hexadecimal digits in upper case: 8 for the time in seconds, 4 for the process id. */
+/**
+ * Creates a unique ID of 24 uppercase hexadecimal digits: 8 for the time in seconds, 4 for the process ID, and 12
+ * random.
+ */
 export function createUid(): string {
   const seconds = Math.floor(Date.now() / 1_000)
     .toString(16)
@@ -9,7 +12,7 @@ export function createUid(): string {
   return `${seconds}${pid}${randomBytes(6).toString('hex')}`.toUpperCase()
 }
 
-/** Whether a value has the format of {@link uid}. */
+/** Whether a value has the format produced by {@link createUid}. */
 export function isUid(value: unknown): value is string {
   return typeof value === 'string' && /^[0-9A-F]{24}$/.test(value)
 }

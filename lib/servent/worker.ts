@@ -17,7 +17,7 @@ export type WorkerFunction<A extends readonly unknown[] = unknown[], T = unknown
   ...params: [...A, callback: WorkerCallback<T>]
 ) => unknown
 
-/** Runs a worker at all nodes. Resolves at the end with the nodes that did not answer. */
+/** Runs a worker on all nodes. When the job finishes, resolves to the nodes that didn't respond. */
 export type RunOnAllNodes = (
   worker: Worker,
   params: readonly unknown[],
@@ -25,10 +25,10 @@ export type RunOnAllNodes = (
   onOutcome: (outcome: NodeOutcome) => void,
 ) => Promise<readonly Missing[]>
 
-/** What a worker needs from its servent. */
+/** The dependencies that a servent provides to its workers. */
 export interface WorkerDeps {
   runOnAllNodes: RunOnAllNodes
-  /** Reports an exception in user code. */
+  /** Reports an exception thrown by user code. */
   failed(error: unknown): void
 }
 
@@ -75,10 +75,10 @@ export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
   }
 
   /**
-   * @internal Runs the function on this node. Resolves with the data in an array, which is empty for a worker without a
-   * function. Rejects with the error. Only the first answer counts.
+   * @internal Runs the worker's function on this node. Resolves to its data wrapped in an array, which is empty if the
+   * worker has no function, or rejects with its error. Only the first response is used.
    *
-   * @param copy copies the data at the moment of the answer
+   * @param copy copies the data at the moment the function responds
    */
   async perform(params: readonly unknown[], copy: <V>(data: V) => V): Promise<[] | [data: T | undefined]> {
     const work = this.#work
@@ -90,7 +90,7 @@ export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
         if (error) reject(error)
         else resolve([copy(data)])
       }
-      // After the answer, an exception can only be reported on this node.
+      // Once the worker has responded, an exception can only be reported locally.
       const failed = (error: unknown): void => (hasResponded ? this.#deps.failed(error) : reject(error))
       const returned = (value: unknown, how: 'awaited' | 'direct'): void => {
         if (hasResponded) return
@@ -112,11 +112,11 @@ export class Worker<A extends readonly unknown[] = unknown[], T = unknown> {
 }
 
 /**
- * Whether the result of a worker's function is its answer. A function that takes the callback may return anything by
- * accident, such as a timer, and call back later.
+ * Whether a worker function's return value should be used as its response. A function that uses the callback may return
+ * something by accident, such as a timer, and respond later.
  *
- * @param count the number of the job's parameters
- * @param isAwaited whether the result is that of a promise
+ * @param count the number of parameters that the job has
+ * @param isAwaited whether the value came from a returned promise
  */
 function isReturnValueResponse(
   work: (...params: never[]) => unknown,
@@ -136,7 +136,7 @@ function hasExactLength(work: (...params: never[]) => unknown): boolean {
   return !/=|\.\.\./.test(head) && !/\barguments\b|\[native code\]/.test(source)
 }
 
-/** Runs a job on this node alone, for a servent that does not listen. Has the contract of {@link Ask}. */
+/** Runs a job on this node only, for a servent that isn't listening. Follows the contract of {@link RunOnAllNodes}. */
 export async function runLocally(
   worker: Worker,
   params: readonly unknown[],
@@ -151,7 +151,7 @@ export async function runLocally(
     (value): NodeOutcome => ({ peer, value }),
     (thrown: unknown): NodeOutcome => ({ peer, error: toError(thrown) }),
   )
-  // no socket keeps the process alive
+  // Use a timer that keeps the process alive, because there is no socket to do that.
   const first = await raceTimeout(refSystemTimers, ttlMs, outcome)
   if (first === undefined) return [{ peer, reason: 'ERR_TIMEOUT' }]
   onOutcome(first)

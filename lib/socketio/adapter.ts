@@ -23,24 +23,27 @@ import { type StoppableServer, createShutdownHooks } from './shutdown-hooks.js'
 interface Packet {
   readonly type: number
   readonly data: readonly unknown[]
-  /** The id of the acknowledgement that one client is to send. */
+  /** The ack ID, if a single client is expected to acknowledge the packet. */
   readonly id?: number
 }
 
-/** A packet without acknowledgement, by far the most frequent message. All others are a type and its data. */
+/**
+ * The wire format for a packet without an ack, which is by far the most common message. All other messages are
+ * `[type, data]`.
+ */
 type BroadcastMessage = [
   type: number,
   data: readonly unknown[],
   rooms: readonly string[],
   except: readonly string[],
   flags: BroadcastFlags,
-  /** The packet's number, which only recoverable packets have. */
+  /** The packet's sequence number. Only recoverable packets have one. */
   number: number | undefined,
 ]
 
 type WireOptions = SocketsChange['opts'] & Pick<Payload, 'flags'>
 
-/** The fields of other messages that the adapter reads before the base class does. */
+/** The fields of `[type, data]` messages that this adapter reads before passing them to the base class. */
 interface MessageData extends SocketsChange {
   readonly requestId: string
   readonly onlyRooms?: boolean
@@ -60,20 +63,20 @@ export interface Namespace {
   readonly server: { readonly opts: RecoveryOptions & { readonly parser?: unknown } }
 }
 
-/** A Socket.IO adapter for one namespace of one server. Messages to other servers go through the hub of the peer. */
+/** A Socket.IO adapter for one namespace on one server. Messages to other servers go through the peer's hub. */
 export class TelepathineAdapter extends ClusterAdapter {
   readonly #hub: AdapterHub
   readonly #server: LocalServer
   readonly #requests: RequestTracker
-  /** Whether the server has Socket.IO's default parser. */
+  /** Whether the server uses Socket.IO's default parser. */
   readonly #isJSON: boolean
-  /** Undefined without Socket.IO's connection state recovery. */
+  /** Undefined if Socket.IO's connection state recovery is disabled. */
   readonly #recovery: SessionRecovery | undefined
   readonly #positions: SequenceTracker
   readonly #channel: RecoveryChannel
   #unregister: (() => void) | undefined
 
-  /** @param cluster name of the Socket.IO cluster */
+  /** @param cluster the Socket.IO cluster's name */
   constructor(namespace: Namespace, hub: AdapterHub, cluster: string) {
     super(namespace)
     this.#hub = hub
@@ -99,12 +102,12 @@ export class TelepathineAdapter extends ClusterAdapter {
 
   override init(): void {
     this.#hub.open(this.#server)
-    // Every Socket.IO server has the namespace `/`, so this registers the steps once for each server.
+    // Every Socket.IO server has the `/` namespace, so this registers the shutdown hooks once per server.
     if (this.nsp.name === '/')
       this.#unregister ??= this.#hub.stops.add(createShutdownHooks(this.nsp.server as StoppableServer))
   }
 
-  /** Resolves when the other servers have the packets and the sessions of this server. */
+  /** Resolves once the other servers have received this server's packets and sessions. */
   override async close(): Promise<void> {
     this.#unregister?.()
     const handoff = this.#recovery?.close()
@@ -118,7 +121,8 @@ export class TelepathineAdapter extends ClusterAdapter {
     return Promise.resolve(1 + this.#hub.others(this.#server).length)
   }
 
-  // Unlike in the base class, the following take effect at once, so that their order is kept for own clients too.
+  // Unlike in the base class, the following methods take effect immediately, so that order is preserved for local
+  // clients too.
 
   override addSockets(opts: BroadcastOptions, rooms: string[]): Promise<void> {
     this.#publish(MessageType.SOCKETS_JOIN, opts, { rooms })
@@ -131,9 +135,9 @@ export class TelepathineAdapter extends ClusterAdapter {
   }
 
   override disconnectSockets(opts: BroadcastOptions, close: boolean): Promise<void> {
-    // a shutdown that cleans up after `io.close()` must not disconnect the whole cluster
+    // Cleanup code that runs after `io.close()` must not disconnect the whole cluster's clients.
     if (opts.rooms.size === 0 && this.#hub.isClosed(this.#server)) return Promise.resolve()
-    // The same holds for a clean-up after `peer.stop()`, whose message would go out if the peer starts again.
+    // The same applies after `peer.stop()`, because the message would be sent if the peer restarted.
     const isOwn = opts.rooms.size === 0 && this.#hub.isStopped
     this.#publish(MessageType.DISCONNECT_SOCKETS, isOwn ? localOnly(opts) : opts, { close })
     return super.disconnectSockets(localOnly(opts), close)
@@ -156,7 +160,7 @@ export class TelepathineAdapter extends ClusterAdapter {
     const isCounted = isRecoverable(packet, flags) && !flags.local
     const isForOwnSockets = rooms.size > 0 && [...rooms].every((room) => this.nsp.sockets.has(room))
     const number = isCounted && !isForOwnSockets ? this.#positions.next : undefined
-    // A packet with an id is not forwarded, because only a client of this server can acknowledge it.
+    // A packet with an ack ID isn't forwarded, because only a client of this server can acknowledge it.
     if (!flags.local && id === undefined) {
       if (this.#hub.hasReceivers(this.#server)) {
         const payload = toPayload(data, flags, this.#isJSON)
@@ -176,7 +180,7 @@ export class TelepathineAdapter extends ClusterAdapter {
     return Promise.resolve()
   }
 
-  /** @param number of a packet that can be recovered */
+  /** @param number the packet's sequence number, if it has one */
   #sendToClients(uid: string, packet: Packet, opts: BroadcastOptions, number: number | undefined): void {
     if (this.#recovery === undefined || !isRecoverable(packet, opts.flags)) {
       return Adapter.prototype.broadcast.call(this, packet, opts)
@@ -200,11 +204,11 @@ export class TelepathineAdapter extends ClusterAdapter {
   }
 
   override async restoreSession(pid: string, offset: string): Promise<Session> {
-    // Socket.IO takes any falsy value for a session that is not known
+    // Socket.IO treats any falsy value as an unknown session.
     return (await this.#recovery?.restore(pid, offset)) as Session
   }
 
-  // ---- requests. The base class only responds: its own requests wait for servers that are gone.
+  // ---- Requests. The base class is used only to respond, because its own requests wait for servers that are gone.
 
   override broadcastWithAck(
     packet: Packet,
@@ -213,7 +217,7 @@ export class TelepathineAdapter extends ClusterAdapter {
     acknowledged: (packet: unknown) => void,
   ): void {
     const { flags = {} } = opts
-    // Socket.IO calls `serverCount` next, and waits for as many counts, whichever servers respond
+    // Socket.IO calls `serverCount` next, and expects that many counts regardless of which servers respond.
     const others = this.#hub.others(this.#server).length
     let clients = 0
     const settled = (error: Error | undefined, responses: readonly AdapterResponse[]): void => {
@@ -241,16 +245,16 @@ export class TelepathineAdapter extends ClusterAdapter {
     return [...own, ...others]
   }
 
-  /** Returns the ids of the matching sockets at all servers. */
+  /** Returns the IDs of the matching sockets on all servers. */
   override async sockets(rooms: Set<string>): Promise<Set<string>> {
     const sockets = (await this.fetchSockets({ rooms, except: new Set(), flags: {} })) as { id: string }[]
     return new Set(sockets.map(({ id }) => id))
   }
 
-  /** Returns the rooms of all servers, as the Redis adapter does. */
+  /** Returns the rooms on all servers, as the Redis adapter does. */
   async allRooms(): Promise<Set<string>> {
     const own = [...this.rooms.keys()]
-    // release 1.1.0 ignores `onlyRooms`, and responds with its sockets
+    // Release 1.1.0 ignores `onlyRooms`, and responds with its sockets.
     const others = await this.#fetchRemoteSockets({ rooms: new Set() }, { onlyRooms: true })
     return new Set([...own, ...others.flatMap(({ rooms }) => rooms)])
   }
@@ -268,7 +272,7 @@ export class TelepathineAdapter extends ClusterAdapter {
     )
   }
 
-  /** Socket.IO does not wait for the result, so a rejection would end the process. */
+  /** Never rejects, because Socket.IO doesn't await the result, and an unhandled rejection would crash the process. */
   override serverSideEmit(packet: unknown[]): Promise<void> {
     const last = packet.at(-1)
     if (typeof last !== 'function') return super.serverSideEmit(packet).catch(warn)
@@ -298,7 +302,10 @@ export class TelepathineAdapter extends ClusterAdapter {
     return Promise.resolve('')
   }
 
-  /** The base class ignores errors here, so the requester would time out without a reason. */
+  /**
+   * Errors are reported here because the base class ignores them, which would leave the requester to time out without a
+   * reason.
+   */
   protected override async doPublishResponse(to: string, { type, data }: ClusterResponse): Promise<void> {
     const respond = (content: object): void => this.#hub.respond(this.#server, to, [type, content])
     try {
@@ -322,7 +329,7 @@ export class TelepathineAdapter extends ClusterAdapter {
       const opts = { rooms: new Set(rooms), except: new Set(except), flags }
       this.#sendToClients(uid, { type, data: fromPayload({ data, flags }) }, opts, number)
     } else if (typeof content[0] === 'number') {
-      // the other type is 'closed', with which release 1.1.0 gives a session to all servers
+      // This skips the `'closed'` type, which release 1.1.0 uses to send a session to all servers.
       this.#receiveMessage(uid, ...(content as [MessageType, MessageData]))
     }
   }
@@ -365,7 +372,10 @@ function localOnly(opts: BroadcastOptions): BroadcastOptions {
   return { ...opts, flags: { ...opts.flags, local: true } }
 }
 
-/** An error in a handler of the user, or a malformed message, must not end the process or the connection. */
+/**
+ * Turns errors into warnings, so that a failing user handler or a malformed message can't crash the process or close
+ * the connection.
+ */
 function runSafely(run: () => void): void {
   try {
     run()

@@ -2,12 +2,12 @@ import type { PeerPort } from '../peer/port.js'
 import { maxMessageBytes } from './message.js'
 import type { RemotePeer } from './remote-peer.js'
 
-/** How long a message is kept for peers that the join has yet to find. */
+/** How long a message is buffered for peers that haven't been discovered yet during the join. */
 const retentionMs = 10_000
 
-/** A message that was published while the peer joined. */
+/** A message that was published while the peer was joining. */
 export interface EarlyMessage {
-  /** The server that sent it. */
+  /** The UID of the server that sent the message. */
   readonly uid: string
   readonly group: string
   readonly parts: readonly Uint8Array[]
@@ -19,25 +19,26 @@ interface BufferedMessage extends EarlyMessage {
   readonly bytes: number
 }
 
-/** Learns of the servers that get a request although they were unknown when it was sent. */
+/** Is notified of servers that receive a request even though they were unknown when it was sent. */
 export interface SearchListener {
   found(uid: string): void
-  /** No further server follows. */
+  /** Called when no more servers will be found. */
   done(): void
 }
 
 interface ServerSearch {
   readonly listener: SearchListener
   readonly group: string
-  /** Live peers that get the request and have not listed their servers. */
+  /** Live peers that receive the request, but haven't sent their server lists yet. */
   readonly peers: Set<RemotePeer>
-  /** Time of the request, if the join may find further peers. */
+  /** When the request was sent. Set only while the join may still discover more peers. */
   at: number | undefined
 }
 
 /**
- * Covers the time in which the servers of other peers are unknown: while this peer joins, and until each of the others
- * has sent its list. A peer that started after a message does not get it.
+ * Buffers messages and tracks requests while other peers' servers are still unknown, which is the case while this peer
+ * is joining and until each of the others has sent its server list. A peer that started after a message was sent
+ * doesn't receive it.
  */
 export class ServerDiscovery {
   readonly #port: PeerPort
@@ -50,7 +51,10 @@ export class ServerDiscovery {
     this.#port = port
   }
 
-  /** Whether messages must be kept, because further peers may be found. A stopped peer may start again. */
+  /**
+   * Whether messages must be buffered because more peers may be discovered. Also true while stopped, since the peer may
+   * restart.
+   */
   get isJoining(): boolean {
     return !this.#port.isRunning || !this.#port.hasJoined
   }
@@ -75,12 +79,15 @@ export class ServerDiscovery {
     }
   }
 
-  /** If messages are kept: resolves at the end of the join. There is one wait at most. */
+  /**
+   * Resolves when the join has finished, or returns undefined if no messages are buffered. Supports only one waiter at
+   * a time.
+   */
   waitForJoin(): Promise<void> | undefined {
     return this.#messages.size === 0 ? undefined : new Promise((resolve) => (this.#resolveJoined = resolve))
   }
 
-  /** A peer with servers was found. Returns the messages for it. */
+  /** Handles the discovery of a peer that has servers. Returns the buffered messages to send to it. */
   handlePeerFound(peer: RemotePeer): EarlyMessage[] {
     const startedAt = this.#port.startOf(peer.name)
     for (const { at, peers } of this.#searches) if (at !== undefined && startedAt <= at) peers.add(peer)
@@ -88,7 +95,7 @@ export class ServerDiscovery {
     return [...this.#messages].filter(({ at }) => at >= since)
   }
 
-  /** A peer has listed its servers, or is gone. */
+  /** Call this when a peer has sent its server list, or is gone. */
   handlePeerSettled(peer: RemotePeer): void {
     for (const search of this.#searches) {
       if (!search.peers.delete(peer)) continue
@@ -97,7 +104,7 @@ export class ServerDiscovery {
     }
   }
 
-  /** The peer has joined, or stops. */
+  /** Call this when the local peer has joined or is stopping. */
   finishJoin(): void {
     this.#messages.clear()
     this.#bytes = 0
@@ -109,7 +116,7 @@ export class ServerDiscovery {
     }
   }
 
-  /** Begins a search, and returns a function that cancels it. Returns undefined if all servers are known. */
+  /** Starts a search, and returns a function that cancels it. Returns undefined if all servers are already known. */
   search(group: string, remotes: Iterable<RemotePeer>, listener: SearchListener): (() => void) | undefined {
     const peers = new Set([...remotes].filter(({ isAlive, hasServerList }) => isAlive && !hasServerList))
     const { isStarting, isRunning, clock } = this.#port

@@ -1,23 +1,25 @@
 /**
- * Frames between the Socket.IO servers of two peers. Numbers are big endian.
+ * The frames exchanged between the Socket.IO servers on two peers. Numbers are big-endian.
  *
- *     frame:  magic u8 | version u8 | sender's incarnation u48 | receiver's incarnation u48 | acknowledged u48
- *             | number of the first part u48 | parts …
- *     part:   last (1 bit) | start (1 bit) | length (30 bits) | as many bytes
+ * ```
+ * frame:  magic u8 | version u8 | sender's incarnation u48 | receiver's incarnation u48 | acknowledged u48
+ *         | sequence number of the first part u48 | parts …
+ * part:   last (1 bit) | start (1 bit) | length (30 bits) | that many bytes
+ * ```
  *
- * A message is one part or several. All parts for a peer are numbered, so that each arrives once and in order, even if
- * the connection is replaced. `last` marks the end of a message. `start` marks the first part of a stream: the receiver
- * does not wait for earlier ones.
+ * A message consists of one or more parts. All parts sent to a peer are numbered, so that each is delivered once and in
+ * order, even if the connection is replaced. `last` marks the end of a message. `start` marks the first part of a
+ * stream, and tells the receiver not to wait for earlier parts.
  */
 
-/** The first byte of a frame. Other protocols begin with others. */
+/** The first byte of every frame, which distinguishes it from other protocols' frames. */
 export const frameMagic = 0x69
 export const version = 1
 
 export const frameHeaderBytes = 26
 export const partHeaderBytes = 4
 
-/** Largest frame. A connection takes it as one unit, so frames stay in order. */
+/** Maximum size of a frame, in bytes. A connection sends a frame of this size as one unit, so frames stay in order. */
 export const maxFrameBytes = 64 * 1024
 const maxPartBytes = 48 * 1024
 
@@ -26,13 +28,13 @@ const startBit = 0x4000_0000
 const lengthMask = 0x3fff_ffff
 
 export interface FrameHeader {
-  /** Incarnation of the sending peer. */
+  /** The sending peer's incarnation. */
   readonly sender: number
-  /** Incarnation of the receiving peer; 0 while it is unknown. */
+  /** The receiving peer's incarnation, or 0 if it isn't known yet. */
   readonly receiver: number
-  /** The latest part of the receiver's stream that has arrived in order; 0 before the first. */
+  /** The sequence number of the last part received in order from the other peer, or 0 if there is none yet. */
   readonly acknowledged: number
-  /** Number of the first part in this frame. */
+  /** The sequence number of the first part in this frame. */
   readonly first: number
 }
 
@@ -47,7 +49,7 @@ export function writeHeader({ sender, receiver, acknowledged, first }: FrameHead
   return header
 }
 
-/** The head of a frame; undefined when the bytes are no frame of this protocol. */
+/** Parses a frame's header. Returns undefined if the bytes aren't a frame of this protocol. */
 export function readHeader(frame: Buffer): FrameHeader | undefined {
   if (frame.length < frameHeaderBytes || frame[0] !== frameMagic || frame[1] !== version) return undefined
   return {
@@ -59,8 +61,8 @@ export function readHeader(frame: Buffer): FrameHeader | undefined {
 }
 
 /**
- * Cuts a message into parts with their heads. The message begins with {@link partHeadBytes} free bytes, so that a small
- * one is not copied.
+ * Splits a message into parts, each with a header. The message must start with {@link partHeaderBytes} reserved bytes,
+ * so that a small one doesn't have to be copied.
  */
 export function splitIntoParts(message: Uint8Array, kind?: 'start'): Buffer[] {
   const start = kind === 'start' ? startBit : 0
@@ -82,12 +84,12 @@ export function splitIntoParts(message: Uint8Array, kind?: 'start'): Buffer[] {
   return parts
 }
 
-/** Whether the first part of a frame begins a stream. */
+/** Whether a frame's first part starts a new stream. */
 export function startsStream(frame: Buffer): boolean {
   return frame.length >= frameHeaderBytes + partHeaderBytes && (frame.readUInt32BE(frameHeaderBytes) & startBit) !== 0
 }
 
-/** Calls `take` for each part of a frame. Returns false when the rest is malformed. */
+/** Calls `onPart` for each part in a frame. Returns false if it reaches a malformed part. */
 export function readParts(frame: Buffer, onPart: (bytes: Buffer, isLast: boolean, isStart: boolean) => void): boolean {
   let at = frameHeaderBytes
   while (at < frame.length) {

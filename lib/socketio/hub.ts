@@ -9,46 +9,49 @@ import { decodeMessage, encodeMessage, HubMessageKind } from './message.js'
 import { type MessageImportance, RemotePeer } from './remote-peer.js'
 import type { ShutdownRegistry } from '../peer/shutdown/hooks.js'
 
-/** Name of the advert of a peer with Socket.IO servers. Its value is the version of their frames. */
+/** The name of the advert that a peer with Socket.IO servers publishes. Its value is the frame format's version. */
 const advertName = 'io'
-/** How long messages are kept for a peer that failed, in case it only stood still. */
+/** How long messages are kept for a failed peer, in case it was only stalled. */
 const failedPeerRetentionMs = 30_000
-/** How long a server that closes waits for the others to acknowledge its packets. */
+/** How long a closing server waits for the others to acknowledge its packets. */
 const closeTimeoutMs = 10_000
-/** How long after its arrival a peer may have servers that are still unknown here. */
+/** For this long after a peer joins, it may have servers that aren't known here yet. */
 const recentJoinMs = 1_000
 const ackDelayMs = 50
 const checkIntervalMs = 1_000
 
-/** A Socket.IO server in one namespace, as the hub sees it. */
+/** The hub's view of one namespace on a local Socket.IO server. */
 export interface LocalServer {
   readonly uid: string
-  /** The servers of a group exchange messages. It is the Socket.IO cluster, a NUL, and the namespace. */
+  /** Servers in the same group exchange messages. The value is the Socket.IO cluster name, a NUL, and the namespace. */
   readonly group: string
-  /** Another server of the group sent something to all. The receiver may change it. */
+  /** Called with a message that another server sent to the whole group. The callee may modify `content`. */
   receive(from: string, content: unknown): void
-  /** Another server responds to this one. */
+  /** Called with a response that another server sent to this one. */
   receiveResponse(from: string, content: unknown): void
-  /** Another server of the group has closed, or its peer has stopped or failed. */
+  /** Called when another server in the group has closed, or its peer has stopped or failed. */
   onServerLost(uid: string): void
-  /** Another server of the group is known from now on, or again after a failure or after dropped messages. */
+  /** Called when another server in the group is discovered, or is rediscovered after a failure or dropped messages. */
   onServerFound?(uid: string): void
-  /** The peer runs again after a stop that left servers of the group behind. Their packets since then are lost. */
+  /**
+   * Called when the peer restarts, if other servers in the group kept running while it was stopped. The packets that
+   * they sent in the meantime are lost.
+   */
   onRejoin?(): void
-  /** The peer is about to stop, and waits for the result. */
+  /** Called just before the peer stops. Shutdown waits for the returned promise. */
   handOff?(): Promise<void> | undefined
 }
 
 interface ServerGroup {
   readonly cluster: string
   readonly local: Set<LocalServer>
-  /** The uids of the servers at each other peer. */
+  /** The UIDs of the group's servers on each remote peer. */
   readonly remote: Map<RemotePeer, Set<string>>
 }
 
 /**
- * Connects the Socket.IO servers of one peer with those of others. Each peer advertises that it has servers, and sends
- * the list of them and all further messages over its connections to those peers alone.
+ * Connects one peer's Socket.IO servers to those on other peers. Each peer advertises that it has servers, and sends
+ * its server list and all subsequent messages directly to the peers that advertise the same.
  */
 export class AdapterHub implements PeerObserver {
   readonly frameByte = frameMagic
@@ -56,27 +59,30 @@ export class AdapterHub implements PeerObserver {
   readonly #discovery: ServerDiscovery
   readonly #local = new Map<string, LocalServer>()
   readonly #groups = new Map<string, ServerGroup>()
-  /** Bounded by the known peers. */
+  /** Bounded by the number of known peers. */
   readonly #remotes = new Map<string, RemotePeer>()
-  /** Peers with new messages of this turn. */
+  /** Peers with messages that have been queued since the last flush. */
   readonly #unflushed = new Set<RemotePeer>()
-  /** While the peer is stopped: the groups that had servers at other live peers. */
+  /** While this peer is stopped, the groups that had servers on other live peers. */
   readonly #leftGroups = new Set<string>()
-  /** Number of the first part for a new peer. It may be one that was forgotten here, and remembers the numbers. */
+  /**
+   * The first sequence number to use for a new remote peer. It never goes back, because a peer that was forgotten here
+   * may still remember the old numbers.
+   */
   #initialSequence = 1
   #startedAt = -Infinity
-  /** The peer that became alive last. */
+  /** The peer that most recently became alive. */
   #lastJoiner = { name: '', at: -Infinity }
   #isAdvertised = false
   #isStopped = false
-  /** Whether a stop waits for acknowledgements. */
+  /** Whether shutdown is waiting for acknowledgments. */
   #isStopWaiting = false
-  /** Packets that were emitted after the last flush, while other servers were running. */
+  /** The number of packets that were emitted after the final flush, while other servers were still running. */
   #latePackets = 0
   #cancelAcknowledge: (() => void) | undefined
   #cancelCheck: (() => void) | undefined
 
-  /** Returns the hub of a peer. It outlives its last server, so that no message arrives twice. */
+  /** Returns a peer's hub. The hub outlives its last server, so that no message is delivered twice. */
   static of(port: PeerPort): AdapterHub {
     return port.getOrCreate(AdapterHub, () => new AdapterHub(port))
   }
@@ -96,17 +102,17 @@ export class AdapterHub implements PeerObserver {
     return this.#port.clock
   }
 
-  /** Whether the peer has run, and does not run now. */
+  /** Whether the peer has been stopped and hasn't restarted. */
   get isStopped(): boolean {
     return this.#isStopped
   }
 
-  /** When the peer last started, by its clock; -Infinity if this hub has seen no start. */
+  /** When the peer last started, according to its clock, or -Infinity if this hub hasn't seen it start. */
   get startedAt(): number {
     return this.#startedAt
   }
 
-  /** Whether a live peer has just arrived, so that its servers may still be unknown. */
+  /** Whether a live peer joined so recently that its servers may still be unknown. */
   get hasRecentJoiner(): boolean {
     const { name, at } = this.#lastJoiner
     const { isRunning, state } = this.#port
@@ -129,12 +135,12 @@ export class AdapterHub implements PeerObserver {
     this.#postToAll([HubMessageKind.closed, server.uid])
   }
 
-  /** Resolves when the live peers have acknowledged the packets so far, after `ms` at most. */
+  /** Resolves once all live peers have acknowledged the packets sent so far, or after `ms`. */
   async waitForDelivery(ms = closeTimeoutMs): Promise<void> {
     await Promise.all([...this.#remotes.values()].map((peer) => peer.waitForDelivery(ms)))
   }
 
-  /** The uids of the other live servers of the group. */
+  /** Returns the UIDs of the other live servers in the group. */
   others({ uid: own, group }: LocalServer): string[] {
     const { local, remote } = this.#groups.get(group) ?? emptyGroup
     const uids = [...local].flatMap(({ uid }) => (uid === own ? [] : [uid]))
@@ -142,7 +148,7 @@ export class AdapterHub implements PeerObserver {
     return uids
   }
 
-  /** Like {@link AdapterHub.others}, with the servers of failed peers. */
+  /** Like {@link AdapterHub.others}, but includes servers on failed peers. */
   knownServers({ uid: own, group }: LocalServer): string[] {
     const { local, remote } = this.#groups.get(group) ?? emptyGroup
     const uids = [...local].flatMap(({ uid }) => (uid === own ? [] : [uid]))
@@ -150,12 +156,14 @@ export class AdapterHub implements PeerObserver {
     return uids
   }
 
-  /** Whether the peer is stopped, and has left servers of the group behind. */
+  /** Whether this peer has stopped while other servers in the group were still running. */
   hasLeft({ group }: LocalServer): boolean {
     return this.#leftGroups.has(group)
   }
 
-  /** Reports the servers that get a message of this turn, but are not among the {@link AdapterHub.others} yet. */
+  /**
+   * Notifies the listener of servers that will receive a message sent now, but aren't in {@link AdapterHub.others} yet.
+   */
   search({ group }: LocalServer, searcher: SearchListener): (() => void) | undefined {
     return this.#discovery.search(group, this.#remotes.values(), searcher)
   }
@@ -181,7 +189,7 @@ export class AdapterHub implements PeerObserver {
     return this.#isStopped && !this.#port.isStarting ? this.others(server).length === 0 : !this.hasReceivers(server)
   }
 
-  /** Whether another server can get a message of this one. */
+  /** Whether any other server can receive a message from this one. */
   hasReceivers(server: LocalServer): boolean {
     const { cluster, local } = this.#groups.get(server.group) ?? newGroup(server.group)
     for (const peer of this.#remotes.values()) if (peer.isInCluster(cluster)) return true
@@ -189,12 +197,12 @@ export class AdapterHub implements PeerObserver {
   }
 
   /**
-   * Sends a message to all other servers of the group, also to those that failed a moment ago or are not known yet.
-   * The sender may be closed.
+   * Sends a message to all other servers in the group, including those that recently failed or haven't been discovered
+   * yet. The sender may already be closed.
    *
-   * @param isVolatile whether a peer that cannot take it at once does without
-   * @param isOptional whether the message is addressed only to the sender's own clients, so nobody would miss it
-   * @throws as {@link encodeMessage}
+   * @param isVolatile whether to skip peers that can't accept the message immediately
+   * @param isOptional whether the message is addressed only to the sender's own clients, so that losing it is harmless
+   * @throws any error from {@link encodeMessage}
    */
   publish(server: LocalServer, content: unknown, isVolatile = false, isOptional = false): void {
     if (!this.hasReceivers(server)) return
@@ -211,7 +219,11 @@ export class AdapterHub implements PeerObserver {
       this.#discovery.bufferMessage({ uid: server.uid, group: server.group, parts })
   }
 
-  /** Sends a response to one other server. @throws as {@link encodeMessage} */
+  /**
+   * Sends a response to one other server.
+   *
+   * @throws any error from {@link encodeMessage}
+   */
   respond(server: LocalServer, to: string, content: unknown, importance?: MessageImportance): void {
     const message = encodeMessage([HubMessageKind.response, server.uid, content, to])
     const local = this.#local.get(to)
@@ -220,7 +232,7 @@ export class AdapterHub implements PeerObserver {
       if (peer.servers.has(to)) this.#post(peer, splitIntoParts(message), importance)
   }
 
-  // ---- events of the peer
+  // ---- Peer events
 
   started(): void {
     this.#startedAt = this.clock.now()
@@ -233,7 +245,7 @@ export class AdapterHub implements PeerObserver {
   }
 
   #handOffAndDeliver(): Promise<void> | undefined {
-    // Packets that are kept for a restart must not delay a repeated `stop()`.
+    // Packets that are buffered for a restart must not delay a repeated `stop()`.
     if (this.#isStopped && !this.#port.isStarting) return undefined
     const steps = [...this.#local.values()].map((server) => server.handOff?.())
     const first = [...steps, this.#discovery.waitForJoin()].filter((step) => step !== undefined)
@@ -281,7 +293,7 @@ export class AdapterHub implements PeerObserver {
   stopped(): void {
     const count = this.#latePackets
     this.#latePackets = 0
-    // A restart still delivers them.
+    // If the peer is restarting, the packets will still be delivered.
     if (this.#port.isStarting) return
     this.#port.reporter.report({
       code: 'ERR_STOPPED',
@@ -306,7 +318,7 @@ export class AdapterHub implements PeerObserver {
       const peer = 'peer' in notice ? this.#remotes.get(notice.peer) : undefined
       if (peer === undefined) continue
       if (notice.kind === 'peer:new') {
-        // The old incarnation is forgotten. If the new incarnation has servers, its advert adds the peer again.
+        // Remove the old incarnation. If the new one has servers, its advert will add the peer again.
         if (notice.incarnation > peer.incarnation) this.#removeRemote(peer)
       } else if (notice.kind === 'peer:start') this.#handlePeerAlive(peer)
       else if (notice.kind === 'peer:stop') this.#handlePeerStopped(peer, notice.reason === 'left')
@@ -318,7 +330,7 @@ export class AdapterHub implements PeerObserver {
     this.#remotes.get(name)?.resend()
   }
 
-  /** A new connection repairs what the last one lost, or shows that the process is gone. */
+  /** Resending opens a new connection, which either recovers the lost messages or reveals that the process is gone. */
   linkDown(name: string, how: LinkDown): void {
     if (how === 'closed') this.#remotes.get(name)?.resend()
   }
@@ -328,14 +340,14 @@ export class AdapterHub implements PeerObserver {
   }
 
   frame(bytes: Uint8Array, from: string): void {
-    // while the peer stops, frames still arrive
+    // Frames can still arrive while the peer is stopping.
     if (!this.#port.isRunning) return
     const frame = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
     const header = readHeader(frame)
     if (header === undefined) return this.#port.rejected(from, 'not a frame of the Socket.IO adapter', 'protocol')
     const peer = this.#getOrCreateRemote(from, header.sender)
     this.#handleNewIncarnation(peer, header.sender)
-    // Ignores a frame from or for an earlier incarnation.
+    // Ignore frames from, or addressed to, an earlier incarnation.
     if (header.sender !== peer.incarnation || (header.receiver !== 0 && header.receiver !== this.#port.incarnation))
       return
     peer.acknowledged(header, frame)
@@ -347,12 +359,13 @@ export class AdapterHub implements PeerObserver {
     })
   }
 
-  // ---- other peers
+  // ---- Remote peers
 
   /**
-   * Returns a peer with Socket.IO servers. The first time, it gets the list of ours.
+   * Returns the entry for a remote peer with Socket.IO servers. If the peer is new, it is also sent the local server
+   * list.
    *
-   * @param sender its incarnation by a frame, which can arrive before the gossip
+   * @param sender the peer's incarnation according to a frame, which can arrive before any gossip about it
    */
   #getOrCreateRemote(name: string, sender = 0): RemotePeer {
     let peer = this.#remotes.get(name)
@@ -372,7 +385,7 @@ export class AdapterHub implements PeerObserver {
 
   #startIfClosed(peer: RemotePeer): void {
     if (peer.isOpen) return
-    // the last frames of a peer can arrive behind its leave message
+    // A peer's last frames can arrive after its leave message.
     const member = this.#port.state.view.peer(peer.name)
     if (member?.state === 'left' && member.incarnation >= peer.incarnation) return
     peer.start(encodeMessage([HubMessageKind.servers, [...this.#local.values()].map(({ uid, group }) => [uid, group])]))
@@ -476,7 +489,7 @@ export class AdapterHub implements PeerObserver {
     if (group?.local.size === 0 && group.remote.size === 0) this.#groups.delete(name)
   }
 
-  // ---- sending
+  // ---- Sending
 
   #loopBack(message: Uint8Array, to: LocalServer): void {
     queueMicrotask(() => {
@@ -493,7 +506,10 @@ export class AdapterHub implements PeerObserver {
     this.#check()
   }
 
-  /** A peer takes messages only from listed servers. So a closed server is listed again until the next flush. */
+  /**
+   * Queues a message from a local server. Peers accept messages only from servers that they know, so a closed server is
+   * announced again until the next flush.
+   */
   #postFrom(
     { uid, group }: Pick<LocalServer, 'uid' | 'group'>,
     peer: RemotePeer,
@@ -546,7 +562,10 @@ export class AdapterHub implements PeerObserver {
     })
   }
 
-  /** Advertises the servers, sends again what was lost, and drops what is kept for a peer that does not return. */
+  /**
+   * Periodically advertises the servers, resends lost messages, and drops the messages kept for peers that haven't
+   * returned.
+   */
   #check(): void {
     if (!this.#port.isRunning) return
     const needsAdvert = !this.#isAdvertised && this.#local.size > 0

@@ -48,7 +48,7 @@ const adapterOptions = new OptionReader<SocketIOAdapterOptions>(['name', ...name
 export function createAdapter(peer: Telepathine, options: SocketIOAdapterOptions = {}): (namespace: object) => Adapter {
   const name = resolveClusterName(adapterOptions.read(options))
   const hub = AdapterHub.of(getPeerPort(peer))
-  // Socket.IO calls it with `new`, so it must not be an arrow function
+  // Socket.IO calls this with `new`, so it must not be an arrow function.
   return function adapter(namespace: object): Adapter {
     return new TelepathineAdapter(namespace as Namespace, hub, name)
   }
@@ -62,7 +62,7 @@ function resolveClusterName(options: SocketIOAdapterOptions): string {
     const value: unknown = options[option]
     if (!value || value === 'socket.io') return []
     if (typeof value === 'string' || typeof value === 'number') return [String(value)]
-    // release 1.1.0 took any value
+    // Warn instead of throwing, because release 1.1.0 accepted any value.
     warnOnce(
       `createAdapter() ${option}`,
       `option ${option} must be a string, got ${describeValue(value)}; it is ignored`,

@@ -1,15 +1,18 @@
 import { readParts } from './frame.js'
 
-/** A part counts as at least this much, so that many tiny ones cannot fill the memory. Peers send larger ones. */
+/**
+ * Each non-final part is counted as at least this many bytes, so that many tiny parts can't exhaust memory.
+ * Well-behaved peers send larger ones.
+ */
 const minCountedPartBytes = 32 * 1024
 
-/** Joins the parts from one other peer to messages. Each message is delivered once, in order. */
+/** Reassembles messages from the parts sent by one remote peer. Each message is delivered once, in order. */
 export class MessageAssembler {
   readonly #maxBytes: number
   readonly #deliver: (message: Buffer) => void
-  /** Number of the latest part that arrived in order; 0 before a start. */
+  /** The sequence number of the last part that arrived in order, or 0 before a stream has started. */
   #received = 0
-  /** The parts so far of a message that is not complete. */
+  /** The parts received so far for an incomplete message. */
   #parts: Buffer[] = []
   #bytes = 0
 
@@ -22,7 +25,7 @@ export class MessageAssembler {
     return this.#received
   }
 
-  /** Takes the parts of a frame. Returns false when it is malformed or a message is too large. */
+  /** Adds the parts in a frame. Returns false if the frame is malformed or a message is too large. */
   addFrame(first: number, frame: Buffer): boolean {
     let number = first
     let isTooLarge = false
@@ -39,7 +42,7 @@ export class MessageAssembler {
     this.#received = number
     this.#bytes += isLast ? bytes.length : Math.max(bytes.length, minCountedPartBytes)
     const fits = this.#bytes <= this.#maxBytes
-    // the rest of a message that is too large is skipped
+    // Skip the rest of a message that is too large.
     if (!fits) this.#parts = []
     else if (!isLast) this.#parts.push(bytes)
     if (!isLast) return fits

@@ -3,28 +3,28 @@ import { decodeValue, encodeValue, toOwnedBytes } from '../common/codec/values.j
 import { partHeaderBytes } from './frame.js'
 import { roundTripJSON } from './payload.js'
 
-/** Largest message, encoded. */
+/** Maximum size of an encoded message, in bytes. */
 export const maxMessageBytes = 64 << 20
 
-/** The first field of a message. The numbers are on the wire. */
+/** The values of a message's first field. These numbers are part of the wire format. */
 export const HubMessageKind = {
-  /** All servers of the peer, as pairs of uid and group. Begins a stream. */
+  /** Lists all of a peer's servers, as `[uid, group]` pairs. This is the first message in a stream. */
   servers: 0,
-  /** A server has opened: uid, group. */
+  /** A server has opened. The fields are its UID and its group. */
   opened: 1,
-  /** A server has closed: uid. */
+  /** A server has closed. The only field is its UID. */
   closed: 2,
-  /** To the other servers of a group: uid of the sender, and the content. */
+  /** A message to the other servers in a group. The fields are the sender's UID and the content. */
   message: 3,
-  /** To one server: uid of the sender, the content, and uid of the receiver. */
+  /** A message to one server. The fields are the sender's UID, the content, and the receiver's UID. */
   response: 4,
 } as const
 
 /**
- * Encodes a message after free bytes for the head of a part. What MessagePack cannot express arrives as clients would
- * get it: without functions, for example.
+ * Encodes a message, reserving space at the start for a part header. Values that MessagePack can't represent are
+ * converted to what clients would receive, so functions are omitted, for example.
  *
- * @throws TelepathineError `ERR_VALUE`, `ERR_TOO_LARGE`; TypeError for circular values
+ * @throws TelepathineError `ERR_VALUE` or `ERR_TOO_LARGE`, or a TypeError for circular values
  */
 export function encodeMessage(fields: readonly unknown[]): Uint8Array {
   try {
@@ -35,7 +35,7 @@ export function encodeMessage(fields: readonly unknown[]): Uint8Array {
   }
 }
 
-/** The fields of a message; undefined when it is malformed. */
+/** Decodes a message's fields. Returns undefined if it is malformed. */
 export function decodeMessage(bytes: Uint8Array): readonly unknown[] | undefined {
   try {
     const fields = decodeValue(bytes)

@@ -3,25 +3,25 @@ import { isBoxedPrimitive } from 'node:util/types'
 import type { BroadcastFlags } from 'socket.io-adapter'
 import { maxDepth } from '../common/codec/preparation.js'
 
-/** Most levels of arguments as MessagePack. The message around them takes some too. */
+/** Maximum nesting depth of arguments encoded as MessagePack. It leaves room for the enclosing message. */
 const maxArgumentDepth = maxDepth - 10
 
-/** A value as JSON, with an object `{ [marker]: index }` in place of each binary part. */
+/** A value serialized as JSON, with each binary part replaced by a `{ [marker]: index }` placeholder. */
 type JSONWithBinaries = readonly [text: string, marker: string, binaries: readonly unknown[]]
 
-/** The arguments of an event and its flags, on their way to another server. */
+/** An event's arguments and flags, in the form sent to another server. */
 export interface Payload {
   readonly data: readonly unknown[]
-  /** With `json` if MessagePack cannot carry the arguments. Release 1.1.0 ignores that flag, and takes `data`. */
+  /** Includes `json` if MessagePack can't represent the arguments. Release 1.1.0 ignores that flag, and uses `data`. */
   readonly flags: BroadcastFlags & { readonly json?: JSONWithBinaries }
 }
 
 /**
- * Reduces the arguments of an event to what Socket.IO's parser reads of them, so that the clients of all servers get
- * the same. The result shares unchanged parts with `data`.
+ * Normalizes an event's arguments to what Socket.IO's parser would serialize, so that clients on all servers receive
+ * the same values. Unchanged parts of `data` aren't copied.
  *
- * @param isJSON whether the server has the default parser. Another parser may know BigInt, Map, Set and Error.
- * @throws TypeError for a circular value, or a BigInt in JSON
+ * @param isJSON whether the server uses the default parser. Other parsers may support BigInt, Map, Set and Error.
+ * @throws TypeError for a circular value, or for a BigInt with the default parser
  */
 export function toPayload(data: readonly unknown[], flags: BroadcastFlags, isJSON: boolean): Payload {
   const normalizer = new ArgumentNormalizer(isJSON)
@@ -31,20 +31,24 @@ export function toPayload(data: readonly unknown[], flags: BroadcastFlags, isJSO
   return { data: toEncodable(fromJSONWithBinaries(json), 0) as unknown[], flags: { ...flags, json } }
 }
 
-/** The arguments that {@link toPayload} was given, as clients get them. */
+/** Restores the arguments that were passed to {@link toPayload}, in the form that clients receive them. */
 export function fromPayload({ data, flags }: Payload): readonly unknown[] {
   return flags.json === undefined ? data : (fromJSONWithBinaries(flags.json) as unknown[])
 }
 
-/** The value as its JSON describes it, except that binary data stay. @throws TypeError as `JSON.stringify` */
+/**
+ * Converts a value to JSON and back, but preserves binary data.
+ *
+ * @throws TypeError in the same cases as `JSON.stringify`
+ */
 export function roundTripJSON(value: unknown): unknown {
   return fromJSONWithBinaries(toJSONWithBinaries(value))
 }
 
 class ArgumentNormalizer {
   /**
-   * Whether the value is nested too deeply or has a field that MessagePack fails on, or changes: a lone surrogate, or
-   * the key `__proto__`. The result is then incomplete.
+   * Set if the value is nested too deeply, or contains something that MessagePack would reject or alter, such as a lone
+   * surrogate or the key `__proto__`. The normalized result is then incomplete.
    */
   needsJSON = false
   readonly #isJSON: boolean
@@ -65,7 +69,9 @@ class ArgumentNormalizer {
     return result
   }
 
-  /** @param key in the parent; undefined for a result of `toJSON`, whose own `toJSON` does not count */
+  /**
+   * @param key the value's key in its parent, or undefined for the result of `toJSON`, whose own `toJSON` isn't called
+   */
   #normalize(value: unknown, key: string | number | undefined, depth: number): unknown {
     switch (typeof value) {
       case 'string':
@@ -116,7 +122,7 @@ class ArgumentNormalizer {
   }
 }
 
-/** Parsed JSON without the parts that MessagePack fails on. */
+/** Removes the parts of a parsed JSON value that MessagePack can't encode. */
 function toEncodable(value: unknown, depth: number): unknown {
   if (typeof value !== 'object' || value === null || isBinary(value)) return value
   if (depth > maxArgumentDepth) return null
@@ -131,7 +137,7 @@ function isBinary(value: unknown): boolean {
 
 function toJSONWithBinaries(value: unknown): JSONWithBinaries {
   const binaries: unknown[] = []
-  // random, so that no key of the user is taken for it
+  // The marker is random, so that it can't collide with a key in the user's data.
   const marker = randomUUID()
   const text = JSON.stringify(value, function (this: Record<string, unknown>, key: string, json: unknown) {
     const original = this[key]

@@ -12,58 +12,70 @@ import {
 import { MessageAssembler } from './message-assembler.js'
 import { maxMessageBytes } from './message.js'
 
-/** Unacknowledged bytes of a peer. Beyond this, all are dropped. Peers share the memory of equal messages. */
+/**
+ * Maximum number of unacknowledged bytes per peer. If it is exceeded, they are all dropped. A message sent to several
+ * peers is stored only once.
+ */
 const maxUnackedBytes = 2 * maxMessageBytes
-/** Backlog of a connection up to which a stopping peer writes to it. The rest of its limit is for the last gossip. */
+/**
+ * During shutdown, a peer writes to a connection until its backlog reaches this size. The rest of the connection's
+ * limit is reserved for the final gossip messages.
+ */
 const finalFlushBacklogBytes = defaultLimits.maxLinkBytes - (2 << 20)
 
 /**
- * Decides how a shutdown treats an unacknowledged message:
+ * Determines how shutdown treats an unacknowledged message:
  *
- * - `packet`: It waits for the message, and warns if it may be lost.
- * - `optional`: It waits, but doesn't warn, because no client misses a packet without it.
- * - `control`: It does neither. The message changes the list of servers.
+ * - `packet`: Shutdown waits for the message, and warns if it may have been lost.
+ * - `optional`: Shutdown waits but doesn't warn, because losing the message doesn't make any client miss a packet.
+ * - `control`: Shutdown neither waits nor warns. These messages update the server list.
  */
 export type MessageImportance = 'packet' | 'optional' | 'control'
 
 /**
- * Another peer with Socket.IO servers, and the messages from and to it. A message is kept until the peer acknowledges
- * it, and sent again after a lost connection.
+ * A remote peer with Socket.IO servers, and the message streams to and from it. Each message is kept until the peer
+ * acknowledges it, and is resent if the connection is lost.
  */
 export class RemotePeer {
   readonly name: string
-  /** 0 while it is unknown. */
+  /** The peer's incarnation, or 0 if it isn't known yet. */
   incarnation = 0
   isAlive = false
-  /** When it failed, by the clock of this peer; Infinity while it is alive. */
+  /** When the peer was last seen to fail, according to the local clock. Meaningful only while `isAlive` is false. */
   failedAt = Infinity
-  /** Groups of its servers, by uid. */
+  /** Maps the UID of each of the peer's servers to its group. */
   readonly servers = new Map<string, string>()
-  /** How many of them each Socket.IO cluster has. */
+  /** The number of servers that the peer has in each Socket.IO cluster. */
   readonly clusters = new Map<string, number>()
-  /** The uids of closed servers of this peer that the other lists for now. */
+  /** The UIDs of closed local servers that have been announced to the peer again until the next flush. */
   readonly reannouncedUids = new Set<string>()
-  /** Whether the list of its servers has arrived. */
+  /** Whether the peer's server list has arrived. */
   hasServerList = false
   readonly #port: PeerPort
   readonly #deliver: (message: Buffer) => void
   readonly #outbox: SendBuffer
   #assembler: MessageAssembler
-  /** Whether messages are kept. */
+  /** Whether outgoing messages are being accepted and buffered. */
   #isOpen = false
-  /** Whether the peer has acknowledged parts since its stream began. */
+  /** Whether the peer has acknowledged any parts since the current stream to it started. */
   #isStreamAcked = false
-  /** Whether parts have arrived that are not acknowledged. */
+  /** Whether any received parts haven't been acknowledged yet. */
   #needsAck = false
-  /** Whether the connection takes no more for now. */
+  /** Whether the connection's backlog is too large to write more. */
   #isCongested = false
-  /** The oldest part at the latest check. It is overdue if the next check finds it again. */
+  /** The oldest unacknowledged part at the last check. It is overdue if it is still the oldest at the next check. */
   #oldestAtLastCheck = 0
-  /** The numbers of the last part that carries a packet, and of the last part that a shutdown waits for. */
+  /**
+   * `#lastPacketSequence` is the last part that carries a packet. `#lastAwaitedSequence` is the last part that shutdown
+   * waits for.
+   */
   #lastPacketSequence = 0
   #lastAwaitedSequence = 0
 
-  /** @param firstNumber of the parts for this peer; above all that it may have received */
+  /**
+   * @param firstSequence the sequence number of the first part. It must be higher than any that the peer may have
+   *   received.
+   */
   constructor(name: string, port: PeerPort, firstSequence: number, deliver: (message: Buffer) => void) {
     this.name = name
     this.#port = port
@@ -72,22 +84,25 @@ export class RemotePeer {
     this.#assembler = new MessageAssembler(maxMessageBytes, deliver)
   }
 
-  /** Number of the next part for this peer. */
+  /** The sequence number of the next part for this peer. */
   get nextSequence(): number {
     return this.#outbox.end
   }
 
-  /** Whether messages are kept for this peer. If not, the next one must be a {@link RemotePeer.start}. */
+  /**
+   * Whether messages are being buffered for this peer. If not, the next message must be sent with
+   * {@link RemotePeer.start}.
+   */
   get isOpen(): boolean {
     return this.#isOpen
   }
 
-  /** Whether a volatile message can go out at once. */
+  /** Whether a volatile message can be sent immediately. */
   get isReady(): boolean {
     return this.isAlive && this.#isOpen && !this.#isCongested
   }
 
-  /** Whether packets are not acknowledged. */
+  /** Whether any packets are unacknowledged. */
   get hasUnackedPackets(): boolean {
     return this.#lastPacketSequence >= this.#outbox.first
   }
@@ -98,14 +113,14 @@ export class RemotePeer {
   }
 
   /**
-   * Whether the peer gets the messages of a Socket.IO cluster. It gets those of all namespaces, because the notice of a
-   * new one may still be on its way.
+   * Whether the peer receives a Socket.IO cluster's messages. It receives them for all namespaces, because the
+   * announcement of a new namespace may still be in flight.
    */
   isInCluster(cluster: string): boolean {
     return this.hasServerList ? this.clusters.has(cluster) : this.isAlive
   }
 
-  /** Begins anew with this message. Earlier ones that have not arrived are dropped. */
+  /** Starts a new stream with this message. Earlier messages that haven't been delivered are dropped. */
   start(message: Uint8Array): void {
     this.close()
     this.#outbox.addShared(splitIntoParts(message, 'start'))
@@ -113,7 +128,7 @@ export class RemotePeer {
     this.#isStreamAcked = false
   }
 
-  /** Drops the messages, and takes none until the next start. */
+  /** Drops all buffered messages, and ignores new ones until `start` is called. */
   close(): void {
     this.#outbox.takeAll()
     this.reannouncedUids.clear()
@@ -121,7 +136,7 @@ export class RemotePeer {
     this.#isOpen = false
   }
 
-  /** Adds a message, to be sent by {@link RemotePeer.flush}. Returns false when too many are not acknowledged. */
+  /** Buffers a message for the next {@link RemotePeer.flush}. Returns false if too much data is unacknowledged. */
   add(parts: readonly Uint8Array[], importance: MessageImportance = 'packet'): boolean {
     if (!this.#isOpen) return true
     if (!this.#outbox.addShared(parts)) return false
@@ -130,45 +145,48 @@ export class RemotePeer {
     return true
   }
 
-  /** Sends the waiting parts, as far as the connection takes them. */
+  /** Sends as many buffered parts as the connection can accept. */
   flush(): void {
     this.#write(highWaterBytes)
   }
 
-  /** Sends the waiting parts without back pressure, before a stop. Returns false if packets may not get out. */
+  /**
+   * Sends the buffered parts before shutdown, ignoring the usual backpressure limit. Returns false if packets may not
+   * be delivered.
+   */
   flushFinal(): boolean {
     this.#isCongested = false
     this.#write(finalFlushBacklogBytes)
     this.sendAck()
-    // A stopped peer gives its connections a second, and does not learn whether that was enough.
+    // A stopped peer gives its connections one second to flush, and never learns whether that was enough.
     return !this.hasUnackedPackets || (this.isAlive && this.#port.backlog(this.name) <= highWaterBytes)
   }
 
-  /** Resolves when the peer has acknowledged the present packets or has failed, after `ms` at most. */
+  /** Resolves once the peer has acknowledged the packets sent so far or has failed, or after `ms`. */
   async waitForDelivery(ms: number): Promise<void> {
     if (this.blocksShutdown) await this.#outbox.flushed(this.#port.clock, ms)
   }
 
-  /** The peer has failed or left. */
+  /** Records that the peer has failed or left. */
   markStopped(): void {
     this.isAlive = false
     this.failedAt = this.#port.clock.now()
     this.#outbox.releaseWaiters()
   }
 
-  /** The connection has room again. */
+  /** Resumes sending once the connection has drained. */
   handleDrain(): void {
     this.#isCongested = false
     this.flush()
   }
 
-  /** The connection was lost or replaced. */
+  /** Resends all unacknowledged parts, for example after the connection was lost or replaced. */
   resend(): void {
     this.#outbox.rewind()
     this.handleDrain()
   }
 
-  /** Sends again what should have arrived long ago. Returns whether parts are not acknowledged. */
+  /** Resends parts that should have been acknowledged by now. Returns whether any parts are unacknowledged. */
   resendIfOverdue(): boolean {
     const { first, isEmpty } = this.#outbox
     const isOverdue = !isEmpty && this.#oldestAtLastCheck === first
@@ -177,7 +195,7 @@ export class RemotePeer {
     return !isEmpty
   }
 
-  /** A later incarnation knows nothing of the earlier one's messages. */
+  /** Resets the streams, because a new incarnation knows nothing about the previous one's messages. */
   resetForIncarnation(incarnation: number): void {
     this.incarnation = incarnation
     this.hasServerList = false
@@ -186,8 +204,9 @@ export class RemotePeer {
   }
 
   /**
-   * Takes the acknowledgement of a frame, before its parts. Closes if the peer has forgotten this one: then it begins a
-   * new stream, and acknowledges nothing. Late frames of a replaced connection acknowledge nothing either.
+   * Handles the acknowledgment in a frame's header. Call this before processing its parts. If the remote peer starts a
+   * new stream without acknowledging anything, it has forgotten this peer, so the outgoing stream is closed. A late
+   * frame from a replaced connection can also acknowledge nothing, but doesn't start a new stream.
    */
   acknowledged({ acknowledged, first }: FrameHeader, frame: Buffer): void {
     const isNewStream = startsStream(frame) && first > this.#assembler.received
@@ -199,13 +218,13 @@ export class RemotePeer {
     }
   }
 
-  /** Takes the parts of a frame. Returns false when it is malformed. */
+  /** Processes the parts in a frame. Returns false if the frame is malformed. */
   receive(header: FrameHeader, frame: Buffer): boolean {
     this.#needsAck ||= frame.length > frameHeaderBytes
     return this.#assembler.addFrame(header.first, frame)
   }
 
-  /** Acknowledges what has arrived, unless a frame has done so. */
+  /** Acknowledges the received parts, unless an outgoing frame already has. */
   sendAck(): void {
     if (this.#needsAck && this.isAlive) this.#send(0, [])
   }

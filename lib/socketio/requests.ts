@@ -5,21 +5,23 @@ import { setLongTimeout, systemClock } from '../common/time/clock.js'
 import { TelepathineError } from '../common/errors.js'
 import type { AdapterHub, LocalServer } from './hub.js'
 
-/** How long a request waits for responses, unless it says otherwise. As in Socket.IO's own adapters. */
+/** How long a request waits for responses by default. This matches Socket.IO's own adapters. */
 export const defaultResponseTimeoutMs = 5_000
-/** How long a request waits for servers that are not known yet; at most half of its time. */
+/** How long a request waits for undiscovered servers. The wait is also capped at half of the request's timeout. */
 const searchTimeoutMs = 1_000
 
-/** Instead of a type of Socket.IO: the response cannot be sent. Release 1.1.0 ignores it, and times out. */
+/**
+ * Sent in place of a Socket.IO response type if the response can't be encoded. Release 1.1.0 ignores it, and times out.
+ */
 export const failedResponseType = 'failed'
 
-/** The fields of all kinds of responses. */
+/** The combined fields of all response types. */
 export interface AdapterResponse {
   readonly requestId: string
   readonly sockets?: readonly { readonly id: string; readonly rooms: readonly string[] }[]
   readonly packet?: unknown
   readonly clientCount?: number
-  /** Why the request failed; set only in a {@link failedResponse}. */
+  /** Why the request failed. Set only if the type is {@link failedResponseType}. */
   readonly reason?: string
 }
 
@@ -28,28 +30,34 @@ export interface AdapterRequest {
   readonly type: MessageType
   readonly data: object
   readonly timeoutMs: number
-  /** Called once: when each live server has responded, or with an error and the responses so far. */
+  /** Called once, either when every live server has responded, or with an error and the responses received so far. */
   settled(error: Error | undefined, responses: readonly AdapterResponse[]): void
-  /** A client of another server has acknowledged. Such a request stays until all have, or until its timeout. */
+  /**
+   * Called when a client on another server acknowledges. The request stays pending until all clients have, or until it
+   * times out.
+   */
   acknowledged?(packet: unknown): void
 }
 
 interface PendingRequest {
   readonly request: AdapterRequest
-  /** The servers that got the request and are still there. */
+  /** The servers that received the request and haven't been lost since. */
   readonly servers: Set<string>
-  /** The servers that have not responded. */
+  /** The servers that haven't responded yet. */
   readonly missing: Set<string>
   readonly responses: AdapterResponse[]
   readonly cancelTimeout: () => void
-  /** Defined while further servers may be found. */
+  /** Set while more servers may still be discovered. */
   cancelSearch: (() => void) | undefined
   isSettled: boolean
-  /** Clients that were counted and have not acknowledged. */
+  /** The number of clients that other servers have counted, but that haven't acknowledged yet. */
   unackedClients: number
 }
 
-/** The requests of one server that wait for the others. A server that is gone is not waited for. */
+/**
+ * Tracks one server's requests that are awaiting responses from other servers. It stops waiting for servers that are
+ * gone.
+ */
 export class RequestTracker {
   readonly #hub: AdapterHub
   readonly #server: LocalServer
@@ -60,13 +68,17 @@ export class RequestTracker {
     this.#server = server
   }
 
-  /** Sends a request at once, in order with other messages. Calls nothing in this turn. @throws as `hub.publish` */
+  /**
+   * Sends a request immediately, in order with other messages. Its callbacks are never called synchronously.
+   *
+   * @throws any error from `hub.publish`
+   */
   send(request: AdapterRequest): void {
     const id = randomBytes(8).toString('hex')
     const isAlone = this.#hub.isAlone(this.#server)
     if (!isAlone) this.#hub.publish(this.#server, [request.type, { ...request.data, requestId: id }])
     const uids = isAlone ? [] : this.#hub.others(this.#server)
-    // unlike the timers of a peer, this one keeps the process alive for the caller
+    // Unlike the peer's timers, this one keeps the process alive for the caller.
     const cancelTimeout = setLongTimeout({ after }, request.timeoutMs, () => this.#handleTimeout(id, pending))
     const pending: PendingRequest = {
       request,
@@ -86,7 +98,7 @@ export class RequestTracker {
   receive(uid: string, type: MessageType | typeof failedResponseType, response: AdapterResponse): void {
     const { requestId: id } = response
     const pending = this.#pending.get(id)
-    // a server that was taken for lost does not count any more
+    // Ignore responses from a server that has been declared lost.
     if (pending === undefined || !pending.servers.has(uid)) return
     if (type === MessageType.BROADCAST_ACK) {
       if (--pending.unackedClients === 0 && pending.isSettled) this.#remove(id, pending)
@@ -102,7 +114,7 @@ export class RequestTracker {
     this.#settleIfComplete(id, pending)
   }
 
-  /** Lets requests end without a server that is gone. */
+  /** Stops waiting for a server that is gone. */
   handleServerLost(uid: string): void {
     for (const [id, pending] of this.#pending) {
       pending.servers.delete(uid)
@@ -110,7 +122,7 @@ export class RequestTracker {
     }
   }
 
-  /** The own server has closed, so no response arrives any more. */
+  /** Settles all requests when the local server closes, because no more responses will arrive. */
   close(): void {
     for (const [id, pending] of this.#pending) {
       this.#settle(id, pending, undefined)
@@ -144,7 +156,7 @@ export class RequestTracker {
   #handleTimeout(id: string, pending: PendingRequest): void {
     this.#remove(id, pending)
     if (pending.isSettled) return
-    // the text of Socket.IO's own adapters
+    // Use the same message as Socket.IO's own adapters.
     const message = `timeout reached: missing ${pending.missing.size} responses`
     this.#settle(id, pending, new TelepathineError('ERR_TIMEOUT', message))
   }

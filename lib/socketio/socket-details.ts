@@ -1,13 +1,13 @@
 import { warnOnce } from '../common/warnings.js'
 import { encodeMessage } from './message.js'
 
-/** What `fetchSockets` returns of a client at another server. */
+/** The details that `fetchSockets` returns for a client on another server. */
 export interface SocketDetails {
   readonly handshake: unknown
   readonly data: unknown
 }
 
-/** Leaves out the fields that cannot be sent, with a warning. One client must not fail the request for all. */
+/** Omits the fields that can't be sent, with a warning, so that one client doesn't make the whole request fail. */
 export function toSendable(socket: SocketDetails): SocketDetails {
   if (getEncodingError(socket) === undefined) return socket
   const { handshake, data } = socket
@@ -26,7 +26,7 @@ function pickSendableFields(name: string, value: unknown): unknown {
   return Object.fromEntries(Object.entries(value).filter(([key, part]) => isSendable(`${name}.${key}`, part)))
 }
 
-/** Why the details cannot be encoded at their depth in a response; undefined if they can. */
+/** Returns why `details` can't be encoded at the depth that it has in a response, or undefined if it can. */
 function getEncodingError(details: object): string | undefined {
   try {
     encodeMessage([[{ sockets: [details] }]])

@@ -1,6 +1,6 @@
 import type { Writable } from 'node:stream'
 
-/** A response of HTTP/1 or HTTP/2. WebSocket servers pass an empty object in its place. */
+/** An HTTP/1 or HTTP/2 response. WebSocket servers pass an empty object instead. */
 export interface CorkableResponse {
   readonly writableEnded?: boolean
   readonly headersSent?: boolean
@@ -11,15 +11,16 @@ export interface CorkableResponse {
 const pendingSaves = new WeakMap<CorkableResponse, number>()
 
 /**
- * Holds back the output of a response during a save. express-session sends the headers meanwhile, so a client could
- * follow a redirect before its session is stored.
+ * Corks a response's output while a session is being saved. express-session sends the headers in the meantime, so a
+ * client could otherwise follow a redirect before its session is stored.
  */
 export async function corkDuring(response: CorkableResponse | undefined, save: Promise<void>): Promise<void> {
   if (response?.writableEnded !== false) return save
   const earlier = pendingSaves.get(response) ?? 0
-  // A stream whose saves overlap would never be released.
+  // Don't cork again, or a streaming response with overlapping saves would never be uncorked.
   if (earlier > 0 && response.headersSent === true) return save
-  // On Node.js 24, a response that is corked itself sends its end before its chunks.
+  // Cork the underlying stream, because on Node.js 24, a response that is corked directly sends its end before its
+  // chunks.
   const output = response.stream?.cork === undefined ? response.socket : response.stream
   pendingSaves.set(response, earlier + 1)
   output?.cork?.()
@@ -27,7 +28,7 @@ export async function corkDuring(response: CorkableResponse | undefined, save: P
     await save
   } finally {
     pendingSaves.set(response, (pendingSaves.get(response) ?? 1) - 1)
-    // The end of a response uncorks its socket, which may serve the next request by now.
+    // Ending a response already uncorks its socket, which may be serving the next request by now.
     if (!response.writableEnded) output?.uncork?.()
   }
 }

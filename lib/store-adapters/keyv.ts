@@ -43,12 +43,12 @@ export function keyvStore(store: Store): KeyvStore {
   return new KeyvAdapter(checkStore('keyvStore', store))
 }
 
-/** Values that the iterator reads together. */
+/** The number of values that the iterator reads concurrently. */
 const readBatchSize = 100
 
-/** Keyv 6 leaves the namespace to an adapter only if the adapter has all these methods, and each is `async`. */
+/** Keyv 6 lets an adapter handle namespaces only if it has all of these methods, and each one is `async`. */
 class KeyvAdapter implements KeyvStore {
-  /** Keyv 5 has an iterator only for the dialects on its list. */
+  /** Keyv 5 provides an iterator only for dialects that it knows, so this adapter claims to be one of them. */
   readonly opts = { dialect: 'postgres', url: '' }
   namespace: string | undefined = undefined
   readonly #store: Store
@@ -59,14 +59,15 @@ class KeyvAdapter implements KeyvStore {
   }
 
   /**
-   * Detects Keyv 6, the only version that reads this property. Without capabilities it passes lifetimes like Keyv 5.
+   * Detects Keyv 6, the only version that reads this property. If no capabilities are declared, it passes TTLs as Keyv
+   * 5 does.
    */
   get capabilities(): undefined {
     this.#isKeyv6 = true
     return undefined
   }
 
-  /** The escapes keep the namespace `a` from clearing `a:b`. */
+  /** The namespace is escaped, so that clearing the namespace `a` doesn't also clear `a:b`. */
   get #prefix(): string {
     return `${(this.namespace ?? '').replaceAll(/[%:]/g, encodeURIComponent)}:`
   }
@@ -77,7 +78,7 @@ class KeyvAdapter implements KeyvStore {
 
   async set(key: string, value: unknown, ttl?: number): Promise<boolean> {
     try {
-      // A deletion after the store's own rejection would come too late: it could remove the next value of the key.
+      // Check the size first. Deleting the key only after the store has rejected the value could remove a newer value.
       encodeValue(value, maxValueBytes)
     } catch (error) {
       if (errorCodeOf(error) === 'ERR_TOO_LARGE') await this.#dropOutdated(key)
@@ -105,7 +106,7 @@ class KeyvAdapter implements KeyvStore {
 
   async setMany(entries: readonly { key: string; value: unknown; ttl?: number }[]): Promise<boolean[]> {
     const writes = entries.map(({ key, value, ttl }) => this.set(key, value, ttl))
-    // The next read in any process must see the other entries, also if one is refused.
+    // Wait for all writes even if one is rejected, so that the next read in any process sees the other entries.
     await Promise.allSettled(writes)
     return Promise.all(writes)
   }
@@ -114,7 +115,7 @@ class KeyvAdapter implements KeyvStore {
     return Promise.all(keys.map((key) => this.has(key)))
   }
 
-  /** Keyv 6 wants a result for each key, and Keyv 5 one for all: whether any had a value, as on Redis. */
+  /** Keyv 6 expects one result per key. Keyv 5 expects a single result: whether any key existed, as with Redis. */
   async deleteMany(keys: readonly string[]): Promise<boolean[] | boolean> {
     const results = await Promise.all(keys.map((key) => this.delete(key)))
     return this.#isKeyv6 ? results : results.some(Boolean)
@@ -137,7 +138,10 @@ class KeyvAdapter implements KeyvStore {
     return this
   }
 
-  /** Keyv hides a rejection by default, so the cache would go on serving the old value in silence. */
+  /**
+   * Warns about an oversized value and deletes its key. Keyv swallows rejections by default, so the cache would
+   * otherwise silently keep serving the old value.
+   */
   async #dropOutdated(key: string): Promise<void> {
     reportToAll({
       code: 'ERR_TOO_LARGE',
@@ -150,7 +154,10 @@ class KeyvAdapter implements KeyvStore {
   }
 }
 
-/** A `ttl` from an environment variable can be a string, or NaN for none. Redis accepts both. */
+/**
+ * Converts a TTL to an expiry time. A `ttl` from an environment variable can be a string, or NaN for none, and Redis
+ * accepts both.
+ */
 function toExpiresAt(ttl: unknown): number | undefined {
   const ttlMs = typeof ttl === 'string' ? Number(ttl) || undefined : ttl
   return typeof ttlMs === 'number' && !Number.isNaN(ttlMs) ? Date.now() + ttlMs : undefined

@@ -46,7 +46,7 @@ export function rateLimitStore(store: Store): RateLimitStore {
   let windowMs = 60_000
   return {
     prefix: `${counts.name}:`,
-    // A window from an environment variable is a string, which rate-limit-redis accepts.
+    // A window read from an environment variable is a string, which rate-limit-redis also accepts.
     init: (options: { windowMs: unknown }) => void (windowMs = Number(options.windowMs)),
     get: async (key) => unlessExpired(await counts.get(toStoreKey(key))),
     increment: (key) => {
@@ -61,7 +61,8 @@ export function rateLimitStore(store: Store): RateLimitStore {
       try {
         await counts.update(toStoreKey(key), (old) => old && { ...old, totalHits: Math.max(0, old.totalHits - 1) })
       } catch (error) {
-        // express-rate-limit 7 leaves a rejection unhandled, which ends the process.
+        // Warn instead of rethrowing, because express-rate-limit 7 leaves the rejection unhandled, which would crash
+        // the process.
         reportToAll({
           code: 'ERR_QUEUE',
           subject: `decrement in ${counts.name}`,
@@ -76,14 +77,19 @@ export function rateLimitStore(store: Store): RateLimitStore {
 }
 
 const maxDateMs = 8.64e15
-/** A count stays this much longer, so that neither a late request nor the database's clock ends its window early. */
+/**
+ * A count is stored this much longer than its window, so that neither a late request nor the database's clock ends the
+ * window early.
+ */
 const expiryMarginMs = 60_000
 
 function unlessExpired(count: RateLimitCount | undefined): RateLimitCount | undefined {
   return count !== undefined && count.resetTime.getTime() > Date.now() ? count : undefined
 }
 
-/** Hashes keys that a store might refuse: a `keyGenerator` may return anything, such as a header of any length. */
+/**
+ * Hashes keys that a store might reject, because a `keyGenerator` can return anything, such as a header of any length.
+ */
 function toStoreKey(given: unknown): string {
   const key = String(given)
   return /^[!-~]{1,200}$/.test(key) ? key : `sha256 ${createHash('sha256').update(key, 'utf16le').digest('base64')}`

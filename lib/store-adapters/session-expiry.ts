@@ -1,10 +1,10 @@
-/** Decides whether the renewal of a session is worth a write. */
+/** Decides whether renewing a session is worth a write. */
 
-/** The cookie of a session, and when the session ends. */
+/** A session's expiry time and cookie settings. */
 export interface SessionExpiry {
-  /** Unix milliseconds; NaN if unknown. */
+  /** When the session expires, in Unix milliseconds, or NaN if that is unknown. */
   readonly endsAt: number
-  /** The cookie's `originalMaxAge`; 0 without one. */
+  /** The cookie's `originalMaxAge`, or 0 if it has none. */
   readonly maxAgeMs: number
   /** The cookie's other attributes, as JSON. */
   readonly attributes: string
@@ -12,7 +12,9 @@ export interface SessionExpiry {
 
 const maxSkippedRatio = 0.01
 const maxSkippedMs = 60_000
-/** express-session derives `originalMaxAge` anew from two readings of the clock, so the value drifts by itself. */
+/**
+ * express-session recomputes `originalMaxAge` from two clock readings, so it can drift slightly without a real change.
+ */
 const maxAgeToleranceMs = 100
 
 export function toSessionExpiry(cookie: unknown, endsAt: number): SessionExpiry {
@@ -20,14 +22,20 @@ export function toSessionExpiry(cookie: unknown, endsAt: number): SessionExpiry 
   return { endsAt, maxAgeMs: Number(originalMaxAge) || 0, attributes: JSON.stringify([Boolean(expires), others]) }
 }
 
-/** Whether `next` only extends `present` by a little. An earlier end always counts, so no session ends late. */
+/**
+ * Whether `next` extends `stored` by so little that the write can be skipped. An earlier expiry is never skipped, so no
+ * session expires late.
+ */
 export function isNegligibleRenewal(stored: SessionExpiry, next: SessionExpiry): boolean {
   if (!hasSameCookie(stored, next)) return false
   if (next.endsAt <= stored.endsAt) return next.endsAt === stored.endsAt
   return next.endsAt - stored.endsAt < Math.min((next.endsAt - Date.now()) * maxSkippedRatio, maxSkippedMs)
 }
 
-/** Whether a request that left its cookie as loaded would undo a later end or a new cookie of another request. */
+/**
+ * Whether a request that didn't change its cookie would overwrite a later expiry or a new cookie saved by another
+ * request.
+ */
 export function isStaleRenewal(loaded: SessionExpiry, stored: SessionExpiry, next: SessionExpiry): boolean {
   if (stored.endsAt === loaded.endsAt || !hasSameCookie(loaded, next)) return false
   return stored.endsAt > next.endsAt || !hasSameCookie(stored, next)

@@ -5,27 +5,27 @@ import type { CorkableResponse } from './cork-response.js'
 import { isStaleRenewal, isNegligibleRenewal, type SessionExpiry, toSessionExpiry } from './session-expiry.js'
 
 export interface WebSession {
-  /** Only a session of express-session has this; a plain object of the user lacks it. */
+  /** Present only on a session object created by express-session, and not on a plain object passed by the user. */
   readonly req?: { readonly res?: CorkableResponse }
   readonly cookie?: { readonly expires?: Date | string | false | null }
 }
 
-/** A session in the store, when it was last read or written. Only a read gives the item. */
+/** A session's stored state when it was last read or written. `item` is available only after a read. */
 interface KnownSession {
   readonly id: unknown
   readonly expiry: SessionExpiry
   readonly item?: ItemValue | undefined
 }
 
-/** Ends an update without a write. */
+/** Thrown to abort an update without writing. */
 const skipWrite = new Error('the stored session is unchanged')
 
-/** The sessions of express-session, as JSON texts in a store. */
+/** Stores express-session's sessions as JSON strings. */
 export class SessionTable {
   readonly #store: Store<string>
   readonly #lifetimeMs: number
   readonly #known = new WeakMap<WebSession, KnownSession>()
-  /** The latest save or removal of each id, while it is under way. */
+  /** The most recent in-flight save or deletion for each session ID. */
   readonly #writes = new Map<string, Promise<unknown>>()
 
   constructor(store: Store<string>, lifetimeMs: number) {
@@ -35,7 +35,7 @@ export class SessionTable {
 
   async get(id: string): Promise<WebSession | null> {
     if (!isKey(id)) return null
-    // A user's wrapper around a store has only the public methods.
+    // A user's wrapper around a store may have only the public methods, and so lack `getWithItem`.
     const [text, item] = (await this.#store.getWithItem?.(id)) ?? [await this.#store.get(id)]
     const data = JSON.parse(text ?? 'null') as WebSession | null
     if (data !== null)
@@ -43,7 +43,7 @@ export class SessionTable {
     return data
   }
 
-  /** Records that express-session has made `session` from `data`, a result of {@link SessionTable.get}. */
+  /** Records that express-session has created `session` from `data`, which {@link SessionTable.get} returned. */
   recordLoaded(id: unknown, data: WebSession, session: WebSession): void {
     const { expiry, item } = this.#getKnown(id, data) ?? {}
     this.#known.set(session, { id, expiry: toSessionExpiry(session.cookie, expiry?.endsAt ?? Number.NaN), item })
@@ -52,7 +52,8 @@ export class SessionTable {
   async set(id: string, data: WebSession): Promise<void> {
     const [text, next] = [JSON.stringify(data), this.#nextExpiry(data)]
     const isFromRequest = data.req !== undefined
-    // If the store lacks a session that a request has loaded or saved, the session has ended and must not return.
+    // If a session that this request has loaded or saved is missing from the store, it has ended and must not be
+    // recreated.
     if (isFromRequest && this.#getKnown(id, data) !== undefined) {
       return this.#track(
         id,
@@ -66,7 +67,7 @@ export class SessionTable {
   async touch(id: string, data: WebSession): Promise<void> {
     if (!isKey(id)) return
     const [known, next] = [this.#getKnown(id, data)?.expiry, this.#nextExpiry(data)]
-    // The response ends after this call, which must therefore wait behind a save that had no callback.
+    // The response ends after this call, so don't return early while a save that had no callback is in flight.
     if (known !== undefined && isNegligibleRenewal(known, next) && !this.#writes.has(id)) return
     await this.#replace(id, data, next, {
       canSkip: (stored) =>
@@ -85,8 +86,8 @@ export class SessionTable {
   }
 
   /**
-   * Replaces a stored session by `text`; without one, only its cookie. `isNeedless` decides about a write that leaves
-   * all but the cookie as it is.
+   * Replaces a stored session with `text`, or only its cookie if `text` is omitted. If nothing but the cookie would
+   * change, `canSkip` decides whether to skip the write.
    */
   async #replace(
     id: string,
@@ -103,7 +104,7 @@ export class SessionTable {
       renewed = JSON.stringify({ ...stored, cookie })
       return text ?? renewed
     }
-    // A renewal reads first, because a parallel request has often renewed the session already.
+    // A renewal reads the session first, because a concurrent request has often renewed it already.
     change[seenItem] = text === undefined ? undefined : this.#getKnown(id, data)?.item
     try {
       await this.#store.update(id, change, (endsAt = Number.NaN) => {
@@ -128,7 +129,7 @@ export class SessionTable {
 
   #nextExpiry({ cookie }: WebSession): SessionExpiry {
     const now = Date.now()
-    // A past expiry counts as now, because a cookie that expires in 1970 is a common way to end a session.
+    // A past expiry is treated as now, because a cookie that expires in 1970 is a common way to end a session.
     return toSessionExpiry(
       cookie,
       cookie?.expires ? Math.max(new Date(cookie.expires).getTime(), now) : now + this.#lifetimeMs,

@@ -78,7 +78,7 @@ export function sessionStore<Base>(
       return withCallback(done, async () => (await sessions.ids()).length)
     }
 
-    /** By id, as the `MemoryStore` of express-session returns them. */
+    /** Returns all sessions keyed by ID, like express-session's `MemoryStore`. */
     all(done?: Callback<Record<string, WebSession | null>>) {
       return withCallback(done, async () => {
         const ids = await sessions.ids()
@@ -91,8 +91,9 @@ export function sessionStore<Base>(
 }
 
 /**
- * The callback runs outside the promise, so that an error in it is not taken for a failure of the store. A call without
- * a callback gets the promise, as from connect-redis. Its rejection counts as handled.
+ * Runs an operation and passes its outcome to a Node.js-style callback. The callback runs outside the promise chain, so
+ * that an error in it isn't mistaken for a store failure. Without a callback, the promise is returned, as in
+ * connect-redis, and its rejection is marked as handled.
  */
 function withCallback<T>(done: Callback<T> | undefined, operation: () => Promise<T>): Promise<T> | undefined {
   const promise = operation()

@@ -59,7 +59,7 @@ export class RemoteError extends Error {
   }
 }
 
-/** The code of the error that a refused caller gets. */
+/** Returns the error code that the caller receives when a worker rejects its call. */
 export function rejectionCode(why: RejectionReason): ErrorCode {
   return rejectionCodes[why]
 }
@@ -76,7 +76,7 @@ const rejectionCodes: Readonly<Record<RejectionReason, ErrorCode>> = {
   [RejectionReason.lost]: 'ERR_PEER_LOST',
 }
 
-/** The error that a refused caller gets. */
+/** Creates the error that the caller receives when a worker rejects its call. */
 export function rejectionError(why: RejectionReason, service: string, peer: string, retryAfterMs: number): CallError {
   const prefix = `${peer} rejected the call to ${JSON.stringify(service)}`
   switch (why) {
@@ -101,7 +101,7 @@ export function rejectionError(why: RejectionReason, service: string, peer: stri
   }
 }
 
-/** The error of a call that no live peer can serve. */
+/** Creates the error for a call that no live peer can serve. */
 export function noWorkerError(
   service: string,
   { target, tags }: { readonly target?: string | undefined; readonly tags?: unknown } = {},

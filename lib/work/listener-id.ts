@@ -7,14 +7,16 @@ import type { PeerPort } from '../peer/port.js'
 let cachedNamespaceId: string | undefined
 
 /**
- * Identifies the network stack of this process. An address such as `127.0.0.1:1111` is another socket in each
- * container, so a name alone does not show whose port a peer holds or dials.
+ * Identifies this process's network namespace. An address such as `127.0.0.1:1111` refers to a different socket in each
+ * container, so a peer name alone doesn't identify the socket that is bound or dialed.
  */
 export function networkNamespaceId({ isReal }: PeerPort): string {
   return isReal ? (cachedNamespaceId ??= shortHash(readNetworkNamespace())) : 'simulated'
 }
 
-/** Identifies where a peer listens: its network stack, plus its `bind` if that differs from the address in its name. */
+/**
+ * Identifies where a peer listens: its network namespace, plus its `bind` if that differs from the address in its name.
+ */
 export function listenerId(port: PeerPort): string {
   const { bind, name, isReal } = port
   const isAtName = !isReal || bind === 'auto' || isUnspecified(bind) || bind === parseAddress(name).host
@@ -22,15 +24,19 @@ export function listenerId(port: PeerPort): string {
 }
 
 /**
- * Whether this peer would dial another socket than that of a member, so that a refusal proves nothing about it.
+ * Whether the member's loopback address may lead to a different socket from here. If so, a refused connection doesn't
+ * prove that it is dead.
  *
- * @param site the member's {@link siteOf}; empty if it is unknown
+ * @param site the member's {@link listenerId}, or an empty string if it is unknown
  */
 export function mayDialWrongSocket(port: PeerPort, name: string, site: string): boolean {
   return site !== '' && site !== networkNamespaceId(port) && isLoopback(parseAddress(name).host)
 }
 
-/** Linux reuses the number of a network namespace only after its last process has ended, so live stacks differ. */
+/**
+ * Linux reuses a network namespace's number only after its last process has exited, so live namespaces never share an
+ * ID.
+ */
 function readNetworkNamespace(): string {
   const tryRead = (act: () => string): string | undefined => {
     try {

@@ -35,18 +35,18 @@ import type {
 import { isStandardSchema } from '../common/standard-schema.js'
 
 /**
- * Checks the options that users pass to a dispatcher and fills in defaults. Each function throws a TelepathineError
- * with `ERR_OPTION` for an unknown option or an invalid value.
+ * Validates the options that users pass to a dispatcher, and fills in the defaults. Each function throws a
+ * `TelepathineError` with code `ERR_OPTION` for an unknown option or an invalid value.
  */
 
-/** Default timeout of requests and gatherings. */
+/** The default timeout for `request` and `gather`. */
 export const defaultCallTimeoutMs = 30_000
 
-/** Longest name of a service, and longest key. */
+/** Maximum length of a service name or key, in bytes. */
 export const maxNameBytes = 200
 const maxSlots = 1_000_000
 const maxProbes = 8
-/** Most attempts of a job. */
+/** The highest allowed value for a job's `attempts` option. */
 const maxAttempts = 1_000
 const yearMs = 365 * 86_400_000
 
@@ -121,7 +121,7 @@ const jobControlOptions = new OptionReader<{ isPaused?: unknown; perSecond?: unk
 export interface ServerLimits {
   readonly maxPayloadBytes: number
   readonly maxHeldBytes: number
-  /** Whether callers receive the stacks of errors. */
+  /** Whether to include stack traces in errors sent to callers. */
   readonly stacks: boolean
 }
 
@@ -163,7 +163,7 @@ export function serviceSettings(given: ServeOptions): ServiceSettings {
   }
 }
 
-/** The option `grace`, if the caller has named it. */
+/** Returns the `grace` option if the caller passed it explicitly, and undefined otherwise. */
 export function readExplicitGrace(given: WithdrawOptions = {}): number | undefined {
   const grace = withdrawOptions.read(given).grace ?? undefined
   return grace === undefined ? undefined : checkDurationLeniently('grace', grace)
@@ -176,18 +176,18 @@ export function waitSettings(given: WaitOptions) {
   return { count: checkInteger('count', count, 1, maxSlots), timeoutMs, signal }
 }
 
-/** The checked options of a call. */
+/** The validated options for a call. */
 export interface CallSettings {
   readonly select: Select | undefined
   readonly target: string | undefined
   readonly tags: TagFilter | undefined
-  /** Infinity for no limit; undefined for the default. */
+  /** The timeout, which is `Infinity` for no limit or undefined to use the default. */
   readonly timeoutMs: number | undefined
   readonly signal: AbortSignal | undefined
   readonly idempotent: boolean
   readonly key: Uint8Array | undefined
   readonly keyString: string | undefined
-  /** Number of workers to probe; 0 for none. */
+  /** The number of workers to probe, or 0 to skip probing. */
   readonly probe: number
   readonly wait: boolean
   readonly detached: boolean
@@ -256,8 +256,8 @@ export function gatherSettings(given: GatherOptions): CallSettings & { need: num
 }
 
 /**
- * @param priorityMax the highest priority of the engine; 0 when it has none
- * @param wall the time now, Unix time in milliseconds
+ * @param maxPriority the highest priority that the engine supports, or 0 if it doesn't support priorities
+ * @param wall the current Unix time, in milliseconds
  */
 export function enqueueSettings(given: EnqueueOptions, maxPriority: number, wall: number) {
   const options = enqueueOptions.read(given)
@@ -318,7 +318,7 @@ export function scheduleSettings(given: ScheduleOptions, maxPriority: number) {
   return { id, timeZone, missed, overlap, expiresAfterMs, job, priority }
 }
 
-/** Most jobs that another one can wait for. */
+/** The maximum number of jobs that one job can depend on. */
 const maxPredecessors = 1_000
 
 function checkPredecessors(after: unknown): readonly string[] {
@@ -332,7 +332,10 @@ export function checkRate(perSecond: unknown): number {
   throw invalidArgument('perSecond', perSecond, 'a number of at least 0.001, or Infinity')
 }
 
-/** Checks how the jobs of a name are to begin, as it comes over HTTP. JSON has no Infinity, so null is no limit. */
+/**
+ * Validates a change to a job name's pause state or rate limit, as received over HTTP. JSON has no `Infinity`, so
+ * `null` means no limit.
+ */
 export function jobControlSettings(change: { readonly isPaused?: unknown; readonly perSecond?: unknown }) {
   const { isPaused, perSecond } = jobControlOptions.read(change)
   return {
@@ -380,7 +383,10 @@ export function deadSettings(given: DeadOptions) {
   }
 }
 
-/** A mistake must not discard everything: a Date in place of the options is refused, and so is an undefined time. */
+/**
+ * Validates the options for `discardAll`. To avoid discarding everything by accident, it rejects a `Date` passed in
+ * place of the options, and an explicitly undefined `before`.
+ */
 export function discardSettings(given: DiscardOptions, wall: number) {
   if (Object.prototype.toString.call(given) !== '[object Object]') {
     throw invalidArgument('options', given, 'an object such as { before: time }')
@@ -392,13 +398,17 @@ export function discardSettings(given: DiscardOptions, wall: number) {
   }
 }
 
-/** Checks the token of a job. */
+/** Validates a job token. */
 export function checkToken(token: unknown): string {
   if (typeof token === 'string' && /^[\w-]{24}$/.test(token)) return token
   throw invalidArgument('token', token, 'the result of enqueue()')
 }
 
-/** Checks and encodes the name of a service or a key. @throws TelepathineError with `code` */
+/**
+ * Validates a service name or key, and encodes it as UTF-8.
+ *
+ * @throws TelepathineError with the given `code` if the value is invalid
+ */
 export function encodeName(what: string, value: unknown, code: 'ERR_KEY' | 'ERR_OPTION'): Uint8Array {
   const rule = `${what} must be a well-formed string of 1 to ${maxNameBytes} bytes`
   if (typeof value !== 'string' || value === '' || value.length > maxNameBytes || /\p{Surrogate}/u.test(value)) {

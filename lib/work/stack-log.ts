@@ -1,19 +1,19 @@
-/** Writes the stacks of handlers' errors to the logger of their own peer. */
+/** Logs the stack traces of handler errors on the peer that ran the handler. */
 import { shortErrorMessage } from '../peer/health/problems.js'
 import { isSystemName } from '../peer/names.js'
 import type { PeerPort } from '../peer/port.js'
 
-/** The limits below hold for this time, in which each stack is written once. */
+/** The period that the line limits below apply to. Each distinct stack trace is logged once per period. */
 const periodMs = 60_000
 const maxLines = 50
 /** Keeps one noisy handler from using up all lines. */
 const maxLinesPerName = 5
-/** Most errors of a line: the thrown one and its causes. */
+/** The maximum number of errors in one log line, counting the thrown error and its causes. */
 const maxErrors = 4
-/** Most characters of the frames of one error. */
+/** The maximum length of one error's stack frames, in characters. */
 const maxFramesLength = 2_000
 
-/** Never throws. */
+/** Logs the stack trace of a handler's error, subject to rate limits. Never throws. */
 export function logStack(port: PeerPort, kind: 'call' | 'push' | 'job', name: string, thrown: unknown): void {
   if (!port.problems.hasLogger || isSystemName(name)) return
   const errors = getCauseChain(thrown)
@@ -26,18 +26,19 @@ export function logStack(port: PeerPort, kind: 'call' | 'push' | 'job', name: st
   )
     return
   const stack = errors.map(({ head, frames }) => head + frames).join('; caused by ')
-  // A caller gets its error, which may be an ordinary answer such as "not found".
+  // Log calls at a lower level, because the caller receives the error, which may be an ordinary response such as "not
+  // found".
   const level = kind === 'call' ? 'info' : 'warn'
   port.problems.logPrivate(level, `stack of a failed ${kind} of ${JSON.stringify(name)}: ${stack}`)
 }
 
 class StackLogLimiter {
-  /** The origins that have a line in this period, by handler. */
+  /** The stack traces that have been logged in this period, by handler. */
   readonly #written = new Map<string, readonly string[]>()
   #remainingLines = 0
   #endsAt = -Infinity
 
-  /** Returns whether an error gets a line. */
+  /** Returns whether an error may be logged, and if so, counts it toward the limits. */
   tryAcquire(handler: string, origin: string, now: number): boolean {
     if (now >= this.#endsAt) {
       this.#written.clear()
@@ -64,7 +65,7 @@ function getCauseChain(thrown: unknown): { readonly head: string; readonly frame
       errors.push({ head, frames: frames.slice(0, maxFramesLength) })
     }
   } catch {
-    // a proxy or a getter may throw when it is read
+    // Reading a proxy or a getter can throw.
   }
   return errors
 }

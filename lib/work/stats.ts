@@ -1,7 +1,7 @@
 import { Distribution } from '../common/pure/distribution.js'
 import { isSystemName } from '../peer/names.js'
 
-/** Recent statistics of a service, as its worker advertises them. Rates are per second. */
+/** Recent statistics for a service, as advertised by its worker. Rates are per second. */
 export interface ServiceStats {
   readonly running: number
   readonly waiting: number
@@ -9,19 +9,21 @@ export interface ServiceStats {
   readonly calls: number
   /** Rate of calls whose handler threw. */
   readonly errors: number
-  /** Rate of calls refused because the service was full. */
+  /** Rate of calls rejected because the service was full. */
   readonly refused: number
-  /** Duration of calls, in milliseconds: median and 99th percentile. Undefined when none finished. */
+  /**
+   * The median (`p50`) and 99th percentile (`p99`) of call durations, in milliseconds. Undefined if no call finished.
+   */
   readonly p50: number | undefined
   readonly p99: number | undefined
 }
 
-/** Buckets of durations from 50 µs to an hour, four to each doubling. */
+/** The duration histogram covers 50 µs to one hour, with four buckets per doubling. */
 const bucketCount = 105
 const shortestMs = 0.05
 const bucketsPerDoubling = 4
 
-/** Counts the calls of one service from one advert to the next. */
+/** Collects statistics on one service's calls between two advertisements. */
 export class StatsWindow {
   #calls = 0
   #errors = 0
@@ -43,7 +45,7 @@ export class StatsWindow {
     this.#refused++
   }
 
-  /** Returns the statistics of the last `ms` milliseconds, and starts again from zero. */
+  /** Returns the statistics for the last `ms` milliseconds, and resets the counters. */
   take(ms: number, { running, waiting }: { readonly running: number; readonly waiting: number }): ServiceStats {
     const perSecond = (count: number): number => Math.round((count * 1e5) / Math.max(ms, 1)) / 100
     const stats: ServiceStats = {
@@ -60,7 +62,7 @@ export class StatsWindow {
     return stats
   }
 
-  /** The upper bound of the quantile's bucket, at most 19 % above the quantile. */
+  /** Returns the upper bound of the quantile's bucket, which is at most 19% above the true quantile. */
   #quantile(fraction: number): number | undefined {
     let left = Math.ceil(this.#calls * fraction)
     if (left === 0) return undefined
@@ -69,10 +71,13 @@ export class StatsWindow {
   }
 }
 
-/** A service's name and the fields of its {@link ServiceStats}, in their order. */
+/** One tuple per service, containing its name followed by the fields of {@link ServiceStats} in declaration order. */
 export type AdvertisedStats = readonly (readonly [name: string, ...numbers: (number | null)[]])[]
 
-/** Bounds of an advert: services, and the length of all their names. */
+/**
+ * Limits on an advertisement: the number of services (`maxAdvertised`) and the total length of their names
+ * (`maxNamesLength`).
+ */
 const maxAdvertised = 32
 const maxNamesLength = 8_192
 
@@ -86,7 +91,7 @@ export function statsToAdvert(stats: ReadonlyMap<string, ServiceStats>): Adverti
   })
 }
 
-/** Reads what another peer advertised. Ignores malformed entries. */
+/** Parses the service statistics that another peer advertised, ignoring malformed entries. */
 export function statsFromAdvert(advertised: unknown): ReadonlyMap<string, ServiceStats> {
   const stats = new Map<string, ServiceStats>()
   for (const each of Array.isArray(advertised) ? advertised.slice(0, maxAdvertised) : []) {
@@ -103,11 +108,11 @@ function toNonNegativeNumber(value: unknown): number | undefined {
   return typeof value === 'number' && value >= 0 && value < Infinity ? value : undefined
 }
 
-/** Services with counters of their own; the others share those of {@link otherService}. */
+/** The maximum number of services with their own counters. All others are counted under {@link otherService}. */
 const maxServices = 64
 export const otherService = '_other'
 
-/** Upper bounds of the histogram of durations, in seconds. */
+/** The upper bounds of the duration histogram's buckets, in seconds. */
 const durationBucketsSeconds = [
   0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30,
 ]
@@ -125,8 +130,8 @@ export class OutcomeCounts {
   readonly services = new Map<string, ServiceOutcomes>()
 
   /**
-   * @param code undefined for a success
-   * @param tookMs undefined when the duration is unknown
+   * @param code the error code, or undefined on success
+   * @param tookMs the duration, or undefined if it is unknown
    */
   add(service: string, code: string | undefined, tookMs?: number): void {
     if (isSystemName(service)) return

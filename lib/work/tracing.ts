@@ -31,12 +31,15 @@ export function publishRejection(self: string, from: string, service: string, wh
   rejections.publish({ self, from, service, reason })
 }
 
-/** The reasons of calls that ended because their results were no longer needed. */
+/** The abort reasons of calls that were canceled because their results were no longer needed. */
 const abandonReasons = new WeakSet<Error>()
-/** How many causes of an error are examined; they may form a cycle. */
+/** The maximum number of an error's causes to examine, because they may form a cycle. */
 const maxCauses = 8
 
-/** Returns a reason for ending a call. Neither it nor an error that it causes makes a span fail. */
+/**
+ * Creates an abort reason for a call whose result is no longer needed. Neither this error nor any error that it causes
+ * marks a span as failed.
+ */
 export function createAbandonReason(why: string): TelepathineError {
   const reason = new TelepathineError('ERR_ABORTED', why)
   abandonReasons.add(reason)
@@ -49,7 +52,7 @@ function isAbandonReason(error: unknown): boolean {
       if (abandonReasons.has(each)) return true
     }
   } catch {
-    // a proxy or a getter may throw when it is read
+    // Reading a proxy or a getter can throw.
   }
   return false
 }
@@ -60,20 +63,22 @@ function endSpan(span: CallSpan | undefined, error: unknown): void {
   else span.end(error)
 }
 
-/** What the client uses of a trace. */
+/** The parts of a trace that the client uses. */
 export type RequestTrace = Pick<CallTrace, 'bytes' | 'run' | 'attempted' | 'settled'>
 
-/** Whether a call or a handler may get a trace. Callers that must build a name for it ask first. */
+/**
+ * Whether tracing may be enabled for calls or handlers. Check this first to avoid building a trace name unnecessarily.
+ */
 export function mayTrace(): boolean {
   return calls.hasSubscribers || serveChannel.hasSubscribers || isTraced()
 }
 
-/** Traces a call at its caller: as a span of OpenTelemetry, on the diagnostics channel, or both. */
+/** Traces a call on the caller's side, as an OpenTelemetry span, on the diagnostics channel, or both. */
 export class CallTrace {
   readonly #message: CallMessage
   readonly #span: CallSpan | undefined
 
-  /** Starts to trace a call; undefined when there is neither a tracer nor a subscriber. */
+  /** Starts tracing a call. Returns undefined if there is neither a tracer nor a subscriber. */
   static of(self: string, service: string, kind: CallKind): CallTrace | undefined {
     if ((!calls.hasSubscribers && !isTraced()) || isSystemName(service)) return undefined
     const message: CallMessage = {
@@ -100,7 +105,7 @@ export class CallTrace {
     return trace === undefined ? undefined : encodeTrace(trace)
   }
 
-  /** Runs the code that makes the call. The call has failed when it throws. */
+  /** Runs the code that makes the call. If it throws, the call is recorded as failed. */
   run<R>(action: () => R): R {
     try {
       return calls.start.runStores(this.#message, action)
@@ -112,7 +117,10 @@ export class CallTrace {
     }
   }
 
-  /** Like {@link CallTrace.run}, and settles the call with the promise. The result of an `enqueue` is its token. */
+  /**
+   * Like {@link CallTrace.run}, but also records the promise's outcome as the call's outcome. For `enqueue`, the result
+   * is the job's token.
+   */
   async runAsync<R>(action: () => Promise<R>): Promise<R> {
     try {
       const result = await this.run(action)
@@ -125,7 +133,10 @@ export class CallTrace {
     }
   }
 
-  /** The trace for one of several requests that make up this call. It carries the context, and settles nothing. */
+  /**
+   * Returns a trace for one of several requests that make up this call. It propagates the trace context, but doesn't
+   * end the trace.
+   */
   forRequest(): RequestTrace {
     return {
       bytes: this.bytes,
@@ -141,22 +152,22 @@ export class CallTrace {
     this.#span?.recordAttempt(worker, this.#message.attempts)
   }
 
-  /** The call is settled. `notify` passes the outcome to the caller. */
+  /** Records the call's outcome. `notify` passes the outcome to the caller. */
   settled(outcome: Pick<CallMessage, 'result' | 'error'>, notify: () => void): void {
     endSpan(this.#span, outcome.error)
     publishOutcome(calls, Object.assign(this.#message, outcome), notify)
   }
 }
 
-/** Traces a handler at its worker. */
+/** Traces a handler on the worker's side. */
 export class ServeTrace {
   readonly #message: ServeMessage
   readonly #span: CallSpan | undefined
-  /** The async context in which the handler started, as subscribers may have bound stores to it. */
+  /** The async context in which the handler started. It is kept because subscribers may have bound stores to it. */
   #context: AsyncResource | undefined
 
   /**
-   * Starts to trace a handler; undefined when there is neither a tracer nor a subscriber.
+   * Starts tracing a handler. Returns undefined if there is neither a tracer nor a subscriber.
    *
    * @param bytes the caller's encoded trace context
    */
@@ -180,7 +191,7 @@ export class ServeTrace {
     this.#span = span
   }
 
-  /** The handler runs the job with this token. */
+  /** Records the token of the job that the handler is running. */
   identified(token: string): void {
     this.#span?.setJobToken(token)
   }
@@ -200,13 +211,13 @@ export class ServeTrace {
     }
   }
 
-  /** Continues a handler that is a generator, in the context that it started in. */
+  /** Resumes a generator handler in the async context that it started in. */
   resume<R>(work: () => R): R {
     if (this.#context !== undefined) return this.#context.runInAsyncScope(work)
     return this.#span === undefined ? work() : this.#span.run(work)
   }
 
-  /** The handler has finished; `error` is undefined on success. */
+  /** Records that the handler has finished. `error` is undefined on success. */
   ended(error: unknown): void {
     endSpan(this.#span, error)
     if (error !== undefined) this.#message.error = error
@@ -227,20 +238,25 @@ function publishOutcome<M extends { error?: unknown }>(
 }
 
 /**
- * A trace context travels in the binary form of W3C Trace Context, version 00:
+ * A trace context is sent as the binary form of W3C Trace Context, version 00, with these field sizes in bytes:
  *
- *     trace id 16 | span id 8 | flags 1 | trace state, as text
+ * ```
+ * trace id 16 | span id 8 | flags 1 | trace state, as a string
+ * ```
  */
 const traceFixedBytes = 25
 
-/** Longest trace state that is sent, the minimum that W3C requires. A longer one is left out. */
+/**
+ * Maximum length of the trace state that is sent, which is the minimum that W3C requires. A longer trace state is
+ * omitted.
+ */
 export const maxTraceStateBytes = maxTraceBytes - traceFixedBytes
 
 const parentFormat = /^00-(?!0{32})([\da-f]{32})-(?!0{16})([\da-f]{16})-([\da-f]{2})$/
 /** Printable ASCII, as in HTTP headers. */
 const stateFormat = /^[\x20-\x7e]*$/
 
-/** Encodes a trace context; undefined when its `traceparent` is invalid. */
+/** Encodes a trace context. Returns undefined if its `traceparent` is invalid. */
 export function encodeTrace({ traceparent, tracestate }: TraceContext): Buffer | undefined {
   const [, traceId, spanId, flags] = parentFormat.exec(traceparent) ?? []
   if (traceId === undefined || spanId === undefined || flags === undefined) return undefined
@@ -252,7 +268,7 @@ export function encodeTrace({ traceparent, tracestate }: TraceContext): Buffer |
   return bytes
 }
 
-/** Decodes a trace context; undefined when it is invalid. */
+/** Decodes a trace context. Returns undefined if it is invalid. */
 export function decodeTrace(bytes: Uint8Array): TraceContext | undefined {
   if (bytes.length < traceFixedBytes || bytes.length > maxTraceBytes) return undefined
   const buffer = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)

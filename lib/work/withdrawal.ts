@@ -4,14 +4,14 @@ import type { PendingShutdown } from '../peer/shutdown/hooks.js'
 import type { LocalService } from './server/incoming.js'
 import type { MessageRouter } from './wire/message-router.js'
 
-/** The end of one service: it refuses new work, and its calls and jobs have a grace to finish. */
+/** Withdraws one service. It rejects new work, and gives the service's calls and jobs a grace period to finish. */
 export class Withdrawal implements PendingShutdown {
   readonly ended: Promise<void>
   readonly #router: MessageRouter
   readonly #service: LocalService
   readonly #grace: TimeLimit
 
-  /** `awaitsAnswers` is false if the stop of the dispatcher waits for all callers afterwards. */
+  /** `awaitsResponses` is false during a dispatcher shutdown, which waits for all callers afterward anyway. */
   constructor(router: MessageRouter, service: LocalService, graceMs: number, { awaitsResponses = false }) {
     this.#router = router
     this.#service = service
@@ -24,7 +24,7 @@ export class Withdrawal implements PendingShutdown {
     return this.#router.hasWork(this.#service)
   }
 
-  /** Ends the grace at most `ms` from now. */
+  /** Shortens the grace period so that it ends at most `ms` from now. */
   shorten(ms: number): void {
     this.#grace.shorten(ms)
   }
@@ -32,7 +32,7 @@ export class Withdrawal implements PendingShutdown {
   abort(): void {
     const service = this.#service
     this.#grace.shorten(0)
-    // Jobs end before calls. A job that failed because its nested call was aborted would lose an attempt.
+    // Abort jobs before calls, because a job would use up an attempt if it failed due to an aborted nested call.
     this.#router.durable?.consumers.abort(service)
     this.#router.server.abort(service)
   }
@@ -47,7 +47,7 @@ export class Withdrawal implements PendingShutdown {
       router.server.finishCalls(service, Infinity),
     ])
     cancel()
-    // The program may exit as soon as the withdrawal resolves.
+    // Flush the responses, because the application may exit as soon as the withdrawal resolves.
     const sent = awaitsResponses ? router.flushResponses(callers) : undefined
     const { clock } = router.port
     if (sent !== undefined && !hasFakeTimers(clock)) await awaited(clock, grace.wait([sent]))

@@ -1,27 +1,27 @@
 import type { Check, CheckContext, ObservedPeer } from './checker.js'
 import { PeerPairMap } from './pairs.js'
 
-/** Two peers that can reach each other without a break must agree within this time. */
+/** Two peers that stay connected must agree within this time. */
 export const agreementTimeoutMs = 15_000
 
-/** What a peer knew at one moment. Returns something of that which an observer lacks now, if there is any. */
+/** Compares an observer with a snapshot of another peer's data, and describes a missing item if there is one. */
 export type FindMissing = (observer: ObservedPeer) => { readonly expected: string; readonly found: string } | undefined
 
-/** What {@link Agreement} reads of the run. */
+/** Gives {@link AgreementCheck} access to the peers' data and connectivity. */
 export interface AgreementSource {
   snapshot(peer: ObservedPeer): FindMissing
-  /** Whether two peers run and take part, and messages pass between them in both directions. */
+  /** Whether both peers are running cluster members, and messages can pass between them in both directions. */
   canCommunicate(one: ObservedPeer, other: ObservedPeer): boolean
 }
 
-/** What one peer knew at some time, and another did not. */
+/** Data that one peer had at `sinceMs`, and that another peer has yet to receive. */
 interface PendingSync {
   readonly epoch: number
   readonly sinceMs: number
   readonly findMissing: FindMissing
 }
 
-/** Checks that each peer learns in time what the peers know that it can reach, also while faults go on elsewhere. */
+/** Checks that each peer receives the data of all reachable peers in time, even during faults on other links. */
 export class AgreementCheck implements Check {
   readonly #context: CheckContext
   readonly #invariant: string
@@ -41,7 +41,7 @@ export class AgreementCheck implements Check {
     }
   }
 
-  /** Notes what the observer lacks, and reports it if it still does after {@link agreeMaxMs}. */
+  /** Records what the observer is missing, and reports it if it is still missing after {@link agreementTimeoutMs}. */
   #compare(observer: ObservedPeer, other: ObservedPeer, findMissing: FindMissing): void {
     if (!this.#source.canCommunicate(observer, other)) return this.#pending.delete(observer, other.name)
     const nowMs = this.#context.nowMs()

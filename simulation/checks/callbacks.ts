@@ -6,7 +6,7 @@ import { bytesEqual } from './convergence.js'
 
 type KeyNotice = Extract<Notice, { kind: 'set' | 'delete' | 'expired' }>
 
-/** A value read after a notice matches the notice, unless the same batch has later changes of the key. */
+/** Checks that reading a key after a notice returns the notice's value, unless the same batch changes the key again. */
 export class CallbacksCheck implements Check {
   readonly #context: CheckContext
 
@@ -17,7 +17,7 @@ export class CallbacksCheck implements Check {
   onNotice(observer: ObservedPeer, notice: Notice, batch: readonly Notice[], at: number): void {
     if (notice.kind !== 'set' && notice.kind !== 'delete' && notice.kind !== 'expired') return
     const { peer, key } = notice
-    // for its own keys a peer only gets notices of expiry, and it may have set them again since
+    // A peer is only notified about its own keys when they expire, and it may have set them again since then.
     if (peer === observer.name) return
     for (let i = at + 1; i < batch.length; i++) {
       const later = batch[i] as Notice
@@ -33,8 +33,8 @@ export class CallbacksCheck implements Check {
   }
 
   /**
-   * Whether the value comes from a later change by the owner, in the same incarnation or a later one. Full peers
-   * deliver notices one by one, when all changes of the batch can already be read.
+   * Whether the value that was read comes from a later write by the owner, in the same incarnation or a later one. This
+   * happens because full peers apply a whole batch before they deliver its notices one by one.
    */
   #isReplaced(o: ObservedPeer, notice: KeyNotice, reading: ReturnType<ObservedPeer['read']>): boolean {
     const { truth } = this.#context
@@ -49,7 +49,7 @@ export class CallbacksCheck implements Check {
       if (record.canAdopt && (hash === undefined || truth.wasSet(key, hash))) return true
       const writes = record.keys.get(key) ?? []
       const isNext = record !== reported
-      // Without a version, the notice can be about any of several equal writes.
+      // Without a version, the notice could refer to any of several identical writes.
       const index = reading?.version === undefined ? writes.findIndex(isAnnounced) : writes.findLastIndex(isAnnounced)
       const last = isNext ? -1 : index
       if (last < 0 && !isNext) return false

@@ -1,8 +1,8 @@
 import type { ObservedPeer } from './checker.js'
 
 /**
- * Describes at most `max` differences between running peers; none: they have converged. Each must consider exactly the
- * others alive, and have the same incarnation, keys and values for each owner as the owner itself.
+ * Describes up to `max` differences between running peers. An empty result means that they have converged: each peer
+ * considers exactly the other running peers alive, and has their current incarnations, keys and values.
  */
 export function findDifferences(up: readonly ObservedPeer[], max = 5): string[] {
   const found: string[] = []
@@ -43,7 +43,7 @@ function keyDifferences(observer: ObservedPeer, owner: ObservedPeer): string[] {
   return found
 }
 
-/** Whether both have the same bytes, or both are undefined. */
+/** Whether `a` and `b` contain the same bytes, or are both undefined. */
 export function bytesEqual(a: Uint8Array | undefined, b: Uint8Array | undefined): boolean {
   if (a === undefined || b === undefined) return a === b
   return a.length === b.length && Buffer.compare(a, b) === 0

@@ -2,21 +2,21 @@ import type { Check, CheckContext, ObservedPeer } from './checker.js'
 import type { FindMissing } from './agreement.js'
 import { PeerPairMap } from './pairs.js'
 
-/** What each incarnation of a peer has added to a counter, by its name. */
+/** The amount that each peer incarnation has added to a counter, by share name. */
 export type Shares = ReadonlyMap<string, number>
 
-/** The counter at a peer. Undefined: the peer has left, and no longer knows the others. */
+/** Reads a peer's copy of the counter. Returns undefined if the peer has left and no longer knows the other peers. */
 export type ReadCounter = (observer: ObservedPeer) => Shares | undefined
 
 /**
- * Checks a counter to which all peers add, never less than nothing: no share exceeds what was added, and none falls at
- * a peer that knew it.
+ * Checks a counter to which all peers add non-negative amounts. A share must never exceed the amount that was added to
+ * it, and no peer may see a share decrease.
  */
 export class CountersCheck implements Check {
   readonly #context: CheckContext
   readonly #read: ReadCounter
   readonly #added = new Map<string, number>()
-  /** The shares that each peer has read. */
+  /** The last value that each peer read for each share. */
   readonly #seen = new PeerPairMap<number>()
 
   constructor(context: CheckContext, read: ReadCounter) {
@@ -24,7 +24,7 @@ export class CountersCheck implements Check {
     this.#read = read
   }
 
-  /** A peer has added to its share. */
+  /** Records that a peer added `amount` to its share. */
   added(writer: ObservedPeer, share: string, amount: number): void {
     const sum = (this.#added.get(share) ?? 0) + amount
     this.#added.set(share, sum)
@@ -47,7 +47,7 @@ export class CountersCheck implements Check {
     }
   }
 
-  /** Other peers must reach the shares that a peer has now. */
+  /** Captures a peer's current shares, which the other peers must catch up with. */
   snapshot(peer: ObservedPeer): FindMissing {
     const shares = this.#read(peer) ?? []
     return (observer) => {

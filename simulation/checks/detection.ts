@@ -5,9 +5,9 @@ interface Crash {
   readonly peer: string
   readonly incarnation: number
   readonly atMs: number
-  /** Observers that have not noticed yet, by index, with the total duration of their own stalls at the crash. */
+  /** The observers that haven't detected the crash yet. Maps each one's index to its total stall time at the crash. */
   readonly waiting: Map<number, number>
-  /** Detection time of each observer, in order, without the observer's own stalls. */
+  /** Each observer's detection time, excluding its own stalls, in order of detection. */
   readonly detectionTimesMs: number[]
   /** Detection time of the last observer, including its own stalls. */
   lastDetectionWithStallsMs: number
@@ -15,8 +15,8 @@ interface Crash {
 }
 
 /**
- * Every peer that considered a crashed peer alive detects the crash within a time limit. The check also measures
- * detection times and counts false deaths.
+ * Checks that every peer that considered a crashed peer alive detects the crash within a time limit. Also measures
+ * detection times and counts false positives.
  */
 export class DetectionCheck implements Check {
   readonly #context: CheckContext
@@ -27,18 +27,18 @@ export class DetectionCheck implements Check {
   falseVerdicts = 0
   /** Like {@link falseVerdicts}, but counts a peer only once until all its observers consider it alive again. */
   falseDeaths = 0
-  /** Running peers that are considered dead, with the indices of their observers. */
+  /** Running peers that are wrongly considered dead, each with the indices of the observers that think so. */
   readonly #falselyDead = new Map<string, Set<number>>()
   readonly #stalledMs: (observer: ObservedPeer) => number
 
-  /** `stalledMs` returns the total duration of an observer's stalls, which do not count as detection time. */
+  /** `stalledMs` returns an observer's total stall time, which is excluded from its detection time. */
   constructor(context: CheckContext, boundMs = Infinity, stalledMs: (observer: ObservedPeer) => number = () => 0) {
     this.#context = context
     this.#boundMs = boundMs
     this.#stalledMs = stalledMs
   }
 
-  /** A peer crashes. Peers in `up` must notice if they know its current incarnation and consider it alive. */
+  /** Records a crash. Every peer in `up` that considers the current incarnation alive must detect it. */
   recordCrash(peer: ObservedPeer, up: readonly ObservedPeer[]): void {
     const incarnation = this.#context.truth.current(peer.name)?.incarnations.at(-1) ?? 0
     const waiting = new Map<number, number>()

@@ -1,8 +1,8 @@
 import type { ReportViolation } from './checker.js'
 
-/** Tolerance after the deadline of a call. Stalls of the caller come on top. */
+/** How long after its deadline a call may settle, in addition to any time that the caller was stalled. */
 const slackMs = 20
-/** Most executions of an idempotent call. */
+/** Maximum number of times that an idempotent call may run. */
 const maxAttempts = 3
 
 /** A call, as its caller sees it. */
@@ -10,14 +10,14 @@ export interface CallInfo {
   readonly id: number
   readonly caller: string
   readonly idempotent: boolean
-  /** Deadline in virtual milliseconds; Infinity: none. */
+  /** The deadline in virtual milliseconds, or Infinity if there is none. */
   readonly dueMs: number
 }
 
-/** Outcome of a call: the id that the worker returned, or an error. */
+/** The outcome of a call: either the ID that the worker returned, or an error. */
 export type CallOutcome = { readonly value: unknown } | { readonly code: string; readonly maybeExecuted: boolean }
 
-/** Gauges of a dispatcher, with their limits. */
+/** A dispatcher's gauges and their limits. */
 export interface Gauges {
   readonly pending: number
   /** Calls in the admission queue. */
@@ -37,16 +37,16 @@ interface CallRecord {
 }
 
 /**
- * Checks calls between peers. Each call has exactly one outcome, which is correct and in time. Only idempotent calls
- * run more than once. Queues stay within their limits.
+ * Checks that every call settles exactly once, correctly and on time, that only idempotent calls run more than once,
+ * and that queues stay within their limits.
  */
 export class DispatchCheck {
   readonly #report: ReportViolation
   readonly #nowMs: () => number
   readonly #calls = new Map<number, CallRecord>()
-  /** Calls without an outcome, by caller. */
+  /** Unsettled calls, by caller. */
   readonly #pending = new Map<string, Set<CallRecord>>()
-  /** End of the last stall of each caller, virtual milliseconds. */
+  /** When each caller's latest stall ends, in virtual milliseconds. */
   readonly #stalledUntilMs = new Map<string, number>()
   settled = 0
 
@@ -55,13 +55,13 @@ export class DispatchCheck {
     this.#nowMs = nowMs
   }
 
-  /** Number of calls without an outcome, of one caller or of all. */
+  /** Returns the number of unsettled calls, for one caller or for all of them. */
   open(caller?: string): number {
     if (caller !== undefined) return this.#pending.get(caller)?.size ?? 0
     return [...this.#pending.values()].reduce((sum, { size }) => sum + size, 0)
   }
 
-  /** A caller made a call. */
+  /** Records a new call. */
   made(made: CallInfo): void {
     const dueMs = Math.max(made.dueMs, this.#stalledUntilMs.get(made.caller) ?? 0)
     const record = { made, dueMs, executions: 0, settled: undefined }
@@ -71,7 +71,7 @@ export class DispatchCheck {
     open.add(record)
   }
 
-  /** A worker started to execute a call. */
+  /** Records that a worker started running a call. */
   recordExecution(id: number, worker: string): void {
     const record = this.#calls.get(id)
     if (record === undefined) return this.#report('nothing made up', [worker], 'a call that was made', `call ${id}`)
@@ -86,7 +86,7 @@ export class DispatchCheck {
     if (settled !== undefined && 'code' in settled) this.#checkError(record, settled)
   }
 
-  /** A caller received an outcome. */
+  /** Records that a call settled. */
   recordOutcome(id: number, settled: CallOutcome): void {
     const record = this.#calls.get(id)
     if (record === undefined) return
@@ -106,18 +106,18 @@ export class DispatchCheck {
     }
   }
 
-  /** A caller is gone. Its calls will have no outcome. */
+  /** Stops tracking the calls of a caller that is gone, because they will never settle. */
   abandonCalls(caller: string): void {
     this.#pending.delete(caller)
   }
 
-  /** A caller stalls until `untilMs`. Its calls get no outcome before that. */
+  /** Records that a caller is stalled until `untilMs`, so its calls can't settle any earlier. */
   recordStall(caller: string, untilMs: number): void {
     for (const record of this.#pending.get(caller) ?? []) record.dueMs = Math.max(record.dueMs, untilMs)
     this.#stalledUntilMs.set(caller, Math.max(untilMs, this.#stalledUntilMs.get(caller) ?? 0))
   }
 
-  /** Checks a dispatcher for overdue calls, and its gauges against their limits. */
+  /** Checks that a dispatcher has no overdue calls, and that its gauges are within their limits. */
   checkDispatcher(peer: string, gauges: Gauges): void {
     for (const record of this.#pending.get(peer) ?? []) {
       if (this.#nowMs() <= record.dueMs + slackMs) continue
@@ -133,13 +133,13 @@ export class DispatchCheck {
     within('waiting', waiting, gauges.maxPending)
     within('inflight', inflight, gauges.maxInflight)
     within('heldBytes', heldBytes, gauges.maxHeldBytes)
-    // finds calls with two outcomes: the dispatcher would subtract them twice
+    // This detects a call that settled twice, because the dispatcher would have subtracted it twice.
     if (pending + waiting !== this.open(peer)) {
       this.#report('one outcome', [peer], `${this.open(peer)} calls under way`, `${pending}, and ${waiting} in line`)
     }
   }
 
-  /** All calls are over: the dispatcher must hold nothing. */
+  /** Checks that a dispatcher holds no calls or bytes once all calls have finished. */
   checkIdle(peer: string, { pending, waiting, inflight, heldBytes }: Gauges): void {
     if (pending === 0 && waiting === 0 && inflight === 0 && heldBytes === 0) return
     const found = `${pending} pending, ${waiting} waiting, ${inflight} inflight, ${heldBytes} bytes held`
@@ -151,7 +151,7 @@ export class DispatchCheck {
     this.#report('settled by its deadline', [made.caller], `by ${dueMs}`, found)
   }
 
-  /** If an error says that a call was not executed, that must be true. */
+  /** Checks that an error only claims that a call didn't run if that is true. */
   #checkError({ made, executions }: CallRecord, error: { code: string; maybeExecuted: boolean }): void {
     const { code, maybeExecuted } = error
     if (maybeExecuted || executions === 0 || made.idempotent) return

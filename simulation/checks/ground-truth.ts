@@ -2,12 +2,12 @@ import { fingerprint } from '../report/trace.js'
 
 /** One change of a key by its owner. */
 export interface Write {
-  /** Rises with every change of this incarnation. */
+  /** The sequence number of this write within its incarnation. */
   readonly order: number
   readonly atMs: number
-  /** Hash of the value. Undefined: the key was deleted. */
+  /** The hash of the value, or undefined if the key was deleted. */
   readonly hash: number | undefined
-  /** Virtual time of expiry, milliseconds; Infinity: never. */
+  /** When the value expires, in virtual milliseconds, or Infinity if it never does. */
   readonly deadlineMs: number
 }
 
@@ -16,15 +16,15 @@ export interface PublishedEvent {
   readonly event: string
   readonly hash: number
   readonly atMs: number
-  /** End of its lifetime, virtual milliseconds. Until then, peers that missed it can still fetch it. */
+  /** When the event expires, in virtual milliseconds. Until then, peers that missed it can still fetch it. */
   readonly untilMs: number
 }
 
 /** Everything that a peer did between one start and the next stop or crash. */
 export interface IncarnationRecord {
   /**
-   * Incarnation numbers. Usually one; empty until the first is known. A peer takes a higher number when it learns that
-   * an earlier incarnation had the same or a higher one.
+   * The incarnation numbers that the peer used. There is usually one, and the list is empty until it is known. A peer
+   * switches to a higher number if it learns that an earlier incarnation had the same or a higher one.
    */
   readonly incarnations: number[]
   readonly startedAtMs: number
@@ -33,13 +33,13 @@ export interface IncarnationRecord {
   readonly keys: Map<string, Write[]>
   readonly events: PublishedEvent[]
   writes: number
-  /** Whether it calls `believe`, and so may adopt values of other peers. */
+  /** Whether the peer calls `believe`, and so may adopt other peers' values. */
   canAdopt: boolean
 }
 
-/** What each peer really did. Checks compare it with the state of the other peers. */
+/** Records what each peer actually did, so that checks can compare it with what the other peers see. */
 export class GroundTruth {
-  /** When a recorded message was last sent again, virtual milliseconds. Such a message can be of any age. */
+  /** When a recorded message was last replayed, in virtual milliseconds. A replayed message can be of any age. */
   replayedAtMs = -Infinity
   /** Keys that any peer ever set to the value `undefined`. A read cannot distinguish those from missing keys. */
   readonly keysSetToUndefined = new Set<string>()
@@ -51,7 +51,7 @@ export class GroundTruth {
     this.#nowMs = nowMs
   }
 
-  /** A peer starts. Its incarnation can follow later, by {@link addIncarnation}. */
+  /** Records that a peer started. Its incarnation can be added later with {@link addIncarnation}. */
   recordStart(peer: string, incarnation?: number): void {
     let records = this.#records.get(peer)
     if (records === undefined) this.#records.set(peer, (records = []))
@@ -67,12 +67,12 @@ export class GroundTruth {
     })
   }
 
-  /** A running peer has this incarnation number. */
+  /** Records an incarnation number for a running peer. */
   addIncarnation(peer: string, incarnation: number): void {
     this.current(peer)?.incarnations.push(incarnation)
   }
 
-  /** A peer ends. */
+  /** Records that a peer crashed or left. */
   ended(peer: string, how: 'crashed' | 'left'): void {
     const record = this.current(peer)
     if (record === undefined || record.ended !== undefined) return
@@ -80,7 +80,7 @@ export class GroundTruth {
     record.endedAtMs = this.#nowMs()
   }
 
-  /** A peer sets one of its keys, or deletes it if `value` is undefined. */
+  /** Records that a peer set one of its keys, or deleted it if `value` is undefined. */
   recordWrite(peer: string, key: string, value: Uint8Array | undefined, deadlineMs: number): void {
     const record = this.current(peer)
     if (record === undefined) return
@@ -89,22 +89,22 @@ export class GroundTruth {
     writes.push({ order: record.writes++, atMs: this.#nowMs(), hash: value && fingerprint(value), deadlineMs })
   }
 
-  /** A peer publishes an event. */
+  /** Records that a peer published an event. */
   recordEvent(peer: string, event: string, value: Uint8Array, untilMs: number): void {
     this.current(peer)?.events.push({ event, hash: fingerprint(value), atMs: this.#nowMs(), untilMs })
   }
 
-  /** Record of the latest incarnation of a peer, running or not. */
+  /** Returns the record of a peer's latest incarnation, whether or not it is still running. */
   current(peer: string): IncarnationRecord | undefined {
     return this.#records.get(peer)?.at(-1)
   }
 
-  /** Record of an incarnation. Undefined: there never was one with this number. */
+  /** Returns the record of an incarnation, or undefined if the peer never used this number. */
   record(peer: string, incarnation: number): IncarnationRecord | undefined {
     return this.#records.get(peer)?.findLast((record) => record.incarnations.includes(incarnation))
   }
 
-  /** A record and all later ones of its peer. Without `first`, only the latest. */
+  /** Returns a peer's records from `first` onward, or only the latest one if `first` is undefined. */
   recordsFrom(peer: string, first: IncarnationRecord | undefined): IncarnationRecord[] {
     const records = this.#records.get(peer) ?? []
     return records.slice(first === undefined ? -1 : records.lastIndexOf(first))

@@ -9,13 +9,13 @@ import { PeerPairMap } from './pairs.js'
 interface ReportedKeys {
   incarnation: number
   /**
-   * Order of the last reported write of each key; see {@link Write.order}. If several writes have the reported value,
-   * it is the earliest that fits.
+   * The {@link Write.order} of the last reported write to each key. If several writes have the reported value, this is
+   * the earliest possible one.
    */
   readonly orders: Map<string, number>
   /** When the value of each key was reported. */
   readonly arrivalsMs: Map<string, number>
-  /** Highest version of a reported key. */
+  /** The highest version of any reported key. */
   version: number
 }
 
@@ -28,23 +28,24 @@ interface Removal {
 }
 
 /**
- * Tolerance for the expiry of a key. Messages carry the remaining lifetime, so a key lives longer by the time that the
- * message took, including stalls and clogged links. It can also expire slightly early, by rounding.
+ * `lateExpiryMs` and `earlyExpiryMs` are the tolerances for a key's expiration. Messages carry the remaining TTL, so a
+ * key expires late by the message's transit time, including stalls and clogged links. Rounding can make it expire
+ * slightly early.
  */
 const lateExpiryMs = 20_000
 const earlyExpiryMs = 10
 
-/** The notice of a new incarnation or a forgotten peer follows those of its removed keys. It has this much time. */
+/** How long after a key's removal the `peer:new` or `peer:forgotten` notice that explains it may arrive. */
 const explanationTimeoutMs = 5_000
 
 /**
- * Notices about a key match the changes by its owner, in the same order. Changes can be skipped, but not repeated or
- * invented. Values of old incarnations, and deleted or expired keys, do not return.
+ * Checks that the notices about a key match its owner's writes, in the same order. Writes may be skipped, but not
+ * duplicated or invented. Deleted keys, expired keys and values from old incarnations must never reappear.
  */
 export class KeyHistoryCheck implements Check {
   readonly #context: CheckContext
   readonly #seen = new PeerPairMap<ReportedKeys>()
-  /** Removals that only a later notice can explain, in order of time. */
+  /** Removals that are only valid if a later notice explains them, oldest first. */
   #unexplained: Removal[] = []
   #rotation = 0
 
@@ -78,7 +79,7 @@ export class KeyHistoryCheck implements Check {
     }
   }
 
-  /** The keys of a peer were removed because its incarnation is over, or because it was forgotten. */
+  /** Accepts the removal of a peer's keys, because the peer has a new incarnation or was forgotten. */
   #clearUnexplained(observer: ObservedPeer, peer: string): void {
     this.#unexplained = this.#unexplained.filter((one) => one.observer !== observer || one.peer !== peer)
   }
@@ -107,7 +108,7 @@ export class KeyHistoryCheck implements Check {
     } else seen.orders.set(key, write.order)
     const reading = observer.read(peer, key)
     const version = reading?.version
-    // a later change of the same batch may already have replaced the value, also with an equal one
+    // A later write in the same batch may already have replaced the value, possibly with an identical one.
     if (version === undefined || !bytesEqual(reading?.value, value)) return
     if (write !== undefined && writes.some((later) => later.order > write.order && later.hash === hash)) return
     if (version <= seen.version) {
@@ -140,7 +141,7 @@ export class KeyHistoryCheck implements Check {
     const record = seen && this.#getRecord(observer, peer, seen)
     const writes = record?.keys.get(key)
     if (seen === undefined || writes === undefined) return
-    // a newer incarnation removes the keys of the old one
+    // A newer incarnation removes the old one's keys.
     if (record !== this.#context.truth.current(peer) || record?.canAdopt === true) return
     const last = seen.orders.get(key) ?? -1
     const nowMs = this.#context.nowMs()
@@ -173,7 +174,7 @@ export class KeyHistoryCheck implements Check {
       const last = seen.orders.get(key) ?? -1
       const hash = fingerprint(reading.value)
       const arrivalMs = seen.arrivalsMs.get(key)
-      // The copy can be of any write with this value that was made before it arrived. Their lifetimes can differ.
+      // The copy could come from any write of this value made before it arrived, and their TTLs may differ.
       const writes = (record.keys.get(key) ?? []).filter(
         (write) => write.order >= last && write.hash === hash && write.atMs <= (arrivalMs ?? Infinity),
       )
@@ -189,7 +190,9 @@ export class KeyHistoryCheck implements Check {
     }
   }
 
-  /** When a copy must expire. A replay can deliver a write at any time, with up to its whole lifetime left. */
+  /**
+   * Returns when a copy must expire. A replayed message can deliver a write at any time, with up to its full TTL left.
+   */
   #latestExpiryMs({ atMs, deadlineMs }: Write, arrivalMs = atMs): number {
     return this.#context.truth.replayedAtMs < atMs ? deadlineMs : deadlineMs + arrivalMs - atMs
   }

@@ -1,11 +1,11 @@
 import type { CheckContext, Check } from './checker.js'
 import type { TrafficClass } from '../world/traffic.js'
 
-/** Limits for the traffic of a peer. */
+/** Limits on a peer's traffic. */
 export interface Budgets {
-  /** Size of one datagram. */
+  /** Maximum size of a datagram. */
   readonly datagramBytes: number
-  /** Average over {@link windowMs}, by class. Classes without a value are not limited. */
+  /** Maximum rate per traffic class, averaged over {@link windowMs}. Classes that are omitted are unlimited. */
   readonly bytesPerSecond: Readonly<Partial<Record<TrafficClass, number>>>
 }
 
@@ -13,17 +13,17 @@ export interface Budgets {
 export const windowMs = 10_000
 
 /**
- * Holds in every run, for any cluster size and any faults. A peer has at most eight observers, and sends each two
- * heartbeats a second, each in one datagram.
+ * These budgets apply to every run, regardless of cluster size and faults. A peer has at most eight observers, and
+ * sends each of them two heartbeats per second, in one datagram each.
  */
 const standardBudgets: Budgets = { datagramBytes: 1_400, bytesPerSecond: { liveness: 8 * 2 * 1_400 } }
 
-/** Datagrams stay within their size limit, and each peer's traffic within its budget. */
+/** Checks that datagrams stay within their size limit, and that each peer's traffic stays within its budget. */
 export class TrafficLimitsCheck implements Check {
   readonly #context: CheckContext
   readonly #budgets: Budgets
   #windowEndsMs = 0
-  /** Bytes that each peer has sent in the current window, by class and index. */
+  /** Bytes sent in the current window, by traffic class and peer index. */
   #sent: Record<TrafficClass, number[]> = { news: [], repair: [], liveness: [] }
 
   constructor(context: CheckContext, budgets: Partial<Budgets> = {}) {

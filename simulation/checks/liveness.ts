@@ -2,20 +2,20 @@ import type { Notice } from '../../lib/gossip/effects.js'
 import type { CheckContext, Check, ObservedPeer } from './checker.js'
 import { PeerPairMap } from './pairs.js'
 
-/** Time after a crash, or after a replay, in which delayed messages can still make the peer look alive. */
+/** How long after a crash or a replayed message the delayed messages can still make a peer appear alive. */
 const lateMessagesMs = 60_000
 
 interface Membership {
   incarnation: number
   state: 'alive' | 'left' | 'failed'
-  /** Last heartbeat that the observer knew when it reported the stop. */
+  /** The peer's latest heartbeat that the observer had seen when it reported `peer:stop`. */
   beat?: number | undefined
 }
 
 /**
- * Observers report `peer:start` and `peer:stop` correctly:
+ * Checks that observers report `peer:start` and `peer:stop` correctly:
  *
- * - Starts and stops of a peer alternate.
+ * - The two events alternate for each peer.
  * - A peer that left returns only with a new incarnation.
  * - A dead peer returns only with a newer heartbeat or a new incarnation.
  * - A crashed peer does not return with its old incarnation once delayed messages have arrived.
@@ -83,7 +83,7 @@ export class LivenessCheck implements Check {
     }
     const incarnation = known?.incarnation ?? 0
     const view = observer.view(peer)
-    // if the peer came back later in the same batch, the view is newer than this notice
+    // If the peer came back later in the same batch, the view is newer than this notice.
     const isBack = rest.some((later) => later.kind === 'peer:start' && later.peer === peer)
     const beat = view?.state === 'dead' && !isBack ? view.beat : undefined
     this.#members.set(observer, peer, { incarnation, state: reason, beat })

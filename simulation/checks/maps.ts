@@ -2,44 +2,44 @@ import type { Check, CheckContext, ObservedPeer } from './checker.js'
 import type { FindMissing } from './agreement.js'
 import { PeerPairMap } from './pairs.js'
 
-/** An expired value may be readable for so long, because its lifetime travels with the messages. */
+/** How long a value may stay readable after it expires. Messages carry the remaining TTL, so delays extend it. */
 const lateExpiryMs = 60_000
 
 /** One write to a shared map. */
 export interface MapWrite {
   readonly key: string
-  /** Identifies the value. A deletion has one too. */
+  /** Identifies the value. Deletions have an ID too. */
   readonly id: number
   readonly isDeletion: boolean
-  /** Its time stamp. The write with the highest one wins; of equal ones, the deletion, the longer, the higher value. */
+  /** The highest timestamp wins. Ties go to a deletion, then to the longer value, then to the higher value. */
   readonly stamp: number
   readonly bytes: number
-  /** Virtual time of expiry, milliseconds; Infinity: never. */
+  /** When the value expires, in virtual milliseconds, or Infinity if it never does. */
   readonly deadlineMs: number
 }
 
-/** A key at a peer: the id of its value, if it has one, and the stamp of the latest write that the peer knows. */
+/** A peer's view of a key: the ID of its value, if any, and the timestamp of the latest known write. */
 export interface MapReading {
   readonly id: number | undefined
-  /** 0: it knows none. */
+  /** 0 if the peer knows of no write. */
   readonly stamp: number
 }
 
-/** Undefined: the peer has left, and no longer knows the others. */
+/** Reads a peer's view of a key. Returns undefined if the peer has left and no longer knows the other peers. */
 export type ReadMap = (observer: ObservedPeer, key: string) => MapReading | undefined
 
 interface SeenWrite {
   readonly write: MapWrite
-  /** The key had no value afterwards. */
+  /** Whether the key has since been seen without a value. */
   readonly isGone: boolean
 }
 
 /**
- * Checks what peers read in shared maps, at each step: only values that were written, never an earlier one than before,
- * none that was deleted, and none is missing without a reason.
+ * Checks every peer's shared maps after each step. A peer may only read values that were written, must never go back to
+ * an older or deleted value, and must not lose a value without a reason.
  */
 export class SharedMapsCheck implements Check {
-  /** How often a peer has lost a value to the expiry of another with the same stamp. That is a known fault. */
+  /** How many times a peer lost a value because another with the same timestamp expired, which is a known issue. */
   equalStampLosses = 0
   readonly #context: CheckContext
   readonly #read: ReadMap
@@ -53,7 +53,7 @@ export class SharedMapsCheck implements Check {
     this.#read = read
   }
 
-  /** A peer has written. It must win over all that the writer knew. */
+  /** Records a write, and checks that it wins over every write that the writer had seen. */
   recordWrite(writer: ObservedPeer, write: MapWrite): void {
     const { key, id } = write
     const known = this.#seen.get(writer, key)?.write
@@ -72,7 +72,10 @@ export class SharedMapsCheck implements Check {
     for (const key of this.#writes.keys()) this.#check(observer, key)
   }
 
-  /** Other peers must read the writes that a peer reads now, or later ones. Values that expire may never reach them. */
+  /**
+   * Captures the writes that a peer currently sees. Other peers must see the same or later writes, except for values
+   * with a TTL, which may never reach them.
+   */
   snapshot(peer: ObservedPeer): FindMissing {
     const writes = [...this.#writes.keys()].flatMap((key) => this.#seen.get(peer, key)?.write ?? [])
     return (observer) => {
@@ -106,7 +109,7 @@ export class SharedMapsCheck implements Check {
     if (sinceLast > 0) this.#seen.set(observer, key, { write, isGone: false })
   }
 
-  /** A key may have no value if its latest write is a deletion or has expired. */
+  /** Checks that a key only lacks a value if its latest write is a deletion or has expired. */
   #checkAbsence(observer: ObservedPeer, key: string, stamp: number, seen: SeenWrite | undefined): void {
     if (seen !== undefined && seen.isGone && (stamp === 0 || stamp === seen.write.stamp)) return
     if (seen === undefined && stamp === 0) return
@@ -118,7 +121,7 @@ export class SharedMapsCheck implements Check {
     if (end === undefined) {
       this.#report('nothing is lost', observer, key, `write ${seen?.write.id}, or a later end`, `no value at ${stamp}`)
     } else if (seen !== undefined && compareWrites(end, seen.write) < 0) {
-      // Deletions win among equal stamps, so this end is an expiry.
+      // A deletion would have won the tie, so `end` must be a write that expired.
       if (end.stamp === seen.write.stamp) {
         this.equalStampLosses++
         return this.#seen.set(observer, key, { write: seen.write, isGone: true })

@@ -1,10 +1,10 @@
-/** One start of a simulated peer. */
+/** Identifies one incarnation of a simulated peer. */
 interface Observer {
   readonly index: number
   readonly epoch: number
 }
 
-/** A map from pairs of observer and peer. The entries of an observer expire when it restarts. */
+/** A map keyed by observer and peer name. An observer's entries are discarded when it restarts. */
 export class PeerPairMap<T> {
   readonly #byObserver = new Map<number, { epoch: number; byPeer: Map<string, T> }>()
 
@@ -12,7 +12,6 @@ export class PeerPairMap<T> {
     return this.#getEntries(observer).get(peer)
   }
 
-  /** Returns the entry. If there is none, stores and returns `fresh()`. */
   getOrCreate(observer: Observer, peer: string, create: () => T): T {
     const byPeer = this.#getEntries(observer)
     let value = byPeer.get(peer)

@@ -2,24 +2,27 @@ import type { ObservedPeer, ReportViolation } from './checker.js'
 import type { FindMissing } from './agreement.js'
 import { PeerPairMap } from './pairs.js'
 
-/** Checks that each entry of a presence list joins and leaves in turn, and only if some peer tracked it. */
+/**
+ * Checks that `join` and `leave` events alternate for each presence entry, and only occur for entries that were
+ * tracked.
+ */
 export class PresenceCheck {
   readonly #reportViolation: ReportViolation
   /** Whether an entry is listed, by observer and entry. */
   readonly #listed = new PeerPairMap<boolean>()
-  /** The name of the peer that tracks an entry, or did. */
+  /** The name of the peer that tracks or used to track each entry. */
   readonly #tracked = new Map<string, string>()
 
   constructor(report: ReportViolation) {
     this.#reportViolation = report
   }
 
-  /** A peer tracks an entry from now on. */
+  /** Records that a peer started tracking an entry. */
   recordTrack(peer: ObservedPeer, entry: string): void {
     this.#tracked.set(entry, peer.name)
   }
 
-  /** A list reports a change to its user. */
+  /** Records and checks a `join` or `leave` event that an observer's presence list emitted. */
   recordChange(observer: ObservedPeer, change: 'join' | 'leave', entry: string): void {
     const isListed = this.#isListed(observer, entry)
     if (isListed === (change === 'join')) {
@@ -28,7 +31,9 @@ export class PresenceCheck {
     this.#listed.set(observer, entry, change === 'join')
   }
 
-  /** Other peers must list the own entries of a peer as it does now, except those that it changes meanwhile. */
+  /**
+   * Captures which of its own entries a peer lists. Other peers must match this, except for entries that change later.
+   */
   snapshot(peer: ObservedPeer): FindMissing {
     const own = [...this.#tracked]
       .filter(([, owner]) => owner === peer.name)

@@ -6,7 +6,7 @@ import { TrafficLimitsCheck } from './limits.js'
 import { LivenessCheck } from './liveness.js'
 import { VersionsCheck } from './versions.js'
 
-/** Checks for every run, regardless of its faults. */
+/** The checks that apply to every run, regardless of its faults. */
 export const standardChecks: readonly ((context: CheckContext) => Check)[] = [
   (context) => new VersionsCheck(context),
   (context) => new KeyHistoryCheck(context),

@@ -9,13 +9,13 @@ interface SeenVersions {
 }
 
 /**
- * The versions that an observer has of a peer never fall: first its incarnation, then `(gcVersion, maxVersion)`. They
- * have no gaps: an observer at version v has every key of that peer that was last changed at v or before.
+ * Checks that an observer's `(incarnation, gcVersion, maxVersion)` for a peer never decreases, and that there are no
+ * gaps: an observer at version v has each of the peer's keys that was last changed at or before v.
  */
 export class VersionsCheck implements Check {
   readonly #context: CheckContext
   readonly #seen = new PeerPairMap<SeenVersions>()
-  /** Names of all running peers. Each step of an observer checks one of them, in turn. */
+  /** The names of all running peers. After each step, the observer's view of one of them is checked, in rotation. */
   #names: readonly string[] = []
   #rotation = 0
 

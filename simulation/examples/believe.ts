@@ -1,6 +1,8 @@
-// Belief: adopt the value of a key from another peer.
+// Uses `believe` to adopt another peer's value for a key.
 //
-//   node --import tsx simulation/examples/believe.ts
+// ```sh
+// node --import tsx simulation/examples/believe.ts
+// ```
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Telepathine } from '../../lib/index.js'
 
@@ -8,7 +10,7 @@ const a = await new Telepathine(0).start().ready()
 const b = await new Telepathine(0, [a.name]).start().ready()
 const c = await new Telepathine(0, [a.name]).start().ready()
 
-// a believes too, but b and c only repeat its own value of x, so its callback does not run.
+// Peer a calls `believe` too, but b and c only echo its own value of x, so its callback doesn't run.
 a.believe('x', () => console.log('a should not get here: the value of x has not changed'))
 
 console.log('b before:', b.get('x'))
@@ -21,7 +23,7 @@ c.believe('x')
 a.set('x', 'y')
 while (b.get('x') === undefined || c.get('x') === undefined) await sleep(10)
 
-// b and c keep the value after a has stopped.
+// Peers b and c keep the value after a has stopped.
 await a.stop()
 console.log('a is gone, b says x =', b.get('x'), 'and c says x =', c.get('x'))
 await b.stop()

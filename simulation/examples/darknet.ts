@@ -1,9 +1,12 @@
-// A closed cluster: only peers with the network key can join or read anything.
+// A private cluster, in which only peers with the network key can join or read anything.
 //
-//   node --import tsx simulation/examples/darknet.ts
+// ```sh
+// node --import tsx simulation/examples/darknet.ts
+// ```
 //
-// The option `network` encrypts all traffic: datagrams with AES-256-GCM, connections with TLS 1.3. The key itself is
-// never sent. This script creates a new one. Usually it comes from `telepathine keygen`, by a file or the environment.
+// The `network` option encrypts datagrams with AES-256-GCM and connections with TLS 1.3. The key itself is never sent.
+// This script generates a new key, but you would normally create one with `telepathine keygen` and load it from a file
+// or an environment variable.
 import { randomBytes } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Telepathine } from '../../lib/index.js'
@@ -14,14 +17,14 @@ const network = randomBytes(32).toString('base64url')
 const a = await new Telepathine(0, [], { network }).start().ready()
 const b = await new Telepathine(0, [a.name], { network }).start().ready()
 
-// a reports rejected peers, but not each of their attempts.
+// Peer a reports the peers that it rejects, but not every connection attempt.
 const reasons: string[] = []
 a.on('peer:rejected', ({ address, reason }) => {
   console.log(`a turned away ${address}: ${reason}`)
   reasons.push(reason)
 })
 
-// One peer with another key, and one without any. Both know the address of a.
+// One peer has the wrong key, and one has no key. Both know a's address.
 const wrong = new Telepathine(0, [a.name], { network: randomBytes(32).toString('base64url') }).start()
 const none = new Telepathine(0, [a.name]).start()
 
@@ -44,15 +47,15 @@ for (const [who, peer] of [
 }
 console.log(`a sees ${a.livePeers().length} and reads ${a.getRemote(none.name, 'bait')} where no key is`)
 
-// Keys can be replaced without downtime. First all peers accept the new key too, then they encrypt with it, and at
-// last they drop the old one.
+// Keys can be rotated without downtime. All peers first accept the new key, then encrypt with it, and finally drop the
+// old one.
 const next = randomBytes(32).toString('base64url')
 for (const keys of [[network, next], [next, network], next]) for (const peer of [a, b]) peer.rekey(keys)
 a.set('secret', 'it is under the fourth')
 
 b.know('secret', async (_peer, value) => {
   console.log(`b, by the new key, reads ${value}`)
-  // The peer without a key warns that its bait has reached no other peer.
+  // The peer without a key warns that its `bait` key never reached another peer.
   for (const peer of [a, b, wrong, none]) await peer.stop()
 })
 

@@ -6,7 +6,7 @@ import { Telepathine } from '../../lib/index.js'
 const a = await new Telepathine(0).start().ready()
 const b = new Telepathine(0, [a.name])
 
-// `*` stands for one segment of an event's name.
+// `*` matches one segment of an event name.
 a.hear('order:*', (order, fromPeer, event) => {
   console.log('a received', event, '=', order, 'from', fromPeer)
   if (event === 'order:paid') a.say('reply', 'thank you')
@@ -18,8 +18,8 @@ b.hearOnce('reply', async (data, fromPeer) => {
   await a.stop()
 })
 
-// b publishes these before it knows any other peer. Peers that it finds within an event's lifetime, 20 s by default,
-// still receive them.
+// Peer b publishes these events before it knows any other peer. Peers that it discovers within an event's lifetime (20
+// s by default) still receive them.
 b.on('start', () => {
   b.say('order:new', { item: 'tea' })
   b.say('order:paid', { cents: 320 })

@@ -1,6 +1,8 @@
-// Files: share a folder, receive shared files, or synchronize a folder in both directions.
+// Shares a directory, receives shared files, and syncs a directory in both directions.
 //
-//   node --import tsx simulation/examples/files.ts
+// ```sh
+// node --import tsx simulation/examples/files.ts
+// ```
 import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { once } from 'node:events'
 import { tmpdir } from 'node:os'
@@ -12,7 +14,7 @@ const a = await new Telepathine(0).start().ready()
 const b = await new Telepathine(0, [a.name]).start().ready()
 const home = await mkdtemp(join(tmpdir(), 'telepathine-files-'))
 
-// One direction: a shares these examples, and b writes copies.
+// One-way sync: a shares this examples directory, and b writes a copy.
 const output = new FileOutput(b, join(home, 'copies'))
 const input = new FileInput(a, import.meta.dirname)
 const [name, bytes] = await once(output, 'written')
@@ -20,7 +22,7 @@ console.log(`b wrote ${name}, ${bytes} bytes`)
 await input.close()
 await output.close()
 
-// Both directions: two folders with the same content. The prefix separates their keys from those of the first part.
+// Two-way sync: both directories get the same content. The prefix separates their keys from those used above.
 const here = new FileSync(a, join(home, 'here'), { keyPrefix: 'ours:' })
 const there = new FileSync(b, join(home, 'there'), { keyPrefix: 'ours:' })
 await here.ready()

@@ -1,6 +1,8 @@
-// Large values: they travel over a connection instead of datagrams. The calls are the same.
+// Large values use the same API as small ones, but are sent over a connection instead of in datagrams.
 //
-//   node --import tsx simulation/examples/large.ts
+// ```sh
+// node --import tsx simulation/examples/large.ts
+// ```
 import { Telepathine } from '../../lib/index.js'
 
 const a = await new Telepathine(0).start().ready()
@@ -22,7 +24,7 @@ for (const size of sizes) {
   b.set(`size:${size}`, 'x'.repeat(size))
 }
 
-// `maxValueBytes` is the limit. Above it, `set` throws.
+// `set` throws if a value exceeds `maxValueBytes`.
 try {
   b.set('too large', new Uint8Array(100_000_000))
 } catch (error) {

@@ -9,16 +9,16 @@ import { Telepathine } from '../../lib/index.js'
 const seed = new Telepathine(0).start()
 await seed.ready()
 
-// Four more peers. Each needs the address of only one other peer, here the previous one.
+// Start four more peers. Each only needs the address of one other peer, in this case the previous one.
 const peers = [seed]
 for (let i = 0; i < 4; i++) {
   const peer = new Telepathine(0, [peers.at(-1)!.name]).start()
   peers.push(await peer.ready())
 
-  // Any key of any peer.
+  // Fires when any other peer sets any key.
   peer.on('set', (from, key, value) => console.log(`${peer.name} on set:     ${from} set ${key} = ${value}`))
 
-  // One key. A pattern can have wildcards: `*` matches one part between colons, `**` any number of parts.
+  // Watches one key. In a pattern, `*` matches one colon-separated segment, and `**` matches any number of them.
   peer.know('somekey', (from, value) => console.log(`${peer.name} knows:      ${from} set somekey = ${value}`))
 
   // An expired key disappears from all peers.

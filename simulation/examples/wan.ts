@@ -1,17 +1,19 @@
-// Addresses: a peer has one name, but not all peers can reach it under that address.
+// Shows how to reach a peer when the address in its name doesn't work from everywhere.
 //
-//   node --import tsx simulation/examples/wan.ts
+// ```sh
+// node --import tsx simulation/examples/wan.ts
+// ```
 //
-// A peer behind a router has the router's public address in its name. Peers behind the same router often cannot use
-// that address, because few routers send such packets back in. They map it to the local one with `addressMap`.
+// A peer behind a NAT router has the router's public address in its name. Peers behind the same router often can't use
+// that address, because few routers support hairpinning. They translate it to the local address with `addressMap`.
 //
-// Here 203.0.113.7 stands for the public address. It is reserved for documentation, so b needs the map to reach a.
+// Here, 203.0.113.7 represents the public address. It is reserved for documentation, so b needs the map to reach a.
 import { Telepathine } from '../../lib/index.js'
 
 const wanAddress = '203.0.113.7'
 const lanAddress = '127.0.0.1'
 
-// `address` is the address that other peers use, `bind` the one on which the peer listens.
+// Other peers connect to `address`, whereas the peer listens on `bind`.
 const a = await new Telepathine(0, [], { address: wanAddress, bind: lanAddress }).start().ready()
 const b = new Telepathine(0, [a.name], { addressMap: { [wanAddress]: lanAddress } })
 

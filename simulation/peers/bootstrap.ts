@@ -16,8 +16,8 @@ export interface BootstrapPeer {
 }
 
 /**
- * Encodes one delta that describes all peers, sent by the first. Peers that receive it form a cluster at once, where
- * thousands of peers would need most of an hour to join one by one.
+ * Encodes a single delta that describes all peers, with the first one as its sender. Peers that receive it form a
+ * cluster immediately, whereas thousands of peers would take most of an hour to join one by one.
  *
  * @throws RangeError if there are no peers
  */
@@ -33,7 +33,7 @@ export function encodeBootstrapMessage(newPeers: readonly BootstrapPeer[], confi
   memberList.setSelf(first)
   const writer = new Writer(1 << 20)
   writeHeader(writer, Message.delta, clusterTag(config.cluster), { ...first.identity, beat: 0 })
-  // the delta answers no request, and carries no rates
+  // The delta isn't a response to a request, and carries no rates.
   for (let i = 0; i < 4; i++) writer.u8(0)
   const sections = new Sections(memberList, config, () => {})
   for (const member of [first, ...others]) {
@@ -46,7 +46,7 @@ export function encodeBootstrapMessage(newPeers: readonly BootstrapPeer[], confi
   return writer.take()
 }
 
-/** Ignores all changes: the member list only serves to encode the message. */
+/** Ignores all changes, because the member list is only used to encode the message. */
 const ignoreChanges: KeyLogListener = {
   changed() {},
   removed() {},

@@ -13,7 +13,8 @@ const decoder = new TextDecoder()
 const emptyBytes = new Uint8Array(0)
 
 /**
- * Fast and reproducible signatures for simulated peers. They differ between signers like real ones, but can be forged.
+ * Fast, deterministic signatures for simulated peers. Like real signatures they differ between signers, but they can be
+ * forged.
  */
 export class VirtualSignatureProvider implements SignatureProvider {
   readonly #name: string

@@ -1,22 +1,22 @@
 import { formatWithUnit } from './labels.js'
 
-/** A share (0 .. 1) over time: points `[ms, share]`, sorted by time. */
+/** A fraction (0 to 1) over time, as `[ms, fraction]` points in chronological order. */
 export type Curve = readonly (readonly [number, number])[]
 
-/** `logarithmic` suits latencies, which span several powers of ten. */
+/** `logarithmic` is best for latencies, which span several orders of magnitude. */
 export type Scale = 'linear' | 'logarithmic'
 
-/** The time axis of a chart. A place on it is a number from 0, its left end, to 1. */
+/** A chart's time axis. Positions on it range from 0 at the left to 1 at the right. */
 export interface Axis {
   positionOf(ms: number): number
   msAt(position: number): number
   readonly labels: readonly (readonly [position: number, text: string])[]
 }
 
-/** With more steps of 1, 2 and 5, only powers of ten get a label. */
+/** If labels at 1, 2 and 5 times each power of ten would exceed this count, only powers of ten are labeled. */
 const maxLabels = 7
 
-/** The axis for a curve that ends after time 0. A linear one has `parts` equal parts. */
+/** Creates the axis for a curve, which must end after time 0. A linear axis is divided into `parts` equal parts. */
 export function createAxis(curve: Curve, scale: Scale, parts: number): Axis {
   const endMs = curve.at(-1)?.[0] ?? 0
   return scale === 'linear'
@@ -40,7 +40,7 @@ function logarithmicAxis(firstMs: number, endMs: number): Axis {
   const positionOf = (ms: number): number => Math.max(0, Math.log(ms / fromMs) / Math.log(toMs / fromMs))
   return {
     positionOf,
-    // counted from the right end, so that rounding cannot cut off the last point
+    // Measured from the right, so that rounding can't cut off the last point.
     msAt: (position) => toMs * (fromMs / toMs) ** (1 - position),
     labels: times.map((ms) => [
       positionOf(ms),
@@ -49,7 +49,9 @@ function logarithmicAxis(firstMs: number, endMs: number): Axis {
   }
 }
 
-/** Powers of ten times each of `digits`, from the last below `firstMs` to the first that reaches `endMs`. */
+/**
+ * Returns the `digits` multiples of powers of ten, from the last one below `firstMs` to the first at or above `endMs`.
+ */
 function tickTimes(firstMs: number, endMs: number, digits: readonly number[]): number[] {
   const times: number[] = []
   for (let power = Math.floor(Math.log10(firstMs)) - 1; power <= Math.log10(endMs) + 1; power++) {

@@ -2,7 +2,7 @@ import { createAxis, type Axis, type Curve, type Scale } from './axis.js'
 
 const blocks = ' ▁▂▃▄▅▆▇█'
 
-/** Draws a curve as text for a terminal. The result is empty if the curve has no length. */
+/** Draws a curve as text for a terminal. Returns an empty string if the curve has no duration. */
 export function plot(curve: Curve, scale: Scale, columns = 60, rows = 6): string {
   if (!hasDuration(curve)) return ''
   const axis = createAxis(curve, scale, 1)
@@ -16,7 +16,9 @@ export function plot(curve: Curve, scale: Scale, columns = 60, rows = 6): string
   return [...lines, ...axisLines(axis, columns)].join('\n')
 }
 
-/** The rule with its ticks, and the labels. A label that would touch the one before it is left out. */
+/**
+ * Returns the axis line with its ticks, and the line of labels. A label that would touch the previous one is omitted.
+ */
 function axisLines({ labels }: Axis, columns: number): [string, string] {
   const head = '  0 % └'
   let [rule, texts] = [head + '─'.repeat(columns), '']
@@ -71,7 +73,7 @@ function fractionAt(curve: Curve, ms: number): number {
   return share
 }
 
-/** Escapes a text for the content of an SVG element. */
+/** Escapes a string for use as the content of an SVG element. */
 export function escapeXML(text: string): string {
   return text.replace(/&/g, '&amp;').replace(/</g, '&lt;')
 }

@@ -1,29 +1,32 @@
 import { formatWithUnit } from './labels.js'
 
-/** Calls that were made during a fault, and those of them that failed. */
+/** How many calls were made during a fault, and how many of them failed. */
 export interface CallCounts {
   calls: number
   failed: number
 }
 
-/** What one fault of one sick peer has caused. */
+/** The measured effects of one fault on the degraded ("sick") peer and the rest of the cluster. */
 export interface FaultResults {
   readonly fault: string
-  /** Time until the first healthy peer declared the sick one dead; null: none did. */
+  /** Time until the first healthy peer declared the sick peer dead, or null if none did. */
   readonly droppedMs: number | null
-  /** Number of healthy peers that did so. */
+  /** Number of healthy peers that declared the sick peer dead. */
   readonly droppedBy: number
-  /** Most returns of the sick peer that one healthy peer saw during the fault. */
+  /** The highest number of times that any one healthy peer saw the sick peer come back during the fault. */
   readonly flaps: number
-  /** Longest time for which the sick peer lacked a write, until the end of the fault. */
+  /** The longest time that the sick peer was missing a write, measured up to the end of the fault. */
   readonly writeMaxMs: number
-  /** Deaths of healthy peers that healthy peers saw, and that the sick one saw, including the healing. */
+  /**
+   * How many times a healthy peer was declared dead by other healthy peers (`falseDeaths`) and by the sick peer
+   * (`falseDeathsAtSick`). Both include the recovery period.
+   */
   readonly falseDeaths: number
   readonly falseDeathsAtSick: number
-  /** Calls without a key, and with one. */
+  /** Calls without a routing key. `keyed` counts those with one. */
   readonly plain: Readonly<CallCounts>
   readonly keyed: Readonly<CallCounts>
-  /** Time from the healing until all peers agreed; null: they did not. */
+  /** Time from removing the fault until all peers converged, or null if they didn't. */
   readonly convergedMs: number | null
 }
 
@@ -42,7 +45,7 @@ const columns: readonly (readonly [above: string, below: string, cell: (row: Fau
   ['healed', 'after', ({ convergedMs }) => (convergedMs === null ? 'never' : formatSeconds(convergedMs))],
 ]
 
-/** The lines of a table with one row for each fault. */
+/** Returns the lines of a table with one row per fault. */
 export function formatFaultTable(rows: readonly FaultResults[]): string[] {
   const padded = columns.map(([above, below, cell]) => {
     const texts = [above, below, ...rows.map(cell)]

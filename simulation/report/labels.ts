@@ -1,4 +1,4 @@
-/** The figures of the scenarios, by their keys in the JSON, each with its label and unit in the text. */
+/** Maps the JSON key of each scenario metric to its label and unit in the text report. */
 const labels = {
   scenario: ['scenario'],
   seed: ['seed'],
@@ -11,9 +11,9 @@ const labels = {
   converged: ['converged'],
   violations: ['violated invariants'],
   trace: ['trace'],
-  // maps
+  // The `maps` scenario.
   equalStampLosses: ['values lost to the known issue with equal timestamps'],
-  // converge and idle
+  // The `converge` and `idle` scenarios.
   updates: ['updates'],
   p50Ms: ['median latency', 'ms'],
   p99Ms: ['99th percentile latency', 'ms'],
@@ -28,7 +28,7 @@ const labels = {
   stepsPerVirtualSecond: ['simulator workload', 'steps per simulated second'],
   wallVirtualSecondsPerSecond: ['simulated time per real second', 's'],
   wallVirtualSecondsPerCpuSecond: ['simulated time per CPU second', 's'],
-  // crash
+  // The `crash` scenario.
   crashes: ['crashes'],
   detectP50Ms: ['median time until all detect a crash', 'ms'],
   detectMaxMs: ['longest time until all detect a crash', 'ms'],
@@ -36,21 +36,21 @@ const labels = {
   falseDeaths: ['running peers declared dead'],
   falseVerdicts: ['such declarations by all observers'],
   peerHours: ['observed time', 'peer-hours'],
-  // join
+  // The `join` scenario.
   joins: ['joins'],
   knowsAllP50Ms: ['median time until a new peer has all keys', 'ms'],
   knowsAllMaxMs: ['longest time until a new peer has all keys', 'ms'],
   knownByAllP50Ms: ['median time until all know a new peer', 'ms'],
   knownByAllMaxMs: ['longest time until all know a new peer', 'ms'],
-  // churn
+  // The `churn` scenario.
   changes: ['membership changes'],
   up: ['peers running after the changes'],
   remembered: ['dead peer records kept too long'],
-  // partition
+  // The `partition` scenario.
   partedSeconds: ['duration of the partition', 's'],
   splitMs: ['time to detect the partition', 'ms'],
   togetherMs: ['time to rejoin after the partition', 'ms'],
-  // overload
+  // The `overload` scenario.
   seconds: ['duration of the overload', 's'],
   accepted: ['updates accepted'],
   slowed: ['updates accepted with backpressure'],
@@ -68,21 +68,21 @@ const labels = {
   repairBytesPerPeerPerSecond: ['anti-entropy traffic', 'bytes/s per peer'],
   movedPerNewByte: ['bytes transferred per new byte'],
   cutOff: ['peers that consider another dead'],
-  // gray
+  // The `gray` scenario.
   faultSeconds: ['duration of each fault', 's'],
-  // dispatch
+  // The `dispatch` scenario.
   calls: ['calls'],
   begun: ['handlers started'],
   outcomes: ['calls ending with'],
 } as const satisfies Readonly<Record<string, readonly [label: string, unit?: string]>>
 
-/** A value, or counts by name. */
+/** A single value, or a set of named counts. */
 type Metric = number | string | boolean | Readonly<Record<string, number>>
 
-/** Results of a run. The compiler refuses a figure that has no label. */
+/** The results of a run. A metric that has no label is a compile error. */
 export type ScenarioMetrics = { readonly [Key in keyof typeof labels]?: Metric }
 
-/** Returns the label of each figure, and its value with the unit. Counts by name get a row for each name. */
+/** Returns each metric's label and formatted value. A set of named counts produces one row per name. */
 export function labelMetrics(figures: ScenarioMetrics): [label: string, value: string][] {
   return Object.entries(figures).flatMap(([key, figure]): [string, string][] => {
     const [label, unit = ''] = labels[key as keyof ScenarioMetrics]
@@ -93,7 +93,7 @@ export function labelMetrics(figures: ScenarioMetrics): [label: string, value: s
   })
 }
 
-/** Writes a number for people. For a unit that begins with `%`, the number is a share from 0 to 1. */
+/** Formats a number for display. If the unit starts with `%`, `value` is a fraction from 0 to 1. */
 export function formatWithUnit(value: number, unit: string): string {
   const shown = unit.startsWith('%') ? value * 100 : value
   const digits = shown < 100 ? { maximumSignificantDigits: 3 } : { maximumFractionDigits: 0 }

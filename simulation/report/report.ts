@@ -10,7 +10,7 @@ import { renderFilmSVG } from '../watch/picture.js'
 import { Recording } from '../watch/recording.js'
 import { Trace } from './trace.js'
 
-/** Only this many violations are printed as text: later ones usually follow from the first. */
+/** Maximum number of violations in the text report. Later ones are usually consequences of the first. */
 const maxPrintedViolations = 10
 
 /** A finished run. */
@@ -106,7 +106,7 @@ function combinedRunsJSON(scenario: Scenario, runs: readonly Run[]): Readonly<Re
 function formatDetails(scenario: Scenario, { settings, outcome, wallMs }: Run): string {
   const rows = labelMetrics({
     scenario: scenario.name,
-    // as text, so that it can be copied into `--seed`
+    // A string isn't formatted with commas, so it can be pasted into `--seed`.
     seed: String(settings.seed),
     ...outcome.figures,
     virtualMs: outcome.virtualMs,
@@ -145,7 +145,7 @@ function formatViolations({ violations }: Outcome): string[] {
   })
 }
 
-/** Passes on at most one line a second, and none in the first second. */
+/** Logs at most one line per second, and none during the first second. */
 function throttleProgress(log: ProgressLogger): ProgressLogger {
   let loggedAt = performance.now()
   return (line) => {

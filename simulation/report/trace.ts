@@ -1,9 +1,9 @@
 /**
- * Hash of all events of a run, in their order: equal hashes mean equal runs. It mixes 32-bit words into two lanes by
- * multiply and xor. That is fast enough for every byte of every message, but not cryptographic.
+ * A running hash of all events in a run, in order, so that equal hashes mean identical runs. It mixes 32-bit words into
+ * two lanes using multiplication and XOR. This is fast enough for every byte of every message, but isn't cryptographic.
  */
 export class Trace {
-  // keep both in the range of signed 32-bit integers: V8 allocates an object for any other number
+  // Keep both lanes within the signed 32-bit range, because V8 allocates an object for any other number.
   #a = 0x811c9dc5 | 0
   #b = 0x9e3779b9 | 0
 
@@ -13,7 +13,7 @@ export class Trace {
     this.#mixWord((value / 0x1_0000_0000) | 0)
   }
 
-  /** Adds bytes. */
+  /** Adds bytes to the hash. */
   bytes(bytes: Uint8Array): void {
     let a = this.#a
     let b = this.#b
@@ -31,18 +31,18 @@ export class Trace {
     this.#b = b
   }
 
-  /** Adds a string. */
+  /** Adds a string to the hash. */
   text(text: string): void {
     for (let i = 0; i < text.length; i++) this.#mixWord(text.charCodeAt(i))
     this.#mixWord(text.length)
   }
 
-  /** The hash so far, as an integer of 53 bits. */
+  /** The current hash, as a 53-bit integer. */
   get hash53(): number {
     return (this.#a >>> 0) * 0x20_0000 + (this.#b & 0x1f_ffff)
   }
 
-  /** The hash so far, as 16 hexadecimal digits. */
+  /** Returns the current hash as 16 hexadecimal digits. */
   toString(): string {
     return hex(this.#a) + hex(this.#b)
   }
@@ -55,14 +55,14 @@ export class Trace {
   }
 }
 
-/** Hash of a value, 53 bits: enough to tell all values of a run apart. */
+/** Returns a 53-bit hash of a value, which is enough to distinguish all the values in a run. */
 export function fingerprint(bytes: Uint8Array): number {
   const trace = new Trace()
   trace.bytes(bytes)
   return trace.hash53
 }
 
-/** From this length on, a `DataView` is faster than single bytes. */
+/** At this length and above, a `DataView` is faster than reading individual bytes. */
 const minDataViewBytes = 256
 
 function wordAt(bytes: Uint8Array, i: number): number {
@@ -70,7 +70,7 @@ function wordAt(bytes: Uint8Array, i: number): number {
   return low | ((bytes[i + 2] as number) << 16) | ((bytes[i + 3] as number) << 24)
 }
 
-/** Mixes the last bytes, fewer than four, with the length. */
+/** Combines the trailing bytes (fewer than four) with the length. */
 function tailWord(bytes: Uint8Array, from: number): number {
   let rest = bytes.length
   for (let i = from; i < bytes.length; i++) rest = (rest << 8) ^ (bytes[i] as number)

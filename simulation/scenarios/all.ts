@@ -10,7 +10,7 @@ import { overload } from './overload.js'
 import { partition } from './partition.js'
 import type { Scenario } from './scenario.js'
 
-/** All scenarios, in the order of the help. */
+/** All scenarios, in the order that the help text lists them. */
 export const scenarios: readonly Scenario[] = [
   converge,
   idle,

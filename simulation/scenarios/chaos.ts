@@ -18,10 +18,10 @@ const convergenceTimeoutMs = 60_000
 /** Time limit for new keys and events to reach all peers of the converged cluster. */
 const deliveryTimeoutMs = 10_000
 
-/** Offset from the seed of the run to that of the message fuzzer. */
+/** Added to the run's random seed to get the message fuzzer's seed. */
 const fuzzerSeedOffset = 2 ** 40
 
-/** Kinds of step. Each seed omits some of them, so that rare combinations occur too. */
+/** Each run omits some kinds of step at random, so that rare combinations also occur. */
 const stepKinds = [
   'set',
   'expire',
@@ -42,7 +42,7 @@ const stepKinds = [
   'heal',
 ] as const
 
-/** Settings that a cut applies to a link. */
+/** The ways in which a `cut` step can break a link. */
 const linkCuts: readonly Partial<Conditions>[] = [
   { datagrams: false },
   { streams: false },
@@ -50,7 +50,7 @@ const linkCuts: readonly Partial<Conditions>[] = [
   { datagrams: false, streams: false },
 ]
 
-/** Relative frequency of each kind. */
+/** The relative frequency of each kind of step. */
 const weights: Readonly<Record<(typeof stepKinds)[number], number>> = {
   set: 30,
   expire: 8,
@@ -80,22 +80,22 @@ export const chaos = createChaosScenario(choices.chaos, {})
 /** Like {@link chaos}, with authenticated connections and signed logs. */
 export const signed = createChaosScenario(choices.signed, { identified: true, udp: false })
 
-/** Like {@link chaos}, in small clusters whose peers write to the same maps. */
+/** Like {@link chaos}, but with small clusters whose peers write to the same shared maps. */
 export const maps = createChaosScenario(
   choices.maps,
   { forgetAfterMs: 8_000 },
   (cluster) => new SharedMapsLayer(cluster),
 )
 
-/** A layer on the protocol that takes part in the run. */
+/** A layer on top of the protocol that adds its own steps and checks to the run. */
 interface Layer {
-  /** Its own kinds of step, with their relative frequencies. */
+  /** The layer's kinds of step, with their relative frequencies. */
   readonly weights: Readonly<Record<string, number>>
-  /** What it adds to the results of the run. */
+  /** The metrics that the layer adds to the run's results. */
   readonly figures: ScenarioMetrics
-  /** A running peer does one of them. */
+  /** Performs one of the layer's steps on a running peer. */
   step(kind: string, peer: BarePeer, random: Random): void
-  /** Where the running peers still disagree. */
+  /** Describes where the running peers still disagree. */
   differences(): string[]
 }
 
@@ -127,7 +127,7 @@ function createChaosScenario(
   }
 }
 
-/** Builds the cluster that the seed describes, and carries out its steps. */
+/** Builds a cluster from the random seed, and performs random steps on it. */
 class FaultInjector {
   readonly cluster: Cluster
   steps = 0
@@ -146,7 +146,7 @@ class FaultInjector {
     beside: Release | undefined,
     createLayer: ((cluster: Cluster) => Layer) | undefined,
   ) {
-    // not drawn from the random numbers of the run: `--peers` must not change the other choices
+    // This doesn't use the run's random generator, because `--peers` must not affect the other random choices.
     const peers = settings.peers ?? 3 + ((settings.seed * 7919) % (createLayer === undefined ? 18 : 6))
     const loss = settings.loss
     this.cluster = new Cluster({
@@ -162,7 +162,7 @@ class FaultInjector {
     this.#randomizeConditions(loss)
     const mixture = stepKinds.filter((kind) => kind === 'set' || !randomChance(this.#random, 0.3))
     this.#meanIntervalMs = 20 + this.#random.below(400)
-    // a run with maps is shorter, because few peers are forgotten soon
+    // Runs with maps are shorter, because they have few peers and forget departed ones quickly.
     const longMs = this.#layer === undefined ? 50_000 : 15_000
     const drawn = Math.round((10_000 + this.#random.below(longMs)) / this.#meanIntervalMs)
     this.#maxSteps = Math.min(drawn, settings.steps ?? Infinity)
@@ -170,15 +170,15 @@ class FaultInjector {
     const names = new Set<string>([...mixture, ...Object.keys(this.#layer?.weights ?? {})])
     const bag = [...names].flatMap((kind) => Array.from({ length: all[kind] ?? 0 }, () => kind))
     this.#kinds = bag.filter((kind) => !this.#excludedKinds.includes(kind))
-    // its own seed again: `--without stranger` must not change the other choices
+    // The fuzzer has its own seed, because `--without stranger` must not affect the other random choices.
     const random = seededRandom(settings.seed + fuzzerSeedOffset)
     if (randomChance(random, 0.5) && !this.#excludedKinds.includes('stranger')) this.#startFuzzer(random)
   }
 
-  /** Carries out all steps. */
+  /** Performs all steps. */
   inject(): void {
     for (; this.steps < this.#maxSteps; this.steps++) {
-      // random numbers by step: with fewer steps or kinds, the remaining steps stay the same
+      // Each step has its own generator, so that removing steps or kinds doesn't change the remaining steps.
       const random = this.#random.fork(String(this.steps))
       this.cluster.world.run(this.#meanIntervalMs * 2 * random.unit())
       const kind = pick(random, this.#kinds)
@@ -226,7 +226,7 @@ class FaultInjector {
     for (const peer of this.cluster.peers) {
       if (!peer.isUp) continue
       peer.set('last word', this.#uniqueValue(20))
-      // No peer is a newcomer any more, so both kinds of events reach all.
+      // All peers have joined by now, so an event reaches everyone whether or not it is kept for joining peers.
       peer.say('last call', this.#uniqueValue(20), 20_000, peer.index % 2 === 0)
     }
     const others = up.length - 1
@@ -246,12 +246,12 @@ class FaultInjector {
     return this.#layer?.figures ?? {}
   }
 
-  /** Whether the layer converges too, within `maxMs`. */
+  /** Runs until the layer converges, and returns whether it did so within `maxMs`. */
   waitForLayerConvergence(maxMs: number): boolean {
     return this.cluster.world.runUntil(() => (this.#layer?.differences() ?? []).length === 0, maxMs, 100)
   }
 
-  /** Where the running peers disagree. */
+  /** Describes up to five differences between the running peers. */
   differences(): string[] {
     return [...findDifferences(this.cluster.world.up()), ...(this.#layer?.differences() ?? [])].slice(0, 5)
   }
@@ -323,7 +323,7 @@ class FaultInjector {
     }
   }
 
-  /** Draws new conditions for all links. */
+  /** Picks new random network conditions for all links. */
   #randomizeConditions(loss?: number): void {
     const random = this.#random.fork('weather')
     const sometimes = (what: string, max: number): number => {
@@ -340,7 +340,7 @@ class FaultInjector {
     })
   }
 
-  /** Returns a value that no key or event had before: a number, then padding. */
+  /** Returns a value that no key or event has used before: a sequence number, followed by padding. */
   #uniqueValue(bytes: number): Uint8Array {
     const value = new Uint8Array(8 + bytes)
     new DataView(value.buffer).setFloat64(0, ++this.#valueCount)

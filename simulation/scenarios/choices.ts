@@ -1,19 +1,19 @@
-/** A scenario, as the command line lists it. */
+/** Describes a scenario for the CLI. */
 export interface ScenarioInfo {
   readonly name: string
-  /** Description for the help, one line. */
+  /** A one-line description for the help text. */
   readonly about: string
-  /** Its own command line options, beside those of all scenarios: `updates`, `without` … */
+  /** The CLI options that this scenario accepts in addition to the common ones, such as `updates` or `without`. */
   readonly options: readonly string[]
-  /** Whether keys come from all peers. Their copies then take far more memory than the membership. */
+  /** Whether all peers write keys. If so, the replicated keys use far more memory than the membership does. */
   readonly allWrite?: boolean
 }
 
 const chaosOptions = ['count', 'steps', 'without', 'shrink', 'beside']
 
 /**
- * All scenarios, in the order of the help. They are apart from their code, so that the command line can list them
- * without the simulator.
+ * All scenarios, in the order that the help text lists them. They are described separately from their code, so that the
+ * CLI can list them without loading the simulator.
  */
 export const choices = {
   converge: {

@@ -9,7 +9,7 @@ import type { Scenario } from './scenario.js'
 
 const settleMs = 5_000
 
-/** Mean interval between two changes. */
+/** Mean interval between membership changes. */
 const churnIntervalMs = 250
 
 /** Time limit for convergence after the last change. */
@@ -18,13 +18,13 @@ const convergenceTimeoutMs = 60_000
 /** Time limit for all peers to detect a crash. */
 const detectionTimeoutMs = 10_000
 
-/** Short, so that the run also covers the removal of dead peers. */
+/** This is short, so that the run also covers the removal of dead peers. */
 const forgetAfterMs = 20_000
 
-/** Number of keys of each peer. */
+/** Number of keys per peer. */
 const keys = 5
 
-/** Peers crash, leave and return all the time, while others set keys. No memory may leak. */
+/** Peers keep crashing, leaving and rejoining while others set keys. Checks that no memory leaks. */
 export const churn: Scenario = {
   ...choices.churn,
   chartTitle: membershipChartTitle,
@@ -45,7 +45,7 @@ export const churn: Scenario = {
     cluster.world.run(settleMs)
     memory.measureBaseline()
     for (let change = 0; change < changes; change++) {
-      // the first peer stays up, so that returning peers always find a seed
+      // The first peer stays up, so that rejoining peers always find a seed.
       const peer = pick(cluster.random, cluster.peers.slice(1))
       if (peer === undefined) break
       if (!peer.isUp) cluster.start(peer)

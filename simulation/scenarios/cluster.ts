@@ -15,45 +15,45 @@ import type { Action, CueListener } from './cues.js'
 import { rounded } from './statistics.js'
 import type { Outcome, ProgressLogger } from './scenario.js'
 
-/** Number of seeds: all other peers join through them. */
+/** Number of seed peers, through which all other peers join. */
 const maxSeeds = 3
 
-/** Larger clusters do not join peer by peer, which takes most of a run: each peer receives the complete membership. */
+/** Larger clusters start with full membership, because joining one by one would take up most of the run. */
 const maxPeersWithoutBootstrap = 500
 
-/** The checks observe about as many ordered pairs of peers. */
+/** The checks sample approximately this many (observer, peer) pairs at most. */
 const maxWatchedPairs = 40_000
 
-/** First interval between two points of the curve. It doubles each time there are too many points. */
+/** The initial sampling interval for the chart. It doubles whenever there are more than `maxSamples` points. */
 const sampleMs = 100
 const maxSamples = 1_000
 
 /** Time limit for all peers to find each other. */
 const joinTimeoutMs = 120_000
 
-/** What the curve of a cluster shows, unless the scenario measures its own. */
+/** The title of the default chart, which is used unless a scenario records its own curve. */
 export const membershipChartTitle = 'Peers that consider each other alive, by time since startup'
 
-/** Settings of a cluster of bare peers. */
+/** Options for a cluster of bare peers. */
 export interface ClusterOptions {
   readonly peers: number
   readonly seed: number
   readonly conditions?: Partial<Conditions>
   readonly config?: Partial<GossipConfig>
-  /** Whether all peers serve the checks as observers, however many there are. */
+  /** Whether the checks inspect every peer's view, regardless of cluster size. */
   readonly watchesAll?: boolean
   /** Another release, which half of the peers run; see {@link mixedReleases}. */
   readonly beside?: Release | undefined
   readonly onCue?: CueListener | undefined
 }
 
-/** A cluster of bare peers for a scenario, with the standard checks and cheap counters. */
+/** A cluster of bare peers for a scenario, with the standard checks and some inexpensive statistics. */
 export class Cluster {
   readonly world: World
   readonly peers: BarePeer[] = []
-  /** Random numbers for the scenario's own choices. */
+  /** The random generator for the scenario's own choices. */
   readonly random: Random
-  /** Called with each notice of each peer. */
+  /** Called for every notice from every peer. */
   onNotice: (observer: SimulatedPeer, notice: Notice) => void = () => {}
   readonly #config: GossipConfig
   readonly #overrides: Partial<GossipConfig>
@@ -61,7 +61,10 @@ export class Cluster {
   readonly #onCue: CueListener | undefined
   /** Number of other peers that each peer considers alive, by index. */
   readonly #liveCounts: number[] = []
-  /** Over time, share of ordered pairs of running peers in which the first considers the second alive. */
+  /**
+   * The fraction of (observer, peer) pairs over time in which the observer considers the peer alive. Only running peers
+   * are counted.
+   */
   #curve: (readonly [number, number])[] = [[0, 0]]
   #sampleMs = sampleMs
   #sentBefore = createTrafficCounters()
@@ -98,7 +101,7 @@ export class Cluster {
     return this.world.time.nowMs
   }
 
-  /** Announces the scenario's next action, for a recording. */
+  /** Announces the scenario's next action to the animation recorder, if there is one. */
   cue(action: Action): void {
     this.#onCue?.({ ...action, world: this.world, peers: this.peers })
   }
@@ -115,7 +118,6 @@ export class Cluster {
     return peer
   }
 
-  /** Starts a peer. */
   start(peer: BarePeer): void {
     this.#liveCounts[peer.index] = 0
     const { Gossip, defaultConfig: defaults } = this.#selectRelease(peer.index, peer.epoch)
@@ -123,8 +125,8 @@ export class Cluster {
   }
 
   /**
-   * Starts all peers within a second and waits until each knows all others. False: they did not within the limit.
-   * `progress` also receives the virtual time at intervals, for the rest of the run.
+   * Starts all peers within one second, and runs until they all know each other. Returns false if that times out. For
+   * the rest of the run, `progress` is also called periodically with the virtual time.
    */
   assemble(progress: ProgressLogger): boolean {
     this.world.onProgress = () => {
@@ -148,7 +150,7 @@ export class Cluster {
     this.#awaitsBootstrap = false
     const newPeers = this.peers.map(({ name, gossip }) => ({ name, incarnation: gossip.view.incarnation }))
     const message = encodeBootstrapMessage(newPeers, this.#config)
-    // the first peer cannot receive a message from itself
+    // The first peer can't receive a message from itself, so it gets one from a different sender.
     const forFirst = encodeBootstrapMessage(newPeers.toReversed(), this.#config)
     for (const [i, peer] of this.peers.entries()) {
       peer.transport?.frameArrives(i === 0 ? forFirst : message, peerNameForIndex(0))
@@ -156,18 +158,18 @@ export class Cluster {
     }
   }
 
-  /** Whether each running peer considers as many peers alive as there are others. */
+  /** Whether every running peer sees the correct number of live peers. */
   isComplete(): boolean {
     const up = this.peers.filter((peer) => peer.isUp)
     return up.length > 0 && up.every((peer) => this.#liveCounts[peer.index] === up.length - 1)
   }
 
-  /** Advances time until all running peers agree, at most by `maxMs`. False: they still differ. */
+  /** Advances time until all running peers agree. Returns false if they still differ after `maxMs`. */
   runUntilConverged(maxMs: number): boolean {
     return this.world.runUntil(() => findDifferences(this.world.up(), 1).length === 0, maxMs, 100)
   }
 
-  /** Traffic since the last call. */
+  /** Returns the traffic sent since the previous call. */
   sent(): Record<TrafficClass, Count> {
     const before = this.#sentBefore
     this.#sentBefore = trafficSince(this.world.traffic, createTrafficCounters())
@@ -176,7 +178,7 @@ export class Cluster {
 
   /** Builds the result of a scenario. */
   outcome(figures: Outcome['figures'], isConverged: boolean, curve: Outcome['curve'] = this.#curve): Outcome {
-    // the cluster may have recovered since the last sample
+    // The cluster may have recovered since the last sample.
     this.#sample()
     const { violations } = this.world.checker
     return { figures, violations, isConverged, virtualMs: this.nowMs, trace: String(this.world.trace), curve }

@@ -5,10 +5,10 @@ import { choices } from './choices.js'
 import type { Scenario } from './scenario.js'
 import { totalTraffic } from '../world/traffic.js'
 
-/** Interval between two updates, long enough for the first to reach all peers. */
+/** The interval between updates, which is long enough for each one to reach all peers before the next. */
 const updateIntervalMs = 500
 
-/** Wait before the first update, so that traffic by joining is over. */
+/** The delay before the first update, which lets the traffic from joining die down. */
 const settleMs = 10_000
 
 /** Time limit for all updates to reach all peers. */

@@ -11,16 +11,16 @@ const settleMs = 10_000
 /** Time limit for all peers to detect a crash. */
 const maxDetectMs = 30_000
 
-/** Wait after the last detection, and again after the restart. */
+/** The approximate delay between the last detection and the restart. The same delay follows the restart. */
 const restartDelayMs = 3_000
 
-/** Mean interval and longest duration of the stalls of a pausing peer. */
+/** Mean interval between a peer's stalls. Each stall lasts up to `maxStallMs`. */
 const stallIntervalMs = 10_000
 const maxStallMs = 1_000
 
 /**
- * Measures how long all survivors take to detect a host that falls silent, and how often they declare a running peer
- * dead. The survivors' own stalls do not count, except in `detectWithStallsMaxMs`.
+ * Measures how long it takes all surviving peers to detect an unresponsive host, and how often they declare a running
+ * peer dead. The survivors' own stalls are excluded from the times, except in `detectWithStallsMaxMs`.
  */
 export const crash: Scenario = {
   ...choices.crash,

@@ -3,9 +3,9 @@ import type { FaultResults } from '../report/fault-table.js'
 import type { Simulation } from '../simulation.js'
 import { rounded } from './statistics.js'
 
-/** Counts from now on how the peers of a cluster with one sick peer declare each other dead. */
+/** Counts how often peers declare each other dead in a cluster that has one degraded ("sick") peer. */
 export class DeathCounter {
-  /** For each healthy peer that has dropped the sick one: how often it has seen it return. */
+  /** For each healthy peer that has declared the sick peer dead, how many times it has seen it come back. */
   readonly #flapCounts = new Map<Telepathine, number>()
   #droppedMs: number | null = null
   #falseDeaths = 0

@@ -10,7 +10,7 @@ import { cumulativeCurve, quantile, rounded } from './statistics.js'
 import { choices } from './choices.js'
 import type { Outcome, Scenario, Settings } from './scenario.js'
 
-/** Kinds of step beside calls. */
+/** The kinds of step other than calls. */
 const kinds = [
   'crash',
   'vanish',
@@ -27,27 +27,27 @@ const kinds = [
 ] as const
 type StepKind = (typeof kinds)[number]
 
-/** The services of every peer, with `[concurrency, queue]`. Both are low, so that overload occurs. */
+/**
+ * The services that every peer offers. `slots` gives each one's `[concurrency, queue]`, which are low enough to cause
+ * overload.
+ */
 const services = ['quick', 'slow', 'narrow'] as const
 const slots = { quick: [64, 64], slow: [16, 8], narrow: [2, 2] } as const
 
 const maxBurstCalls = 60
 const maxPending = 40
 const maxTimeoutMs = 3_000
-/** Time after the last fault in which all calls must end. */
+/** All calls must settle within this time after the last fault. */
 const settleMs = 60_000
 
-/** Settings that a cut applies to a link. */
+/** The ways in which a `cut` step can break a link. */
 const linkCuts: readonly Partial<Conditions>[] = [
   { datagrams: false },
   { streams: false },
   { datagrams: false, streams: false },
 ]
 
-/**
- * Peers call each other's services while faults occur, as the seed determines. The {@link Dispatch} check watches all
- * calls.
- */
+/** Peers call each other's services under random faults, while {@link DispatchCheck} verifies every call. */
 export const dispatch: Scenario = {
   ...choices.dispatch,
   chartTitle: 'Calls that have finished, by time since they were made',
@@ -62,10 +62,10 @@ export const dispatch: Scenario = {
   },
 }
 
-/** One peer of the simulation with its dispatchers. */
+/** A simulated peer's dispatchers. */
 interface DispatchNode {
   readonly work: Dispatcher
-  /** Earlier dispatchers of the peer that are still stopping. */
+  /** The peer's previous dispatchers that are still shutting down. */
   readonly stopping: Set<Dispatcher>
   isUp: boolean
 }
@@ -114,7 +114,7 @@ class DispatchRun {
     for (let i = 0; i < peers; i++) this.#nodes.push(this.#createNode(i))
   }
 
-  /** Carries out all steps: calls, and faults between them. */
+  /** Performs all steps, which are calls interleaved with faults. */
   async injectFaults(progress: (line: string) => void): Promise<void> {
     for (; this.#stepsDone < this.#steps; this.#stepsDone++) {
       const random = this.#random.fork(String(this.#stepsDone))
@@ -127,7 +127,7 @@ class DispatchRun {
     }
   }
 
-  /** Ends all faults, waits for the calls to end, and checks that every service still works. */
+  /** Removes all faults, waits for the calls to settle, and checks that every service still works. */
   async endFaults(): Promise<void> {
     this.sim.heal()
     this.sim.network.set({ latencyMs: [0.5, 1.5], loss: 0, duplication: 0, reordering: 0, corruption: 0 })
@@ -176,7 +176,7 @@ class DispatchRun {
     return { work, stopping: new Set(), isUp: true }
   }
 
-  /** Creates a dispatcher of the same release as the peer. */
+  /** Creates a dispatcher from the same release as the peer. */
   #createDispatcher(index: number, options?: DispatcherOptions): Dispatcher {
     const peer = this.sim.peers[index] as Telepathine
     const isOtherRelease = this.#otherRelease !== undefined && peer instanceof this.#otherRelease.Telepathine
@@ -215,7 +215,7 @@ class DispatchRun {
     const { pending, inflight, heldBytes } = work.stats
     const maxSlots = services.reduce((sum, service) => sum + slots[service][0] + slots[service][1], 0)
     const dispatchers = 1 + stopping.size
-    // the dispatchers of one peer share all gauges except their admission queues
+    // A peer's dispatchers share all gauges, except for their admission queues.
     const waiting = [work, ...stopping].reduce((sum, { stats }) => sum + stats.waiting, 0)
     return {
       pending,
@@ -257,7 +257,7 @@ class DispatchRun {
       const caller = this.#name(index)
       this.#check.made({ id, caller, idempotent, dueMs: startMs + timeout })
       const recordOutcome = (outcome: string, settled: Parameters<DispatchCheck['recordOutcome']>[1]): void => {
-        // ignore outcomes of an instance that a restart has replaced
+        // Ignore outcomes from a peer instance that was replaced by a restart.
         if (this.sim.peers[index] !== peer) return
         this.#outcomeCounts.set(outcome, (this.#outcomeCounts.get(outcome) ?? 0) + 1)
         this.#latenciesMs.push(this.sim.now() - startMs)
@@ -312,7 +312,7 @@ class DispatchRun {
         return this.sim.pause(index, ms)
       }
       case 'withdraw': {
-        // stopping a second dispatcher withdraws only its own services, and does not affect the first
+        // Stopping a second dispatcher must withdraw only its own services, without affecting the first.
         const second = this.#createDispatcher(index)
         second.serve(`visit ${this.#stepsDone}`, () => 1)
         return void second.stop({ grace: random.below(500) })
@@ -329,7 +329,7 @@ class DispatchRun {
   }
 }
 
-/** Argument of a call: the worker waits for `ms`, then fails or returns `id` and `padding`. */
+/** A call's input. The worker waits for `ms`, and then either fails or returns `id` and `padding`. */
 interface Task {
   readonly id: number
   readonly ms: number

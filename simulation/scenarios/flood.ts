@@ -2,26 +2,26 @@ import { TelepathineError } from '../../lib/common/errors.js'
 import type { BarePeer } from '../peers/bare-peer.js'
 import type { Cluster } from './cluster.js'
 
-/** Number of keys that each peer updates in turn. */
+/** Number of keys that each peer updates in rotation. */
 const keys = 20
 
-/** One peer, with its updates. */
+/** A peer and the statistics of its updates. */
 export interface FloodWriter {
   readonly peer: BarePeer
-  /** Whether it waits for `drain` after `set` has returned false. Others continue until `set` throws. */
+  /** Whether the peer waits for `drain` after `set` returns false. If not, it keeps writing until `set` throws. */
   readonly waitsForDrain: boolean
-  /** Virtual time of each accepted update, milliseconds. */
+  /** The time of each accepted update, in virtual milliseconds. */
   readonly setAtMs: number[]
-  /** Number of its updates that each other peer has, by index. */
+  /** How many of this peer's updates each other peer has received, by peer index. */
   readonly receivedCounts: number[]
-  /** Accepted updates for which `set` returned false. */
+  /** Number of accepted updates for which `set` returned false. */
   slowed: number
-  /** Updates refused with `ERR_OVERLOAD`. */
+  /** Number of updates that were rejected with `ERR_OVERLOAD`. */
   rejected: number
   isWaiting: boolean
 }
 
-/** Lets all peers update keys as fast as possible. */
+/** Makes all peers update keys as fast as possible. */
 export class Flood {
   readonly writers: readonly FloodWriter[]
   readonly #cluster: Cluster
@@ -59,12 +59,15 @@ export class Flood {
     for (const writer of this.writers) this.#scheduleUpdate(writer)
   }
 
-  /** Bytes of all received messages, for each byte of a value that was new to its receiver; 0 before the first. */
+  /** Total bytes received, divided by the bytes of values that were new to their receivers. 0 until a value arrives. */
   get movedPerNewByte(): number {
     return this.#newBytes === 0 ? 0 : this.#receivedBytes / this.#newBytes
   }
 
-  /** For each ordered pair of peers, the age of the oldest missing update, milliseconds; 0: none is missing. */
+  /**
+   * For each (writer, reader) pair, returns the age of the oldest missing update in milliseconds, or 0 if none is
+   * missing.
+   */
   staleness(): number[] {
     const { nowMs, peers } = this.#cluster
     return this.writers.flatMap(({ peer, setAtMs, receivedCounts }) =>

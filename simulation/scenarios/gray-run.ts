@@ -7,34 +7,37 @@ import { DeathCounter } from './death-counter.js'
 import { rounded } from './statistics.js'
 import type { ProgressLogger } from './scenario.js'
 
-/** A fault of the links between the sick peer and the healthy ones. */
+/** A fault on the links between the degraded ("sick") peer and the healthy peers. */
 export interface GrayFault {
   readonly name: string
-  /** Conditions of what the sick peer receives, and of what it sends. */
+  /** The conditions for traffic to the sick peer. `outbound` applies to traffic from it. */
   readonly inbound?: ConditionChanges
   readonly outbound?: ConditionChanges
-  /** Whether it hits only the link to the first healthy peer, which calls and writes. */
+  /** Whether the fault affects only the link to the first healthy peer, which makes calls and writes values. */
   readonly hitsOneLink?: boolean
 }
 
-/** In each step, every caller makes one call without a key, and one with a new key. */
+/** The duration of a step, in which every caller makes one call without a routing key and one with a new key. */
 const stepMs = 200
 const maxCallers = 4
 const timeoutMs = 5_000
 
-/** Duration of the calls before the fault. They open the connections that a working cluster has. */
+/** How long calls run before the fault starts, so that the usual connections are already open. */
 const warmUpMs = 3_000
 
 /** Time limit for convergence, at the start and after the fault. */
 const convergenceTimeoutMs = 60_000
 
-/** Sizes of the written values. The range includes those that fit into a datagram, but not into a small MTU. */
+/** The sizes of the written values. The range includes values that fit in a datagram but exceed a small MTU. */
 const valueBytes = { least: 1_000, step: 20, count: 21 }
 
-/** A cluster with one sick peer, for one fault. All peers serve calls. Some healthy ones call, and the first writes. */
+/**
+ * Runs one fault on a cluster with one sick peer. All peers serve calls, some healthy peers make calls, and the first
+ * healthy peer also writes values.
+ */
 export class GrayRun {
   readonly sim: Simulation
-  /** Share of the healthy peers that consider the sick one alive: `[ms, share]`. */
+  /** The fraction of healthy peers that consider the sick peer alive, as `[ms, fraction]` points. */
   readonly curve: [number, number][] = []
   readonly #sick: Telepathine
   readonly #healthy: readonly Telepathine[]
@@ -45,7 +48,7 @@ export class GrayRun {
   #pending = 0
   #keys = 0
   #writes = 0
-  /** Time of the write that the sick peer still lacks. */
+  /** The time of the write that the sick peer hasn't received yet. */
   #writtenAtMs: number | undefined
   #slowestWriteMs = 0
 
@@ -82,7 +85,7 @@ export class GrayRun {
     }
     this.#endWrite()
     const during = { ...deaths.sickPeerStats(), writeMaxMs: rounded(this.#slowestWriteMs) }
-    // an earlier healing would rescue the last calls
+    // Healing the network any earlier would let the last calls succeed.
     for (let ms = 0; ms <= timeoutMs && this.#pending > 0; ms += stepMs) await this.#step('awaiting the last calls')
     this.sim.heal()
     const convergedMs = await this.#converge('healing')
@@ -98,7 +101,7 @@ export class GrayRun {
     }
   }
 
-  /** Returns the milliseconds until all peers agree, or null after the time limit. */
+  /** Returns how many milliseconds it takes all peers to agree, or null on timeout. */
   async #converge(phase: string): Promise<number | null> {
     for (let ms = stepMs; ms <= convergenceTimeoutMs; ms += stepMs) {
       await this.#step(phase)
@@ -128,7 +131,9 @@ export class GrayRun {
     this.#pending--
   }
 
-  /** Only one write is under way. Several would form a batch that takes TCP, and hide a stuck datagram. */
+  /**
+   * Only one write is in flight at a time, because several would be batched and sent over TCP, hiding a stuck datagram.
+   */
   #write(): void {
     const { least, step, count } = valueBytes
     this.#writtenAtMs = this.sim.now()

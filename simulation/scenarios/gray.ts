@@ -9,7 +9,7 @@ import type { Scenario } from './scenario.js'
 
 const blocked: ConditionChanges = { datagrams: false, streams: false }
 const lossy: ConditionChanges = { loss: 0.8 }
-/** The smallest MTU of IPv6, which tunnels often have. */
+/** The minimum MTU for IPv6, which is common in tunnels. */
 const tunnel: ConditionChanges = { mtu: 1_280 }
 
 const faults: readonly GrayFault[] = [
@@ -22,8 +22,9 @@ const faults: readonly GrayFault[] = [
 ]
 
 /**
- * Gray failures: the network of one peer fails in part, while the others call and write. Each fault gets a new cluster,
- * so that it inherits no suspicion or fallback from the one before. The cluster must converge after each.
+ * Tests gray failures, in which one peer's network partially fails while the other peers make calls and write values.
+ * Each fault gets a new cluster, so that no suspicion or fallback carries over from the previous one. The cluster must
+ * converge after each fault.
  */
 export const gray: Scenario = {
   ...choices.gray,

@@ -5,10 +5,10 @@ import { choices } from './choices.js'
 import type { Scenario } from './scenario.js'
 import { totalTraffic } from '../world/traffic.js'
 
-/** Wait before the measurement, so that traffic by joining is over. */
+/** The delay before measuring, which lets the traffic from joining die down. */
 const settleMs = 15_000
 
-/** Budget of an idle peer, by class. It does not depend on the size of the cluster. */
+/** An idle peer's traffic budget by class, which is independent of cluster size. */
 const bytesPerSecond = { news: 500, repair: 2_000, liveness: 3_500 }
 
 /** Measures traffic and CPU time of an idle cluster. */

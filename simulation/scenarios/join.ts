@@ -5,17 +5,16 @@ import type { Scenario } from './scenario.js'
 
 const settleMs = 5_000
 
-/** Wait after each join. */
+/** The delay after each join. */
 const joinIntervalMs = 2_000
 
-/** Time limit of a join. */
 const joinTimeoutMs = 30_000
 
-/** Number and size of the keys of each peer. */
+/** Number of keys per peer. Each value has `valueBytes` bytes. */
 const keys = 10
 const valueBytes = 100
 
-/** Measures how long a new peer takes to receive all keys, and the others to discover it. */
+/** Measures how long it takes a new peer to receive all keys, and the other peers to discover it. */
 export const join: Scenario = {
   ...choices.join,
   chartTitle: 'Peers that know a new peer, by time since it started',
@@ -48,7 +47,7 @@ export const join: Scenario = {
           discoveredMs.push(elapsedMs)
           if (++introduced === others) knownMs = elapsedMs
         }
-        // peers that joined during the run have no keys
+        // Only the original peers have keys.
         if (notice.kind === 'set' && observer === joiner && ++values === peers * keys) knowsMs = elapsedMs
       }
       cluster.cue({ kind: 'join', joiner, keys: peers * keys })

@@ -6,23 +6,23 @@ import type { Scenario } from './scenario.js'
 
 const settleMs = 5_000
 
-/** Mean interval and size of the updates of each peer. */
+/** Mean interval between a peer's updates, each of which has `valueBytes` bytes. */
 const updateIntervalMs = 10
 const valueBytes = 1_000
 
-/** What each machine can send: less than the updates of all peers need. */
+/** Each machine's uplink capacity, which is too low to carry all the updates. */
 const sendBytesPerSecond = 2_000_000
 
-/** Interval between two samples of the staleness. */
+/** How often staleness is sampled. */
 const sampleIntervalMs = 100
 
 /** Time limit for convergence after the last update. */
 const convergenceTimeoutMs = 60_000
 
 /**
- * All peers update keys faster than the network allows. `set` must slow them down: it returns `false`, then throws
- * `ERR_OVERLOAD`. No peer may starve or seem dead, and the cluster must converge afterwards. Three of four peers wait
- * for `drain`, as the documentation asks; the fourth does not.
+ * All peers update keys faster than the network can carry them. `set` must apply backpressure, first by returning
+ * `false` and then by throwing `ERR_OVERLOAD`. No peer may starve or be declared dead, and the cluster must converge
+ * afterward. Three in four peers wait for `drain`, as the documentation recommends, and the rest ignore it.
  */
 export const overload: Scenario = {
   ...choices.overload,
@@ -98,7 +98,7 @@ function sum(flood: Flood, of: (writer: FloodWriter) => number): number {
   return flood.writers.reduce((total, writer) => total + of(writer), 0)
 }
 
-/** Ratio of the lowest value to the highest; 1: all are equal. */
+/** Returns the ratio of the lowest value to the highest, which is 1 if all are equal. */
 function fairness(values: readonly number[]): number {
   const max = Math.max(...values)
   return max === 0 ? 1 : rounded(Math.min(...values) / max)

@@ -6,7 +6,7 @@ import type { Scenario } from './scenario.js'
 
 const settleMs = 5_000
 
-/** Time limits: for both sides to consider each other dead, and for convergence after the partition. */
+/** Time limit for both sides to declare each other dead. `convergenceTimeoutMs` applies once the partition heals. */
 const detectionTimeoutMs = 30_000
 const convergenceTimeoutMs = 60_000
 

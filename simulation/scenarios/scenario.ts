@@ -5,53 +5,55 @@ import type { ScenarioMetrics } from '../report/labels.js'
 import type { ScenarioInfo } from './choices.js'
 import type { CueListener } from './cues.js'
 
-/** Settings of a run. For undefined values, the scenario has its own defaults. */
+/** The settings for a run. Each scenario has its own defaults for undefined values. */
 export interface Settings {
   readonly seed: number
   readonly peers: number | undefined
-  /** Share of datagrams that get lost, 0 .. 1. */
+  /** The fraction of datagrams that are lost, from 0 to 1. */
   readonly loss: number | undefined
   readonly latencyMs: readonly [number, number] | undefined
   /** Number of updates, crashes or joins, depending on the scenario. */
   readonly times: number | undefined
-  /** Duration of the measurement, virtual seconds. */
+  /** The duration of the measurement, in virtual seconds. */
   readonly seconds: number | undefined
-  /** Share of the peers that stall from time to time, 0 .. 1. */
+  /** The fraction of peers that stall from time to time, from 0 to 1. */
   readonly pausing: number | undefined
-  /** chaos, dispatch: most steps to carry out. */
+  /** Maximum number of steps. Used by the chaos and dispatch scenarios. */
   readonly steps: number | undefined
-  /** chaos, dispatch: kinds of step to omit. */
+  /** The kinds of step to omit. Used by the chaos and dispatch scenarios. */
   readonly without: readonly string[]
-  /** chaos, dispatch: folder of another release's package, which half of the peers run. */
+  /**
+   * The package directory of another release, which half of the peers run. Used by the chaos and dispatch scenarios.
+   */
   readonly beside: string | undefined
 }
 
-/** Command line options for {@link Settings.times}. A scenario has at most one of them. */
+/** The CLI options that set {@link Settings.times}. A scenario accepts at most one of them. */
 export const timesOptions: readonly string[] = ['updates', 'crashes', 'joins']
 
 /** Result of a run. */
 export interface Outcome {
-  /** The scenario's own figures, in the order of the output. */
+  /** The scenario's own metrics, in output order. */
   readonly figures: ScenarioMetrics
-  /** gray: the figures of each fault. */
+  /** The results for each fault. Only the `gray` scenario sets this. */
   readonly faults?: readonly FaultResults[]
   readonly violations: readonly Violation[]
-  /** Whether the cluster reached the state that the scenario demands at the end. */
+  /** Whether the cluster reached the final state that the scenario requires. */
   readonly isConverged: boolean
   readonly virtualMs: number
   readonly trace: string
-  /** Progress over time for the chart, for example the share of peers that have an update: `[ms, share]`. */
+  /** The chart's data as `[ms, fraction]` points, such as the fraction of peers that have received an update. */
   readonly curve: readonly (readonly [number, number])[]
 }
 
-/** Receives progress messages of a long run. */
+/** Receives progress messages during a long run. */
 export type ProgressLogger = (line: string) => void
 
-/** A simulated situation, with its measurements. */
+/** A simulation that the CLI can run, and that reports its own measurements. */
 export interface Scenario extends ScenarioInfo {
-  /** What {@link Outcome.curve} shows. */
+  /** The title of the chart that plots {@link Outcome.curve}. */
   readonly chartTitle: string
-  /** Scale of the chart's time axis; default `linear`. */
+  /** The scale of the chart's time axis. Defaults to `linear`. */
   readonly chartScale?: Scale
   run(settings: Settings, progress: ProgressLogger, onCue?: CueListener): Outcome | Promise<Outcome>
 }

@@ -13,27 +13,33 @@ import { PresenceCheck } from '../checks/presence.js'
 import type { ScenarioMetrics } from '../report/labels.js'
 import type { Cluster } from './cluster.js'
 
-/** How long deletions hold in these runs: longer than a run lasts. */
+/** How long tombstones are kept, which is longer than any run lasts. */
 const tombstoneTtlMs = 3_600_000
 
-/** What a running peer shares. */
+/** A running peer's copy of the shared map, counter and presence list. */
 interface SharedState {
   readonly epoch: number
   readonly gossip: Gossip
   readonly stamps: HybridLogicalClock
   readonly table: Table
-  /** One counter. Each incarnation of a peer has a share, under a key of its own. */
+  /** The counter's table. Each peer incarnation has its own share, under its own key. */
   readonly shares: Table
   readonly tracked: PresenceTracker
-  /** Names of all valid entries. */
+  /** The names of all entries that are currently in the presence list. */
   readonly listed: Set<string>
-  /** End the own entries. */
+  /** Functions that remove this peer's own presence entries. */
   readonly untracks: (() => void)[]
 }
 
-/** Gives every peer of a cluster a shared map, in which all write to a few keys, a counter and a presence list. */
+/**
+ * Gives every peer in a cluster a counter, a presence list, and a shared map in which all peers write to the same few
+ * keys.
+ */
 export class SharedMapsLayer {
-  /** Clocks jump by days, but not those that number the incarnations: a forgotten peer must have a higher one. */
+  /**
+   * `clock` steps skew the map timestamps by days. `jump` steps are disabled because they would also affect incarnation
+   * numbers, and a forgotten peer must come back with a higher one.
+   */
   readonly weights = { put: 30, lease: 8, remove: 12, count: 8, track: 14, untrack: 14, clock: 3, jump: 0 }
   readonly #skewMs = new Map<ObservedPeer, number>()
   readonly #cluster: Cluster
@@ -42,10 +48,10 @@ export class SharedMapsLayer {
   readonly #shared = new Map<ObservedPeer, SharedState>()
   readonly #keys = Array.from({ length: 6 }, (_, i) => `key ${i}`)
   readonly #presences: PresenceCheck
-  /** What each incarnation of a peer has added, by its key. */
+  /** The total that each peer incarnation has added, by the key of its share. */
   readonly #added = new Map<string, number>()
   #ids = 0
-  /** Whether a peer of an earlier release has run. */
+  /** Whether any peer has run an earlier release. */
   #hadOldRelease = false
 
   constructor(cluster: Cluster) {
@@ -76,7 +82,7 @@ export class SharedMapsLayer {
     return { equalStampLosses: this.#check.equalStampLosses }
   }
 
-  /** A peer writes to the map. */
+  /** Performs one step on a peer's map, counter, presence list or clock. */
   step(kind: string, peer: BarePeer, random: Random): void {
     const cluster = this.#cluster
     if (kind === 'clock') {
@@ -118,7 +124,7 @@ export class SharedMapsLayer {
     this.#counters.added(peer, key, amount)
   }
 
-  /** What a peer knows of the counter: the share of each incarnation. */
+  /** Returns a peer's view of the counter, as one share per incarnation. */
   #readShares(observer: ObservedPeer): ReadonlyMap<string, number> | undefined {
     const shared = this.#shared.get(observer)
     if (shared === undefined || shared.epoch !== observer.epoch) return new Map()
@@ -132,7 +138,9 @@ export class SharedMapsLayer {
     )
   }
 
-  /** Whether two running peers take part, and messages pass between them in both directions. */
+  /**
+   * Whether both peers run the current release, neither is stalled, and messages pass between them in both directions.
+   */
   #canCommunicate(one: number, other: number): boolean {
     const { network } = this.#cluster.world
     const [a, b] = [this.#cluster.peers[one], this.#cluster.peers[other]].map((peer) =>
@@ -142,7 +150,7 @@ export class SharedMapsLayer {
     return (['datagram', 'stream'] as const).every((via) => network.passes(a, b, via) && network.passes(b, a, via))
   }
 
-  /** Where counters and presence lists are wrong. */
+  /** Describes any incorrect counters and presence lists. */
   #counterAndPresenceDifferences(up: readonly BarePeer[]): string[] {
     const counted = new Set(
       up.map((peer) => {
@@ -166,7 +174,7 @@ export class SharedMapsLayer {
     ]
   }
 
-  /** Where running peers read different values, or where a log still holds a record. */
+  /** Describes the values that differ between running peers, and any map records that are still in a log. */
   differences(): string[] {
     const up = this.#cluster.peers.filter((peer) => peer.isUp && runsCurrentRelease(peer))
     const first = up[0]
@@ -178,7 +186,7 @@ export class SharedMapsLayer {
         if (differing !== undefined) return [`${key} differs at ${first.name} and ${differing.name}`]
         const stored = this.#getState(first).table.prefix + key
         const copies = up.filter(({ gossip, name }) => gossip.view.get(name, stored, this.#cluster.nowMs) !== undefined)
-        // Logs keep their records for earlier releases.
+        // Logs keep their records if peers on an earlier release may need them.
         const isRight = copies.length === 0 || this.#hadOldRelease
         return isRight ? [] : [`${key} is in the logs of ${copies.map(({ name }) => name).join(', ')}`]
       }),
@@ -257,7 +265,7 @@ function getTimestamp(table: Table, key: string): number {
   return row < 0 ? 0 : table.timestampAt(row)
 }
 
-/** Whether a peer runs this release. Earlier ones only store and relay what the others share. */
+/** Whether a peer runs the current release. Peers on earlier releases only store and relay the shared data. */
 function runsCurrentRelease({ gossip }: BarePeer): boolean {
   return gossip instanceof Gossip
 }

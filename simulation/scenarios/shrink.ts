@@ -1,6 +1,6 @@
 import { timesOptions, type Outcome, type Scenario, type Settings } from './scenario.js'
 
-/** Kinds of step to omit, in this order. Those that make a run hardest to understand come first. */
+/** The kinds of step to try removing, starting with those that make a run hardest to understand. */
 const removableKinds = [
   'stranger',
   'corruption',
@@ -46,7 +46,7 @@ export async function shrink(
   for (const kind of removableKinds) {
     if (!best.without.includes(kind)) await stillFails({ ...best, without: [...best.without, kind] })
   }
-  // binary search for the lowest number of steps that fails
+  // Binary search for the smallest number of steps that still fails.
   let tooFew = 0
   let enough = countSteps(await scenario.run(best, () => {}))
   while (enough - tooFew > 1) {
@@ -62,7 +62,7 @@ export function hasPassed(outcome: Outcome): boolean {
   return outcome.isConverged && outcome.violations.length === 0
 }
 
-/** The command line that repeats a run. It starts with `command`. */
+/** Returns the command line that reproduces a run, starting with `command`. */
 export function formatReplayCommand(scenario: Scenario, settings: Settings, command: string): string {
   const words = [command, scenario.name, `--seed ${settings.seed}`]
   if (settings.peers !== undefined) words.push(`--peers ${settings.peers}`)

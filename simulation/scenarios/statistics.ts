@@ -1,4 +1,4 @@
-/** The quantile `share` (0 .. 1) of the values, or 0 if there are none. Sorts the array. */
+/** Returns the quantile at `fraction` (0 to 1), or 0 if there are no values. Sorts the array in place. */
 export function quantile(values: number[] | Float64Array, fraction: number): number {
   if (values.length === 0) return 0
   values.sort((a: number, b: number) => a - b)
@@ -10,7 +10,7 @@ export function rounded(value: number): number {
   return Math.round(value * 1_000) / 1_000
 }
 
-/** Cumulative distribution of sorted `values` as a curve with about `points` points. `total` counts as 1. */
+/** Returns the cumulative distribution of the sorted `values` as about `points` points, as fractions of `total`. */
 export function cumulativeCurve(values: ArrayLike<number>, total: number, points = 100): [number, number][] {
   const curve: [number, number][] = [[0, 0]]
   const step = Math.max(1, Math.floor(values.length / points))

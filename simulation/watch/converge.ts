@@ -16,10 +16,10 @@ const states = {
   repaired: { glyph: '◆', tone: 'warn', label: 'by anti-entropy' },
 } satisfies Record<string, CellState>
 
-/** Records all updates of `converge`, and keeps the slowest: it has the most to show about repairs. */
+/** Records all updates in the `converge` scenario, and keeps the slowest one because it best illustrates repairs. */
 export class ConvergeRecorder implements Recorder {
   readonly title = 'How a value spreads, and how a loss is repaired'
-  /** The updates that are still spreading, by key. */
+  /** The updates that are still propagating, by key. */
   readonly #inFlight = new Map<string, RecordedUpdate>()
   #slowest: RecordedUpdate | undefined
   #count = 0
@@ -52,43 +52,46 @@ export class ConvergeRecorder implements Recorder {
   }
 }
 
-/** A heartbeat that lists the writer's log with the update, at a peer that lacks it. */
+/** A heartbeat that tells a peer that the writer's log contains an update that this peer is missing. */
 interface HeartbeatHint {
   readonly heartbeat: TappedMessage
   readonly listedVersion: number
   readonly heldVersion: number
 }
 
-/** How anti-entropy brought the update to one peer. */
+/** Describes how anti-entropy delivered the update to one peer. */
 interface Repair {
   readonly peer: number
-  /** The digests and deltas between it and its partner. The last one has the value. */
+  /** The digests and deltas that the peer exchanged with its partner. The last one contains the value. */
   readonly exchange: readonly TappedMessage[]
   readonly hint: HeartbeatHint | undefined
-  /** The datagrams with the value that were lost on their way to it. */
+  /** The datagrams containing the value that were lost on their way to the peer. */
   readonly losses: readonly TappedMessage[]
 }
 
-/** One value on its way to all peers. Its bytes are random, so a message that contains them carries it. */
+/**
+ * Follows one value as it propagates to all peers. Its bytes are random, so messages can be matched by searching for
+ * them.
+ */
 class RecordedUpdate {
   readonly #cue: Cue & { kind: 'set' }
   readonly #number: number
   readonly #builder: EpisodeBuilder
   readonly #value: Buffer
-  /** Id of the writer's log, and the update's version in it. */
+  /** The ID of the writer's log. `#version` is the update's version in that log. */
   readonly #logId: number
   readonly #version: number
   readonly #lacking: Set<number>
-  /** The messages of the broadcast: all that were sent, and those that were lost or have arrived. */
+  /** All of the broadcast's messages. `#lost` and `#arrived` are subsets of these. */
   readonly #sent: TappedMessage[] = []
   readonly #lost: TappedMessage[] = []
   readonly #arrived: TappedMessage[] = []
   #broadcastEndMs = 0
-  /** The latest hint, by `receiver sender`. */
+  /** The latest hint for each pair of peers, keyed by `receiver sender`. */
   readonly #hints = new Map<string, HeartbeatHint>()
   readonly #repairs: Repair[] = []
   readonly #reachedMs: number[] = []
-  /** When messages were lost that would have led to a repair. */
+  /** The send times of lost messages that would have led to a repair. */
   readonly #repairLossesMs: number[] = []
 
   constructor(cue: Cue & { kind: 'set' }, number: number) {
@@ -115,7 +118,7 @@ class RecordedUpdate {
     return this.#sent.length === this.#lost.length + this.#arrived.length
   }
 
-  // ---- recording
+  // ---- Recording
 
   sent(message: TappedMessage): void {
     if (this.#isInBroadcast(message)) this.#sent.push(message)
@@ -178,7 +181,7 @@ class RecordedUpdate {
     return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).includes(this.#value)
   }
 
-  // ---- captions
+  // ---- Captions
 
   episode(updates: number): Episode {
     const builder = this.#builder
@@ -193,7 +196,10 @@ class RecordedUpdate {
     return builder.episode(part, states, states.waiting)
   }
 
-  /** The usual repair explains most: datagrams get lost, and after the broadcast a heartbeat leads to a request. */
+  /**
+   * Picks the repair to explain, preferring the typical case: datagrams are lost, and after the broadcast a heartbeat
+   * triggers a request.
+   */
   #clearestRepair(): Repair | undefined {
     const usual = this.#repairs.filter(({ hint, exchange }) => hint !== undefined && exchange[0]?.kind === 'delta')
     const late = usual.filter(({ hint }) => (hint?.heartbeat.sentMs ?? 0) >= this.#broadcastEndMs)
@@ -219,7 +225,7 @@ class RecordedUpdate {
       builder.addCaption('copy', `It travels on through ${relays}, by two routes to each peer.`, [], relayed[0].sentMs)
     }
     if (!this.#isBroadcastOver || this.#sent.length === 0) return
-    // A copy that took a connection can arrive seconds late, when the repairs have long begun.
+    // A copy that is sent over a connection can arrive seconds late, long after the repairs have started.
     const repairsMs = this.#repairs.map(({ hint, exchange }) => (hint?.heartbeat ?? exchange[0])?.sentMs ?? Infinity)
     const atMs = Math.min(this.#broadcastEndMs, ...repairsMs)
     const countOf = (messages: readonly TappedMessage[]): number =>
@@ -275,11 +281,11 @@ class RecordedUpdate {
   }
 }
 
-/** The version at which a heartbeat lists a log; 0: it does not list it. */
+/** Returns the version that a heartbeat lists for a log, or 0 if the log isn't listed. */
 function readListedVersion(heartbeat: Uint8Array, log: number): number {
   const reader = new Reader(heartbeat)
   readHeader(reader, clusterTag(defaultConfig.cluster))
-  // the echo flag and the summary
+  // Skip the echo flag and the summary.
   reader.u8()
   reader.u48()
   return readEntries(reader).find(({ id }) => id === log)?.max ?? 0

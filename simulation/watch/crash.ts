@@ -14,13 +14,13 @@ const states = {
   knows: { glyph: '●', tone: 'good', label: 'knows it is dead' },
 } satisfies Record<string, CellState>
 
-/** Interval at which the observers' phi is read. */
+/** How often the observers' phi values are sampled. */
 const sampleIntervalMs = 20
 
-/** From this phi on, the silence is visible on a gauge. */
+/** The phi value at which the rise becomes visible on a gauge. */
 const risingPhi = 0.6
 
-/** Records the first crash of `crash`. */
+/** Records the first crash in the `crash` scenario. */
 export class CrashRecorder implements Recorder {
   readonly title = 'How a dead peer is detected'
   #first: RecordedCrash | undefined
@@ -37,7 +37,7 @@ export class CrashRecorder implements Recorder {
   }
 }
 
-/** One crash, until all know of it or its peer restarts. */
+/** Follows one crash until all peers have detected it, or the crashed peer restarts. */
 class RecordedCrash {
   readonly #cue: Cue & { kind: 'crash' }
   readonly #builder: EpisodeBuilder
@@ -141,7 +141,10 @@ class RecordedCrash {
   }
 }
 
-/** The peers that receive the heartbeats of a peer: the next on the ring. Others may watch it for a moment. */
+/**
+ * Returns the peers that receive the victim's heartbeats, which are its successors on the ring. Peers that only monitor
+ * it temporarily are excluded.
+ */
 function observersOf(victim: BarePeer, peers: readonly BarePeer[]): BarePeer[] {
   const placeOf = (peer: BarePeer): number => peer.view(peer.name)?.place ?? 0
   const distanceOf = (peer: BarePeer): number => (placeOf(peer) - placeOf(victim)) >>> 0

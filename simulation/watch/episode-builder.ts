@@ -5,14 +5,16 @@ import type { TappedMessage } from './wiretap.js'
 
 /** Records one episode of a scenario. */
 export interface Recorder {
-  /** What the episode shows, as a heading. */
+  /** A heading that says what the episode shows. */
   readonly title: string
   cue(cue: Cue): void
-  /** Returns the episode, after the run. */
+  /** Returns the episode. Called after the run has finished. */
   finish(): Episode
 }
 
-/** The parts of an episode, while a recorder collects them. Its methods take times since the start of the run. */
+/**
+ * Collects the parts of an episode for a recorder. Times passed to its methods are relative to the start of the run.
+ */
 export class EpisodeBuilder {
   readonly startMs: number
   readonly #world: World
@@ -33,17 +35,17 @@ export class EpisodeBuilder {
     return this.#world.time.nowMs
   }
 
-  /** Time of the latest change. */
+  /** The time of the latest state change. */
   get lastChangeMs(): number {
     return this.startMs + (this.#changes.at(-1)?.atMs ?? 0)
   }
 
-  /** The current state of a peer; undefined: the initial one. */
+  /** Returns a peer's current state, or undefined if it is still in the initial state. */
   stateOf(peer: number): CellState | undefined {
     return this.#states.get(peer)
   }
 
-  /** Number of peers that have changed to a state, and are still in it. */
+  /** Returns the number of peers that have changed to a state and are still in it. */
   count(state: CellState): number {
     return [...this.#states.values()].filter((each) => each === state).length
   }
@@ -54,14 +56,14 @@ export class EpisodeBuilder {
     this.#changes.push({ atMs: this.nowMs - this.startMs, peer, state })
   }
 
-  /** Adds a caption, unless its topic has one. Returns whether it did. */
+  /** Adds a caption and returns true, unless there already is one for this topic. */
   addCaption(topic: string, text: string, about: readonly number[] = [], atMs = this.nowMs): boolean {
     if (this.#captions.has(topic)) return false
     this.#captions.set(topic, { atMs: Math.max(0, atMs - this.startMs), text, about })
     return true
   }
 
-  /** Adds a caption about a message, from the time that it was sent. */
+  /** Adds a caption about a message, starting when it was sent, and draws the message with a label. */
   captionMessage(topic: string, text: string, message: TappedMessage, tone: Tone, label = messageLabel(message)): void {
     if (this.addCaption(topic, text, [message.from, message.to], message.sentMs)) this.draw(message, tone, label)
   }
@@ -78,7 +80,7 @@ export class EpisodeBuilder {
     this.#arrows.push({ from, to, sentMs: sentMs - this.startMs, arrivedMs: arrived, tone, label })
   }
 
-  /** Adds a gauge. Returns the function that records its current value. */
+  /** Adds a gauge, and returns a function that records its current value. */
   gauge(gauge: Omit<Gauge, 'samples'>): (value: number) => void {
     const samples: Gauge['samples'] = []
     this.#gauges.push({ ...gauge, samples })
@@ -104,7 +106,7 @@ export class EpisodeBuilder {
   }
 }
 
-/** A message's kind, in the words of the captions. */
+/** Returns the word that captions use for a message's kind. */
 export function messageLabel({ kind }: TappedMessage): string {
   return kind === 'news' ? 'broadcast' : kind
 }

@@ -10,7 +10,7 @@ const states = {
   exchange: { glyph: '◆', tone: 'warn', label: 'by anti-entropy' },
 } satisfies Record<string, CellState>
 
-/** Records the first join of `join`. */
+/** Records the first join in the `join` scenario. */
 export class JoinRecorder implements Recorder {
   readonly title = 'How a new peer joins'
   #first: RecordedJoin | undefined
@@ -28,14 +28,14 @@ export class JoinRecorder implements Recorder {
   }
 }
 
-/** One join, until the next begins. */
+/** Follows one join until the next one starts. */
 class RecordedJoin {
   readonly #cue: Cue & { kind: 'join' }
   readonly #builder: EpisodeBuilder
   readonly #recordKeys: (keys: number) => void
   readonly #others: number
   #keys = 0
-  /** The messages that have brought keys. */
+  /** The messages that delivered keys to the joining peer. */
   readonly #keyMessages = new Set<TappedMessage>()
 
   constructor(cue: Cue & { kind: 'join' }) {

@@ -4,7 +4,7 @@ import { formatCount, type CellState, type Episode } from './film.js'
 import { messageLabel, EpisodeBuilder, type Recorder } from './episode-builder.js'
 import { Wiretap, type TappedMessage } from './wiretap.js'
 
-/** What a peer thinks of the other side. */
+/** The possible states of a peer's view of the other side of the partition. */
 const states = {
   alive: { glyph: '●', tone: 'good', label: 'in sync' },
   suspects: { glyph: '?', tone: 'warn', label: 'suspects some' },
@@ -13,10 +13,10 @@ const states = {
   behind: { glyph: '○', tone: 'info', label: 'lacks keys' },
 } satisfies Record<string, CellState>
 
-/** Of the datagrams that the cut drops, one in this time is drawn. */
+/** At most one dropped datagram is drawn per interval. */
 const drawIntervalMs = 500
 
-/** What one peer knows of the other side. */
+/** What one peer knows about the other side of the partition. */
 interface OtherSideView {
   readonly side: number
   /** Number of peers on the other side. */
@@ -26,7 +26,7 @@ interface OtherSideView {
   keys: number
 }
 
-/** Records the partition of `partition`, from the cut until all peers have all keys. */
+/** Records the `partition` scenario, from the split until all peers have all keys. */
 export class PartitionRecorder implements Recorder {
   readonly title = 'How a partition is detected, and how it heals'
   #partition: RecordedPartition | undefined
@@ -45,19 +45,19 @@ export class PartitionRecorder implements Recorder {
 class RecordedPartition {
   readonly #builder: EpisodeBuilder
   readonly #groups: readonly (readonly number[])[]
-  /** By index. */
+  /** Each peer's view of the other side, by peer index. */
   readonly #views: OtherSideView[] = []
   readonly #indices = new Map<string, number>()
-  /** Number of pairs across the cut in which the first peer considers the second dead. */
+  /** Number of (observer, peer) pairs across the partition in which the observer considers the peer dead. */
   #deadPairs = 0
   #keysPerPeer = 0
   #wroteMs: number | undefined
   #healedMs: number | undefined
-  /** Datagrams that were lost at the cut, after both sides had detected it. */
+  /** Number of datagrams that the partition dropped after both sides had detected it. */
   #attempts = 0
   #firstAttemptMs: number | undefined
   #drawnMs = -Infinity
-  /** Copies of keys from the other side, by the kind of message that brought them. */
+  /** Number of keys copied from the other side, by the kind of message that delivered them. */
   readonly #copies = { delta: 0, news: 0 }
 
   constructor(cue: Cue & { kind: 'cut' }) {

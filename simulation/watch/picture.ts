@@ -1,25 +1,25 @@
-/** Draws a film as an SVG image. Its elements are the last frame; CSS animations alone make them move. */
+/** Renders an animation as an SVG image. The static elements show the last frame, and all movement is done with CSS. */
 import { escapeXML } from '../report/chart.js'
 import { formatReading, formatTime, valueAt, type Arrow, type CellState, type Film, type Tone } from './film.js'
 import { PlaybackTiming, playbackMs } from './playback-timing.js'
 import { Timeline } from './timeline.js'
 
 const [width, height] = [960, 500]
-/** The disc of the peers. */
+/** The center and radius of the circle that contains the peers. */
 const [centerX, centerY, radius] = [210, 264, 172]
-/** The column of the captions. */
+/** The layout of the caption column. */
 const [timesX, textX, captionsY, lineHeight] = [488, 500, 130, 34]
 
-/** More peers fill the disc instead of its rim, and lose their numbers. */
+/** With more peers than this, they fill the circle instead of lining its rim, and most aren't numbered. */
 const maxPeersOnRim = 50
-/** Of more messages, an even sample is drawn. */
+/** If there are more messages than this, an evenly spaced sample is drawn. */
 const maxArrows = 200
-/** Real time between two readings of the clock and the gauges. */
+/** The playback time between updates of the clock and the gauges. */
 const tickMs = 200
-/** Real time in which a lost datagram travels. */
+/** How long a lost datagram is shown traveling, in playback time. */
 const lostDatagramMs = 700
 
-/** Each stands out against both backgrounds. */
+/** Each color is legible on both the light and the dark background. */
 const colors: Readonly<Record<Tone, string>> = {
   dim: '#8b949e',
   info: '#2f81f7',
@@ -36,12 +36,12 @@ const style = [
 ].join('')
 
 const lineStyle = 'fill="none" stroke-linecap="round" stroke-linejoin="round"'
-/** Ends a path in a cross. */
+/** A path suffix that draws a cross at the end. */
 const cross = 'l-4-4 8 8-4-4 4-4-8 8'
 
 type Point = readonly [x: number, y: number]
 
-/** Returns the text of an SVG file that plays a film in a loop. */
+/** Returns the contents of an SVG file that plays an animation in a loop. */
 export function renderFilmSVG(film: Film): string {
   return new FilmRenderer(film).toString()
 }
@@ -50,10 +50,10 @@ class FilmRenderer {
   readonly #film: Film
   readonly #timing: PlaybackTiming
   readonly #timeline = new Timeline()
-  /** Centre of each peer, by index. */
+  /** The center of each peer, by index. */
   readonly #positions: Point[] = []
   readonly #cellRadius: number
-  /** Where the network is cut. */
+  /** The x coordinate of the line that marks a partition. */
   readonly #cutX: number
 
   constructor(film: Film) {
@@ -97,11 +97,14 @@ class FilmRenderer {
     ].join('\n')
   }
 
-  /** Places have no meaning. So the peers of labelled arrows swap theirs, each for one far from those before it. */
+  /**
+   * Swaps the positions of the peers that have labeled arrows, so that they are far apart. Positions have no other
+   * meaning.
+   */
   #spreadLabeledPeers(): void {
     const places = this.#positions
     const named = this.#film.arrows.filter(({ label }) => label !== undefined)
-    // the ends of an exchange come first: they need most room
+    // Place the two peers in the last exchange first, because they need the most room.
     const [first, ...others] = new Set(named.toReversed().flatMap(({ from, to }) => [to, from]))
     const settled = first === undefined ? [] : [places[first] as Point]
     for (const peer of others) {
@@ -122,7 +125,7 @@ class FilmRenderer {
     return [`<path ${line} stroke="${colors.dim}"/>`, `<path ${line} stroke="${colors.bad}" stroke-width="3"${shown}/>`]
   }
 
-  /** Lines that grow while their messages travel, and then fade. */
+  /** Draws lines that grow while their messages are in transit, and then fade. */
   #arrows(): string[] {
     const all = this.#film.arrows.filter(({ label }) => label === undefined)
     const every = Math.ceil(all.length / maxArrows)
@@ -134,13 +137,13 @@ class FilmRenderer {
     return [`<g ${lineStyle} stroke-width="1.2">`, ...lines, '</g>']
   }
 
-  /** The messages that the captions are about. They stay, with a label. */
+  /** Draws the messages that the captions refer to. These arrows are labeled, and don't fade. */
   #labeledArrows(): string[] {
     const named = this.#film.arrows.filter(({ label }) => label !== undefined)
     const lines: string[] = []
     const labels: string[] = []
     for (const [i, arrow] of named.entries()) {
-      // each arrow between the same peers bends differently, so that they stay apart
+      // Each arrow between the same two peers gets a different curve, so that they don't overlap.
       const rank = named.slice(0, i).filter((other) => pairOf(other) === pairOf(arrow)).length
       const [path, [x, y]] = this.#curveOf(arrow, rank)
       lines.push(this.#line(arrow, path))
@@ -154,7 +157,7 @@ class FilmRenderer {
     ]
   }
 
-  /** The path of a named arrow, and the place for its label. */
+  /** Returns the path of a labeled arrow, and the position of its label. */
   #curveOf(arrow: Arrow, rank: number): [path: string, label: Point] {
     const [from, to] = this.#endpoints(arrow)
     const gap = this.#cellRadius + 3
@@ -170,7 +173,10 @@ class FilmRenderer {
     return [path, between(between(start, control, share), between(control, tip, share), share)]
   }
 
-  /** A lost datagram ends at the cut, or else shortly before its receiver. */
+  /**
+   * Returns an arrow's endpoints. A lost datagram ends at the partition if there is one, or otherwise short of its
+   * receiver.
+   */
   #endpoints({ from, to, arrivedMs }: Arrow): [Point, Point] {
     const [start, target] = [this.#positions[from] as Point, this.#positions[to] as Point]
     if (arrivedMs !== undefined) return [start, target]
@@ -184,7 +190,7 @@ class FilmRenderer {
     return `<path d="${path}" stroke="${colors[tone]}"${this.#timeline.drawBetween(fromMs, untilMs, label !== undefined)}/>`
   }
 
-  /** One element for each state that a peer is in, shown until the next. */
+  /** Draws one element for each state that a peer enters, which is shown until its next state. */
   #cells(): string[] {
     const { changes, initial, states } = this.#film
     const spans = this.#positions.map(() => [{ state: initial, fromMs: 0 }])
@@ -199,7 +205,7 @@ class FilmRenderer {
     })
   }
 
-  /** The numbers of all peers on the rim, or else of those that the captions name. */
+  /** Draws all peers' numbers if they are on the rim, or otherwise only those that the captions mention. */
   #numbers(): string[] {
     const isOnRim = this.#positions.length <= maxPeersOnRim
     const named = new Set(this.#film.captions.flatMap(({ about }) => about))
@@ -233,7 +239,7 @@ class FilmRenderer {
     })
   }
 
-  /** The clock and the gauges. */
+  /** Draws the clock and the gauges. */
   #readings(): string[] {
     const clock = this.#drawAtEachTick((ms) => `<text x="${textX + 82}" y="92">${formatTime(ms)}</text>`)
     const gauges = this.#film.gauges.flatMap((gauge, i, { length }) => {
@@ -253,7 +259,7 @@ class FilmRenderer {
     return [label, '<g class="ink" font-size="18" font-weight="600">', ...clock, '</g>', ...gauges]
   }
 
-  /** Draws something at each tick. Each drawing is shown until a different one follows. */
+  /** Calls `draw` for each tick, and shows each result until a different one replaces it. */
   #drawAtEachTick(draw: (virtualMs: number) => string): string[] {
     const ticks = Array.from({ length: playbackMs / tickMs + 1 }, (_, tick) => tick * tickMs)
       .map((realMs) => ({ realMs, drawing: draw(this.#timing.virtualAt(realMs)) }))
@@ -274,7 +280,7 @@ class FilmRenderer {
   }
 }
 
-/** Even places on the rim of the disc, clockwise from the top, or all over it as the seeds of a sunflower. */
+/** Spaces the peers evenly around the rim, clockwise from the top or, if there are too many, in a sunflower spiral. */
 function layoutPeers(peers: number): Point[] {
   return Array.from({ length: peers }, (_, i) => {
     const angle = peers <= maxPeersOnRim ? (2 * Math.PI * (i + 0.25)) / peers : i * Math.PI * (3 - Math.sqrt(5))
@@ -283,7 +289,7 @@ function layoutPeers(peers: number): Point[] {
   })
 }
 
-/** The glyph of a state as a shape, which needs no font. */
+/** Draws a state's glyph as a shape, so that it doesn't depend on a font. */
 function shapeOf({ glyph, tone }: CellState, r: number): string {
   const color = colors[tone]
   const ring = `<circle class="paper" r="8.5" stroke="${color}" stroke-width="${tone === 'dim' ? 1.2 : 2.6}"/>`
@@ -306,7 +312,7 @@ function between([fromX, fromY]: Point, [toX, toY]: Point, share: number): Point
   return [fromX + (toX - fromX) * share, fromY + (toY - fromY) * share]
 }
 
-/** The point at a distance from `from`, in the direction of `towards` turned by an angle. */
+/** Returns the point that is `distance` away from the first point, in the direction of `towards` rotated by `angle`. */
 function pointTowards([x, y]: Point, towards: Point, angle: number, distance: number): Point {
   const direction = Math.atan2(towards[1] - y, towards[0] - x) + angle
   return [x + distance * Math.cos(direction), y + distance * Math.sin(direction)]

@@ -1,19 +1,25 @@
 import type { Film } from './film.js'
 
-/** Real duration of every film. */
+/** The playback duration of every animation, in real time. */
 export const playbackMs = 20_000
 
-/** The busiest caption stays longer than one without events, by this share. The last one does too. */
+/** The busiest caption and the last caption are shown longer than a caption without events, by this fraction. */
 const busyCaptionBonus = 0.6
 
-/** Share of a caption's real time that is divided among its events. The rest follows virtual time evenly. */
+/**
+ * The fraction of a caption's playback time that is split equally among its events. The rest is proportional to virtual
+ * time.
+ */
 const eventTimeFraction = 0.7
 
-/** Maps real time to virtual time. Each caption stays long enough to be read, and busy moments play slowly. */
+/**
+ * Maps playback (real) time to virtual time, so that each caption is shown long enough to read, and busy moments play
+ * slowly.
+ */
 export class PlaybackTiming {
-  /** Real time at which each caption appears. */
+  /** The playback time at which each caption appears. */
   readonly captionsAtMs: number[] = []
-  /** Corners of the mapping. Both lists rise or stay. */
+  /** `#realMs` and `#virtualMs` are the breakpoints of the piecewise linear mapping. Neither ever decreases. */
   readonly #realMs = [0]
   readonly #virtualMs = [0]
 
@@ -40,23 +46,23 @@ export class PlaybackTiming {
     }
   }
 
-  /** The virtual time that is shown at a real time. */
+  /** Returns the virtual time that is shown at a given playback time. */
   virtualAt(realMs: number): number {
     return interpolate(this.#realMs, this.#virtualMs, realMs)
   }
 
-  /** The real time at which a virtual time is first shown. */
+  /** Returns the playback time at which a virtual time is first shown. */
   realAt(virtualMs: number): number {
     return interpolate(this.#virtualMs, this.#realMs, virtualMs)
   }
 
-  /** Index of the caption that is shown at a real time. */
+  /** Returns the index of the caption that is shown at a given playback time. */
   captionAt(realMs: number): number {
     return this.captionsAtMs.findLastIndex((ms) => ms <= realMs)
   }
 }
 
-/** The times at which the picture changes, sorted, each once. */
+/** Returns the distinct times at which the picture changes, in ascending order. */
 function getEventTimes({ changes, arrows, gauges }: Film): number[] {
   const times = new Set([
     ...changes.map(({ atMs }) => atMs),

@@ -15,7 +15,10 @@ const recorders: Readonly<Record<string, new () => Recorder>> = {
   join: JoinRecorder,
 }
 
-/** Makes a film of one run. The run is over before the film plays, because its pace depends on what comes later. */
+/**
+ * Records an animation of one run. Playback waits until the run has finished, because its speed depends on later
+ * events.
+ */
 export class Recording {
   readonly #recorder: Recorder
 
@@ -28,10 +31,10 @@ export class Recording {
     this.#recorder = new Found()
   }
 
-  /** Receives the cues of the run. */
+  /** Receives the run's cues. */
   readonly onCue: CueListener = (cue) => this.#recorder.cue(cue)
 
-  /** Returns the film, once the run is over. */
+  /** Returns the animation. Call this after the run has finished. */
   film(seed: number, { figures }: Outcome): Film {
     const episode = this.#recorder.finish()
     const settings = [

@@ -1,21 +1,25 @@
 import { playbackMs } from './playback-timing.js'
 
-/** The last frame stays for this long before the loop begins again. */
+/** How long the last frame is shown before the loop restarts. */
 const holdMs = 5_000
-/** The loop opens with this much of the last frame, so that a snapshot of the page shows the whole story. */
+/**
+ * The loop starts by showing the last frame for this long, so that a screenshot of the page shows the complete picture.
+ */
 const openingMs = 1_000
-/** Time in which a message's line fades. */
+/** How long a message's line takes to fade. */
 const fadeMs = 900
 
 /**
- * The CSS animations of a picture. Its methods take real times of the film, and return attributes for an element.
- * Without animations, these attributes give the last frame.
+ * Collects the CSS animations for an SVG image. Its methods take playback times, and return attributes for an element.
+ * If animations are disabled, these attributes show the last frame.
  */
 export class Timeline {
-  /** Class names by their keyframes and timing. Elements with the same times share one. */
+  /** Maps keyframes to class names, so that elements with the same timing share a class. */
   readonly #classNames = new Map<string, string>()
 
-  /** Shows an element from `fromMs` until `untilMs`, or until the end. Undefined: too briefly to be seen. */
+  /**
+   * Shows an element from `fromMs` until `untilMs`, or until the end. Returns undefined if that is too brief to see.
+   */
   showBetween(fromMs: number, untilMs?: number): string | undefined {
     const [from, until] = [percentOf(fromMs), untilMs === undefined ? undefined : percentOf(untilMs)]
     if (from === until) return undefined
@@ -25,11 +29,11 @@ export class Timeline {
     return ` opacity="0" class="s ${this.#getClassName(`${frames}${until}%{opacity:0}`)}"`
   }
 
-  /** Draws a path from its beginning at `fromMs` to its end at `untilMs`. It then fades, unless it `stays`. */
+  /** Draws a path progressively from `fromMs` to `untilMs`. It then fades, unless `stays` is true. */
   drawBetween(fromMs: number, untilMs: number, stays: boolean): string {
     const from = percentOf(fromMs)
     const until = Math.max(percentOf(untilMs), percentOf(fromMs + 200))
-    // the gap is longer than the path, because a round cap would show as a dot at its end
+    // The dash gap is longer than the path, because otherwise a round cap would appear as a dot at its end.
     const frames = `0%,${from}%{stroke-dashoffset:1.1;opacity:1}${until}%`
     const end = stays
       ? '{stroke-dashoffset:0}'
@@ -37,7 +41,7 @@ export class Timeline {
     return ` pathLength="1"${stays ? '' : ' opacity="0"'} class="d ${this.#getClassName(frames + end)}"`
   }
 
-  /** The style sheet. */
+  /** Returns the style sheet. */
   toString(): string {
     const loop = `${(playbackMs + holdMs) / 1_000}s ${(openingMs - playbackMs - holdMs) / 1_000}s infinite`
     return [
@@ -55,7 +59,7 @@ export class Timeline {
   }
 }
 
-/** A time as a share of the loop, in steps of 50 ms. */
+/** Converts a time to a percentage of the loop, in steps of 50 ms. */
 function percentOf(ms: number): number {
   return Math.round((ms / (playbackMs + holdMs)) * 500) / 5
 }

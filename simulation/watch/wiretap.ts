@@ -10,26 +10,26 @@ export interface TappedMessage {
   readonly to: number
   readonly bytes: Uint8Array
   readonly sentMs: number
-  /** Undefined: it has not arrived. */
+  /** Undefined if the message hasn't arrived. */
   readonly arrivedMs: number | undefined
-  /** The digest or delta that it answers. */
+  /** The digest or delta that this message responds to. */
   readonly inResponseTo: TappedMessage | undefined
 }
 
-/** Receives what a {@link Wiretap} sees. */
+/** Receives the messages and notices that a {@link Wiretap} observes. */
 export interface WiretapListener {
   sent?(message: TappedMessage): void
-  /** A datagram gets lost, at the time that it is sent. */
+  /** Called when a datagram is lost, which is decided at the time that it is sent. */
   lost?(message: TappedMessage): void
-  /** A message arrives. Its receiver has not read it yet. */
+  /** Called when a message arrives, before its receiver reads it. */
   delivered?(message: TappedMessage): void
-  /** `carrier` is the message that caused the notice; undefined: a timer did. */
+  /** Called for each notice. `carrier` is the message that caused it, or undefined if a timer did. */
   noticed(peer: SimulatedPeer, notice: Notice, carrier: TappedMessage | undefined): void
 }
 
 /**
- * As the tap of a world, observes it from outside and links effects to their causes. A peer handles a message within
- * one step of virtual time, so that message caused all that the peer sends and reports in this step.
+ * Observes a world from the outside, and links effects to their causes. A peer handles a message within one step of
+ * virtual time, so everything that it sends and reports in that step was caused by that message.
  */
 export class Wiretap implements WorldObserver {
   readonly #world: World
@@ -59,7 +59,7 @@ export class Wiretap implements WorldObserver {
 
   delivered(from: Machine, to: Machine, bytes: Uint8Array): void {
     const { nowMs, steps } = this.#world.time
-    // several receivers can share the same bytes
+    // Several receivers can share the same byte array.
     const sentMessage = this.#sentMessages.get(bytes) ?? this.#createMessage(from, to, bytes)
     this.#latest = { ...sentMessage, to: to.index, arrivedMs: nowMs }
     this.#latestStep = steps

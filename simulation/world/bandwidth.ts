@@ -8,13 +8,16 @@ export interface Bandwidth {
   readonly receiveBytesPerSecond?: number | undefined
 }
 
-/** Datagrams that would wait longer behind other datagrams are lost. */
+/** A datagram is dropped if it would have to wait longer than this behind other datagrams. */
 const maxDatagramQueueUs = 50_000
 
-/** One direction of a machine's narrow link. Datagrams go first, and TCP segments take the remaining time in turn. */
+/**
+ * One direction of a machine's bandwidth-limited link. Datagrams have priority, and TCP segments share the remaining
+ * capacity.
+ */
 export class Bottleneck {
   readonly #usPerByte: number
-  /** Times at which all datagrams so far have passed, and all packets. */
+  /** When all queued datagrams will have been transmitted. `#untilUs` is the same for all packets, including TCP. */
   #datagramsUntilUs = 0
   #untilUs = 0
 
@@ -22,12 +25,12 @@ export class Bottleneck {
     this.#usPerByte = 1_000_000 / bytesPerSecond
   }
 
-  /** Whether it would drop a datagram. */
+  /** Whether a new datagram would be dropped. */
   isFull(nowUs: number): boolean {
     return this.#datagramsUntilUs - nowUs > maxDatagramQueueUs
   }
 
-  /** Queues a packet. Returns the microseconds until it has passed. */
+  /** Queues a packet, and returns the number of microseconds until it has been transmitted. */
   queue(via: 'datagram' | 'stream', bytes: number, nowUs: number): number {
     const us = bytes * this.#usPerByte
     this.#untilUs = Math.max(nowUs, this.#untilUs) + us
@@ -37,7 +40,7 @@ export class Bottleneck {
   }
 }
 
-/** @throws RangeError */
+/** @throws RangeError if a limit is less than 1, or isn't a number */
 export function checkBandwidth(bandwidth: Bandwidth): Bandwidth {
   for (const name of ['sendBytesPerSecond', 'receiveBytesPerSecond'] as const) {
     const value = bandwidth[name]
@@ -47,7 +50,7 @@ export function checkBandwidth(bandwidth: Bandwidth): Bandwidth {
   return bandwidth
 }
 
-/** The bottleneck for a limit. Undefined: there is no limit. */
+/** Creates a bottleneck for a limit, or returns undefined if the limit is Infinity. */
 export function createBottleneck(bytesPerSecond: number): Bottleneck | undefined {
   return bytesPerSecond === Infinity ? undefined : new Bottleneck(bytesPerSecond)
 }

@@ -3,7 +3,7 @@ import type { Disk } from './disk.js'
 import type { ScheduledEvent } from './queue.js'
 import type { VirtualTime } from './time.js'
 
-/** What a clock uses of its machine, which describes these members. */
+/** The part of a `Machine` that its clock needs. See that class for descriptions of these members. */
 export interface ClockOwner {
   readonly time: VirtualTime
   readonly epoch: number
@@ -17,8 +17,8 @@ export interface ClockOwner {
 }
 
 /**
- * Clock of a machine from one boot to the next crash. After that, its timers no longer run, and it takes no new ones.
- * `wall` includes the clock error of the machine; `now` is the same on all machines.
+ * A machine's clock, valid from one boot until the next crash. After that, its timers don't fire and new ones are
+ * ignored. `wall` includes the machine's clock skew, whereas `now` is the same on all machines.
  */
 export class VirtualClock implements Clock {
   readonly #machine: ClockOwner
@@ -31,7 +31,7 @@ export class VirtualClock implements Clock {
     this.#epoch = epoch
   }
 
-  /** Number of timers that are still to run. A crash discards them all. */
+  /** Number of timers that haven't fired yet. A crash discards them all. */
   get pending(): number {
     return this.#machine.epoch === this.#epoch ? this.#pending : 0
   }
@@ -58,7 +58,8 @@ export class VirtualClock implements Clock {
   }
 
   after(ms: number, run: () => void): () => void {
-    // at least a microsecond: otherwise a timer that renews itself with no delay would stop virtual time
+    // Wait at least a microsecond, or a timer that reschedules itself with no delay would keep virtual time from
+    // advancing.
     return this.#schedule(Math.max(1, Math.min(ms, maxDelayMs) * 1_000), 'timer', run)
   }
 
@@ -69,7 +70,7 @@ export class VirtualClock implements Clock {
   awaited(promise: Promise<void>): Promise<void> {
     const machine = this.#machine
     if (machine.epoch !== this.#epoch) return Promise.resolve()
-    // After a crash nothing would settle it.
+    // Also resolve if the machine crashes, because the original promise would then never settle.
     return new Promise((resolve) => {
       const end = (): void => {
         machine.awaited.delete(end)
@@ -105,7 +106,7 @@ export class VirtualClock implements Clock {
   }
 }
 
-/** A clock on the same virtual time that does not depend on the state of the machine. */
+/** Creates a clock on the same virtual time that keeps running if the machine stalls or crashes. */
 function createExternalClock(machine: ClockOwner): Clock {
   const { time } = machine
   const set = (delayUs: number, run: () => void): (() => void) => {
@@ -137,5 +138,5 @@ function createExternalClock(machine: ClockOwner): Clock {
   return outside
 }
 
-/** Longer delays count as a year. */
+/** Longer delays are capped at a year. */
 const maxDelayMs = 365 * 24 * 3_600_000

@@ -26,13 +26,13 @@ export interface Conditions {
 /** A partial update to a link's {@link Conditions}. Omitted or `undefined` fields are left unchanged. */
 export type ConditionChanges = { readonly [Name in keyof Conditions]?: Conditions[Name] | undefined }
 
-/** Headers of IPv4 and UDP: simulated machines have IPv4 addresses. */
+/** The size of the IPv4 and UDP headers. Simulated machines always use IPv4. */
 export const packetHeaderBytes = 28
 
-/** Every IPv4 link carries packets of this size (RFC 791). */
+/** Every IPv4 link must support packets of this size (RFC 791). */
 const minMtu = 68
 
-/** A good local network. */
+/** The conditions on a healthy local network. */
 export const localNetwork: Conditions = {
   loss: 0,
   latencyMs: [0.5, 1.5],
@@ -47,7 +47,7 @@ export const localNetwork: Conditions = {
 /**
  * Returns the conditions if they are valid.
  *
- * @throws RangeError
+ * @throws RangeError if a condition is out of range
  */
 export function checkConditions(conditions: Conditions): Conditions {
   for (const chance of ['loss', 'duplication', 'reordering', 'corruption'] as const) {

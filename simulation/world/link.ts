@@ -6,13 +6,13 @@ import { Pacer } from './pacer.js'
 import type { ScheduledEvent } from './queue.js'
 import { segmentBytes } from './send-queue.js'
 
-/** The transport at one end of a link. Each socket is one. */
+/** The transport at one end of a link. Every `Socket` implements this interface. */
 export interface LinkOwner extends Socket {
   readonly machine: Machine
   readonly isClosed: boolean
-  /** Undefined for a raw socket, which talks to any cluster. */
+  /** Undefined for a raw socket, which can connect to any cluster. */
   readonly cluster: string | undefined
-  /** Reads the hello of the other end. Returns false, and reports it, if that end is of another cluster. */
+  /** Checks the other end's handshake. If it belongs to a different cluster, reports a rejection and returns false. */
   checkCluster(other: LinkOwner): boolean
   accept(dialler: Link): Link
   opened(link: Link): void
@@ -21,30 +21,38 @@ export interface LinkOwner extends Socket {
   failed(link: Link, how: LinkDown, wasDialling: boolean, framesLost: number): void
 }
 
-/** Without an answer, a dial is repeated after this wait, which doubles each time, until the timeout. */
+/**
+ * The initial delay before an unacknowledged connection attempt is retried. It doubles each time, until
+ * `dialTimeoutMs`.
+ */
 export const dialRetryMs = 1_000
 export const dialTimeoutMs = 3_000
 
-/** Retransmission timeout of a stream. */
+/** The TCP retransmission timeout. */
 const retransmitMs = 200
 
-/** A stream breaks after this time without progress. */
+/** A connection breaks after this long without progress. */
 const stallTimeoutMs = 10_000
 
-/** Limit for the bytes that wait for one peer. Further frames are dropped. */
+/** Maximum bytes queued for one peer. Additional frames are dropped. */
 const maxQueuedBytes = 32 << 20
 
-/** Send and receive buffers of both kernels. Only bytes beyond them wait in the process. */
+/**
+ * Returns the combined size of both kernels' send and receive buffers. Only bytes beyond that are queued in the
+ * process.
+ */
 export const kernelBufferBytes = (highWaterMarkBytes = thresholds.highWaterMarkBytes): number => 4 * highWaterMarkBytes
 
-/** Once its backlog has reached the high mark, a link reports `drained` below the low mark. */
+/**
+ * Once a link's backlog has reached the high-water mark, it reports `drained` when it falls below the low-water mark.
+ */
 const highWaterBytes = (): number => thresholds.highWaterMarkBytes / 2
 const lowWaterBytes = (): number => thresholds.highWaterMarkBytes / 8
 
 /**
- * One end of a simulated TCP connection. Frames arrive in order or not at all. Lost segments are retransmitted, so loss
- * shows as delay. If nothing gets through, frames wait, and after a timeout the connection breaks. Under a limit of
- * bandwidth, small frames overtake large ones before they are sent.
+ * One end of a simulated TCP connection. Frames arrive in order or not at all. Lost segments are retransmitted, so
+ * packet loss appears as delay. If nothing gets through, frames are queued until a timeout breaks the connection. On a
+ * throttled link, small frames overtake large ones that haven't been sent yet.
  */
 export class Link {
   readonly owner: LinkOwner
@@ -52,9 +60,11 @@ export class Link {
   readonly #network: Network
   #state: 'dialling' | 'up' | 'down' = 'dialling'
   #remote: Link | undefined
-  /** Exists once a frame has met a limit of bandwidth. All later frames pass through it, which orders them. */
+  /**
+   * Created when a frame first encounters a bandwidth limit. All later frames go through it too, to keep them ordered.
+   */
   #pacer: Pacer | undefined
-  /** Frames that are not sent yet. */
+  /** Frames that haven't been sent yet. */
   #waiting: Uint8Array[] = []
   /** Bytes that the other end has not received yet. */
   #bytes = 0
@@ -78,18 +88,20 @@ export class Link {
     return this.#state === 'down'
   }
 
-  /** Whether a frame of the other end is passing a limit of bandwidth. */
+  /** Whether a frame from the other end is currently being transmitted over a throttled link. */
   get isReceiving(): boolean {
     const other = this.#remote
     return other !== undefined && other.#pacer?.isSending === true
   }
 
-  /** Bytes that wait in the process, beyond the kernel buffers. On a narrow link, the kernel takes far fewer. */
+  /**
+   * Bytes queued in the process because the kernel buffers are full. On a throttled link, the kernel accepts far fewer.
+   */
   get backlogBytes(): number {
     return Math.max(this.#pacer?.backlogBytes ?? 0, this.#bytes - (this.#state === 'up' ? kernelBufferBytes() : 0))
   }
 
-  /** Sends a frame. False: too many bytes are waiting, and the frame was dropped. */
+  /** Sends a frame. Returns false if it was dropped because too many bytes are already queued. */
   send(frame: Uint8Array): boolean {
     if (this.#bytes > 0 && this.#bytes + frame.length > maxQueuedBytes) return false
     this.#bytes += frame.length
@@ -100,14 +112,14 @@ export class Link {
     return true
   }
 
-  /** Starts to dial the peer. */
+  /** Starts connecting to the peer. */
   dial(): void {
     this.#dialledAtUs = this.#network.time.nowUs
     this.#hasDialled = true
     this.#attempt(dialRetryMs)
   }
 
-  /** Closes this end. The other end is notified, after all frames in flight, unless the host went `silent`. */
+  /** Closes this end. Unless `silent` is true, the other end is notified after all in-flight frames have arrived. */
   close(silent = false): void {
     if (this.#state === 'down') return
     this.#state = 'down'
@@ -118,7 +130,9 @@ export class Link {
     else this.#pacer.finish(() => this.#sendEnd(other))
   }
 
-  /** Continues a stalled stream at its next retransmission. The longer the stall, the later that is (TCP backoff). */
+  /**
+   * Resumes a stalled stream at its next retransmission, which is later the longer the stall has lasted (TCP backoff).
+   */
   networkChanged(): void {
     this.#pacer?.networkChanged()
     const other = this.#remote
@@ -147,7 +161,7 @@ export class Link {
   }
 
   #forward(frame: Uint8Array): void {
-    // a frame that the handler of `opened` sends must not overtake those that waited for the dial
+    // A frame sent from the `opened` handler must not overtake those that were queued while connecting.
     const isNext = this.#state !== 'dialling' && this.#stalledAtUs === undefined && this.#waiting.length === 0
     if (isNext && this.#isPathOpen()) this.#transmit(frame)
     else this.#wait(frame)
@@ -175,7 +189,7 @@ export class Link {
     }
     time.after(Math.min(retryMs * 1_000, leftUs), this.#createInputEvent(this.owner, retry))
     if (to === undefined || !this.#isPathOpen() || this.#network.chance(this.#network.conditions(from, to).loss)) return
-    // TCP handshake, then the first message of the protocol
+    // This covers the TCP handshake and the protocol's first message.
     const travelUs = this.#travelUs(from, to, 0) + this.#travelUs(to, from, 0) + this.#travelUs(from, to, 100)
     const syn: ScheduledEvent = {
       run: () => {
@@ -200,7 +214,7 @@ export class Link {
     this.#network.time.after(this.#travelUs(from, this.owner.machine, 100), this.#createInputEvent(this.owner, then))
   }
 
-  /** Connects this end to the other, which has dialled. */
+  /** Connects this end to the one that initiated the connection. */
   accepted(other: Link): void {
     this.#remote = other
     this.#open()
@@ -285,13 +299,13 @@ export class Link {
     )
   }
 
-  /** Draws the delay by retransmissions of lost segments. */
+  /** Returns a random delay caused by retransmitting lost segments. */
   #retransmissionUs(from: Machine, to: Machine, bytes: number): number {
     const { loss, latencyMs } = this.#network.conditions(from, to)
     if (loss === 0) return 0
     const segments = Math.ceil(bytes / segmentBytes)
     if (!this.#network.chance(1 - (1 - loss) ** segments)) return 0
-    // fast retransmit needs duplicate acknowledgements for later segments; the last segments wait for the timeout
+    // Fast retransmit needs duplicate acknowledgments for later segments, so a short frame has to wait for the timeout.
     let delayUs = segments > 4 ? 4_000 * latencyMs[1] : retransmitMs * 1_000
     let waitUs = retransmitMs * 1_000
     for (; waitUs < 5_000_000 && this.#network.chance(loss); waitUs *= 2) delayUs += waitUs
@@ -302,7 +316,7 @@ export class Link {
     return this.#network.travelUs(from, to, bytes)
   }
 
-  /** Whether both directions are open: a stream needs both. */
+  /** Whether traffic can pass in both directions, which a stream requires. */
   #isPathOpen(): boolean {
     const from = this.owner.machine
     const to = this.#remote?.owner.machine ?? this.#network.machine(this.peer)
@@ -310,7 +324,10 @@ export class Link {
     return this.#network.passes(from, to, 'stream') && this.#network.passes(to, from, 'stream')
   }
 
-  /** An event for the process of `owner`. It waits while the event loop is stalled, and is lost after a crash. */
+  /**
+   * Creates an I/O event for `owner`'s process. It is deferred while the event loop is stalled, and discarded after a
+   * crash.
+   */
   #createInputEvent(owner: LinkOwner, run: () => void): ScheduledEvent {
     const event: ScheduledEvent = {
       run: () => {

@@ -6,24 +6,24 @@ import type { ScheduledEvent } from './queue.js'
 import type { VirtualTime } from './time.js'
 import { createTrafficCounters, type Count, type TrafficClass } from './traffic.js'
 
-/** Phases of a turn of the event loop. A stalled loop catches up in this order. */
+/** The phases of an event loop iteration. After a stall, deferred events run in this order. */
 const phases = ['timer', 'input', 'soon'] as const
 
 export type Phase = (typeof phases)[number]
 
-/** What listens on the port of a machine. */
+/** The transport that listens on a machine's port. */
 export interface Socket {
-  /** A datagram arrives. */
+  /** Called when a datagram arrives. */
   receiveDatagram(bytes: Uint8Array, from: Machine): void
   networkChanged(): void
-  /** Its process was killed. */
+  /** Called when the socket's process is killed. */
   sever(): void
 }
 
-/** Port of every peer: each machine has only one. */
+/** The port that every peer uses. Each machine runs only one peer. */
 const port = 9_000
 
-/** Name of the peer on the machine with this index. */
+/** Returns the name of the peer on the machine with this index. */
 export function peerNameForIndex(index: number): string {
   return `${hostOf(index)}:${port}`
 }
@@ -34,47 +34,49 @@ function hostOf(index: number): string {
 
 function noop(): void {}
 
-/** Receive buffer of a UDP socket: `rmem_default` on Linux. Further datagrams are lost. */
+/** The size of a UDP socket's receive buffer (`rmem_default` on Linux). Datagrams that don't fit are dropped. */
 const receiveBufferBytes = 212_992
 
-/** Space that a datagram takes in the receive buffer beside its payload. */
+/** The space that a datagram takes up in the receive buffer, in addition to its payload. */
 const datagramOverheadBytes = 768
 
 /**
- * A host for one peer, which can crash and start again under the same name. Its clock can be wrong, and its event loop
- * can stall: events then wait until the stall ends.
+ * A host for one peer, which can crash and restart under the same name. Its clock can be skewed, and its event loop can
+ * stall, in which case events are deferred until the stall ends.
  */
 export class Machine {
   readonly time: VirtualTime
   readonly index: number
   readonly host: string
   readonly port: number
-  /** `host:port`, the name of the peer on it. */
+  /** The name of this machine's peer, as `host:port`. */
   readonly name: string
-  /** Group in a network partition. Machines of different groups do not reach each other. */
+  /** The machine's group in a network partition. Machines in different groups can't reach each other. */
   group = 0
-  /** Error of its wall clock, milliseconds. */
+  /** The offset of the machine's wall clock from the correct time, in milliseconds. */
   clockSkewMs = 0
-  /** Rises with every start and crash. Timers and sockets of an earlier epoch have no effect. */
+  /** Incremented on every boot and crash. Timers and sockets from an earlier epoch have no effect. */
   epoch = 0
-  /** The transport that listens on its port; undefined: connections are refused. */
+  /** The transport that listens on the machine's port. If undefined, connections are refused. */
   socket: Socket | undefined
-  /** Whether the host itself is down, so that it does not even refuse connections. */
+  /** Whether the host itself is down, so that connection attempts time out instead of being refused. */
   isSilent = false
-  /** Its bandwidth for sending and for receiving; undefined: no limit. */
+  /** The outbound bandwidth limit, or undefined if there is none. `receiving` is the inbound limit. */
   sending: Bottleneck | undefined
   receiving: Bottleneck | undefined
-  /** Messages that it has sent. */
+  /** Counts of the messages that this machine has sent. */
   readonly sent: Readonly<Record<TrafficClass, Count>> = createTrafficCounters()
   /** Called before any code runs on this machine. The simulation then lets promises settle. */
   beforeRun: () => void = noop
-  /** What its program waits for, such as the end of `stop()`. Each function ends one wait. */
+  /**
+   * One callback for each operation that the application is waiting for, such as `stop()`. Calling it ends that wait.
+   */
   readonly awaited = new Set<() => void>()
-  /** Called when such a wait begins. */
+  /** Called when a callback is added to `awaited`. */
   onAwaited: () => void = noop
-  /** Functions that are called once, when its process is killed. */
+  /** Functions that are called once, when the machine's process is killed. */
   readonly onCrash: (() => void)[] = []
-  /** Replaces its own disk with one that other machines can use too. A crash doesn't damage that disk. */
+  /** A disk that replaces the machine's own, and that other machines can also use. A crash doesn't damage it. */
   sharedDisk: Disk | undefined
   readonly #seed: number
   #disk: Disk | undefined
@@ -93,23 +95,26 @@ export class Machine {
     this.name = peerNameForIndex(index)
   }
 
-  /** Survives crashes and boots. It has its own random source, so using it doesn't shift any other sequence. */
+  /**
+   * The disk, which survives crashes and reboots. It has its own random generator, so using it doesn't affect other
+   * random choices.
+   */
   get disk(): Disk {
     return this.sharedDisk ?? (this.#disk ??= new Disk(seededRandom(this.#seed).fork(`disk ${this.index}`)))
   }
 
-  /** Whether its event loop is stalled. */
+  /** Whether the event loop is stalled. */
   get isPaused(): boolean {
     return this.#pausedUntilUs > this.time.nowUs
   }
 
-  /** Total duration of all stalls so far, milliseconds. */
+  /** The total duration of all stalls so far, in milliseconds. */
   get stalledMs(): number {
     const nowUs = this.isPaused ? this.time.nowUs - this.#pausedAtUs : 0
     return (this.#stalledUs + nowUs) / 1_000
   }
 
-  /** Switches the machine on. The returned clock is valid until the next crash or boot. */
+  /** Powers on the machine. The returned clock is valid until the next crash or boot. */
   boot(): VirtualClock {
     this.#nextEpoch()
     this.isSilent = false
@@ -117,8 +122,8 @@ export class Machine {
   }
 
   /**
-   * Kills the process without a leave message, and damages unsynced data on the disk as a power failure would.
-   * `silently`: the host goes down too, and refuses no connections.
+   * Kills the process without a leave message, and damages unsynced data on the disk as a power failure would. If
+   * `silently` is true, the host goes down too, so it doesn't even refuse connections.
    */
   crash(silently: boolean): void {
     const socket = this.socket
@@ -129,21 +134,24 @@ export class Machine {
     socket?.sever()
   }
 
-  /** Stalls the event loop for `ms`. An earlier stall that lasts longer still counts. */
+  /** Stalls the event loop for `ms`. This never shortens a stall that is already in progress. */
   pause(ms: number): void {
     if (!this.isPaused) this.#pausedAtUs = this.time.nowUs
     this.#pausedUntilUs = Math.max(this.#pausedUntilUs, this.time.nowUs + Math.ceil(ms * 1_000))
     this.time.at(this.#pausedUntilUs, { run: () => this.#resume() })
   }
 
-  /** While the event loop is stalled, keeps the event until the stall ends. False: the event can run now. */
+  /**
+   * If the event loop is stalled, defers the event until the stall ends and returns true. Otherwise, the caller can run
+   * it.
+   */
   defers(phase: Phase, event: ScheduledEvent): boolean {
     if (!this.isPaused) return false
     this.#deferred[phase].push(event)
     return true
   }
 
-  /** Like {@link defers}, for a datagram. If the receive buffer is full, the datagram is lost. */
+  /** Like {@link defers}, but for a datagram, which is dropped if the receive buffer is full. */
   defersDatagram(bytes: number, event: ScheduledEvent): boolean {
     if (!this.isPaused) return false
     if (this.#deferredBytes < receiveBufferBytes) {

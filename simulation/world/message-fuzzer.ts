@@ -3,14 +3,14 @@ import { pick, type Random } from '../../lib/common/pure/random.js'
 import { VirtualTransport } from './transport.js'
 import type { World } from './world.js'
 
-/** Number of recorded messages. */
+/** Maximum number of messages that are recorded. */
 const maxRecorded = 64
 
-/** Position of the cluster tag in a message. */
+/** The offset of the cluster tag in a message. */
 const tagOffset = 3
 const tagEndOffset = 11
 
-/** Checksum at the end of a datagram. */
+/** The size of the checksum at the end of a datagram. */
 const checksumBytes = 4
 
 const mutations = ['noise', 'cut', 'flip', 'replay', 'foreign'] as const
@@ -21,8 +21,8 @@ interface RecordedMessage {
 }
 
 /**
- * Sends invalid messages to peers from a machine of its own: noise, and messages that it has recorded and then
- * truncated, damaged, repeated or moved to another cluster. Peers must not be affected.
+ * Sends invalid messages to peers from its own machine: random bytes, and recorded messages that are truncated,
+ * corrupted, replayed or retagged for another cluster. None of them may affect a peer.
  */
 export class MessageFuzzer {
   readonly #world: World
@@ -49,7 +49,7 @@ export class MessageFuzzer {
         error: ignore,
       },
     )
-    // its own messages are not recorded: changing the cluster tag twice would restore a valid message
+    // Don't record the fuzzer's own messages, because changing the cluster tag twice would restore a valid message.
     world.onDelivery = (via, bytes, from) => from === machine || this.#record(via, bytes)
   }
 
@@ -59,11 +59,11 @@ export class MessageFuzzer {
     const recorded = pick(this.#random, this.#recorded)
     if (mutation === 'noise' || recorded === undefined) return this.#send(peer, this.#noise())
     const { via, bytes } = recorded
-    // a frame that was cut still has its first records
+    // Truncation is also treated as a replay, because a truncated frame still contains its first records.
     if (mutation === 'replay' || mutation === 'cut') this.#world.checker.truth.replayedAtMs = this.#world.time.nowMs
     if (mutation === 'replay') return this.#send(peer, recorded)
     if (mutation === 'cut') return this.#send(peer, { via, bytes: bytes.subarray(0, this.#random.below(bytes.length)) })
-    // frames have no checksum, so a peer cannot detect these two mutations in them
+    // Frames have no checksum, so a peer can't detect the remaining two mutations in them.
     if (via === 'stream') return
     this.#send(peer, { via, bytes: mutation === 'flip' ? this.#flipped(bytes) : withForeignClusterTag(bytes) })
   }
@@ -91,7 +91,7 @@ export class MessageFuzzer {
   }
 }
 
-/** The message as a peer of another cluster would send it, with a valid checksum. */
+/** Returns the message as a peer in another cluster would send it, with a valid checksum. */
 function withForeignClusterTag(bytes: Uint8Array): Uint8Array {
   const copy = bytes.slice()
   for (let at = tagOffset; at < tagEndOffset && at < copy.length; at++) copy[at] = (copy[at] ?? 0) ^ 0x55

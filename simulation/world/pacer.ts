@@ -3,10 +3,10 @@ import type { Machine } from './machine.js'
 import type { Network } from './network.js'
 import { segmentBytes, SendQueue } from './send-queue.js'
 
-/** Headers of IPv4 and TCP. */
+/** The size of the IPv4 and TCP headers. */
 const segmentHeaderBytes = 40
 
-/** A queued segment, and the limits that it waits for. */
+/** A queued TCP segment, and the bandwidth limits that applied when it was queued. */
 interface Segment {
   readonly bytes: number
   readonly sending: Bottleneck | undefined
@@ -15,17 +15,18 @@ interface Segment {
 
 /** The connection that a {@link Pacer} feeds. */
 interface PacedLink {
-  /** Whether earlier frames still wait for a dial or a retransmission. */
+  /** Whether earlier frames are still waiting for the connection to open, or for a retransmission. */
   isBlocked(): boolean
-  /** Takes a frame whose last segment has passed. */
+  /** Called with a frame once its last segment has been transmitted. */
   forward(frame: Uint8Array): void
-  /** Called when the backlog has fallen. */
+  /** Called when the backlog has decreased. */
   onBacklogReduced(): void
 }
 
 /**
- * Holds the frames of one direction of a connection until the bandwidth has carried them. Only one segment is queued at
- * a time, so connections share a bandwidth equally, and a new limit applies to the frames that wait.
+ * Delays the frames in one direction of a connection according to the bandwidth limits. Only one segment is queued at a
+ * time, so that connections share the bandwidth equally, and a new limit also applies to frames that are already
+ * waiting.
  */
 export class Pacer {
   readonly #network: Network
@@ -33,7 +34,7 @@ export class Pacer {
   readonly #to: Machine
   readonly #link: PacedLink
   readonly #queue = new SendQueue()
-  /** Bytes of the first chunk that were queued. */
+  /** How many bytes of the first chunk have been queued for transmission. */
   #sentBytes = 0
   #segment: Segment | undefined
   #onEmpty: (() => void) | undefined
@@ -45,12 +46,12 @@ export class Pacer {
     this.#link = link
   }
 
-  /** Whether a segment is queued. */
+  /** Whether a segment is queued for transmission. */
   get isSending(): boolean {
     return this.#segment !== undefined
   }
 
-  /** Bytes that wait in the process for the bandwidth. */
+  /** The number of bytes that are queued in the process, waiting for bandwidth. */
   get backlogBytes(): number {
     return this.#queue.backlogBytes
   }
@@ -60,19 +61,19 @@ export class Pacer {
     this.resume()
   }
 
-  /** Calls `then` once all frames are forwarded. */
+  /** Calls `then` once all frames have been forwarded. */
   finish(then: () => void): void {
     if (this.#queue.first === undefined) then()
     else this.#onEmpty = then
   }
 
-  /** Drops all frames, and returns their number. */
+  /** Drops all frames, and returns how many there were. */
   clear(): number {
     this.#sentBytes = 0
     return this.#queue.clear()
   }
 
-  /** Queues the segment anew if a limit has changed. Under the former one, it could wait for minutes. */
+  /** Requeues the current segment if a limit has changed, because under the old limit it could wait for minutes. */
   networkChanged(): void {
     const segment = this.#segment
     if (segment === undefined) return
@@ -87,7 +88,7 @@ export class Pacer {
     this.resume()
   }
 
-  /** Forwards the frames that have passed, and queues the next segment. */
+  /** Forwards the frames that have been transmitted, and queues the next segment. */
   resume(): void {
     while (!this.isSending && !this.#link.isBlocked()) {
       const chunk = this.#queue.first

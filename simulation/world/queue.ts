@@ -4,17 +4,17 @@ export interface ScheduledEvent {
 }
 
 /**
- * Priority queue of events by time. Events with the same time keep the order in which they were added.
+ * A priority queue of events, ordered by time. Events with the same time keep their insertion order.
  *
- * It is a binary heap in parallel arrays. Thousands of peers have hundreds of thousands of messages in flight, and an
- * object for each heap entry would take more memory than the messages.
+ * It is a binary heap stored in parallel arrays, because thousands of peers have hundreds of thousands of messages in
+ * flight, and an object per heap entry would use more memory than the messages do.
  */
 export class EventQueue {
   #atUs = new Float64Array(1_024)
   #order = new Float64Array(1_024)
   #events: (ScheduledEvent | undefined)[] = []
   #size = 0
-  /** Number of events ever added: the order of the next one. */
+  /** The sequence number for the next event that is added. */
   #nextOrder = 0
 
   /** Number of events in the queue. */
@@ -22,7 +22,7 @@ export class EventQueue {
     return this.#size
   }
 
-  /** Time of the next event, microseconds; Infinity: the queue is empty. */
+  /** The time of the next event in microseconds, or Infinity if the queue is empty. */
   get nextAtUs(): number {
     return this.#size === 0 ? Infinity : (this.#atUs[0] as number)
   }
@@ -35,7 +35,7 @@ export class EventQueue {
     while (hole > 0) {
       const parent = (hole - 1) >> 1
       const parentAtUs = this.#atUs[parent] as number
-      // events already in the queue have a lower order, so they go first at the same time
+      // On a tie, the event that is already in the queue goes first, because it was added earlier.
       if (parentAtUs <= atUs) break
       this.#place(hole, parentAtUs, this.#order[parent] as number, this.#events[parent] as ScheduledEvent)
       hole = parent
@@ -43,7 +43,7 @@ export class EventQueue {
     this.#place(hole, atUs, order, event)
   }
 
-  /** Removes and returns the next event; undefined: the queue is empty. */
+  /** Removes and returns the next event, or returns undefined if the queue is empty. */
   pop(): ScheduledEvent | undefined {
     if (this.#size === 0) return undefined
     const first = this.#events[0]

@@ -1,43 +1,46 @@
 import { maxChunkBytes } from '../../lib/net/tcp/frame.js'
 
-/** Largest TCP segment. */
+/** Maximum size of a TCP segment's payload. */
 export const segmentBytes = 1_400
 
-/** A chunk in whole segments, because TCP does not begin a new segment for each. */
+/** The chunk size, rounded up to whole segments because TCP doesn't start a new segment for each chunk. */
 const alignedChunkBytes = Math.ceil(maxChunkBytes / segmentBytes) * segmentBytes
 
-/** Most bytes of small frames in one write, as in `lib/net/tcp/frame-queue.ts`. */
+/** Maximum total size of the small frames in one write, as in `lib/net/tcp/frame-queue.ts`. */
 const maxBatchBytes = 256 << 10
 
-/** Linux sizes a send buffer by the congestion window. At 2 Mbit/s with a queue of 100 ms, it holds about one chunk. */
+/**
+ * Linux sizes a send buffer based on the congestion window. At 2 Mbit/s with a 100 ms queue, it holds about one chunk.
+ */
 const sendBufferBytes = alignedChunkBytes
 
 /** A small frame, or a part of a large one. */
 export interface Chunk {
   readonly bytes: number
-  /** The frame that this chunk completes. */
+  /** The frame, if this chunk is its last part. */
   readonly frame: Uint8Array | undefined
 }
 
 /**
- * Orders the frames of a narrow connection as the real transport does. Each write has the small frames that wait, and
- * then one chunk of a large frame. It begins when the kernel has taken the previous write, and fixes the order.
+ * Orders the frames on a throttled connection the way the real transport does. Each write contains the waiting small
+ * frames, followed by one chunk of a large frame. A write starts once the kernel has accepted the previous one, and its
+ * contents can't be reordered after that.
  */
 export class SendQueue {
   readonly #small: Uint8Array[] = []
   readonly #large: Uint8Array[] = []
-  /** Bytes of the first large frame that are written. */
+  /** How many bytes of the first large frame have been written. */
   #largeFrameOffset = 0
   readonly #written: Chunk[] = []
   #writtenBytes = 0
   #bytes = 0
 
-  /** Bytes beyond the kernel's send buffer. */
+  /** The number of queued bytes that don't fit in the kernel's send buffer. */
   get backlogBytes(): number {
     return Math.max(0, this.#bytes - sendBufferBytes)
   }
 
-  /** The chunk that leaves next. Undefined: the queue is empty. */
+  /** The next chunk to transmit, or undefined if the queue is empty. */
   get first(): Chunk | undefined {
     return this.#written[0]
   }
@@ -57,7 +60,7 @@ export class SendQueue {
     this.#fill()
   }
 
-  /** Drops all frames, and returns their number. */
+  /** Drops all frames, and returns how many there were. */
   clear(): number {
     this.#largeFrameOffset = this.#writtenBytes = this.#bytes = 0
     const written = this.#written.splice(0).filter(({ frame }) => frame !== undefined)

@@ -1,9 +1,9 @@
 import { EventQueue, type ScheduledEvent } from './queue.js'
 
-/** Unix time at the start of every run, 2025-01-01. Fixed, because the date must not influence a run. */
+/** The Unix time at which every run starts (2025-01-01). It is fixed so that the real date can't affect a run. */
 const startTimeMs = 1_735_689_600_000
 
-/** Virtual time. Each {@link step} runs the next event and jumps to its time. */
+/** Virtual time. Each {@link step} jumps to the time of the next event, and runs it. */
 export class VirtualTime {
   readonly #queue = new EventQueue()
   #nowUs = 0
@@ -19,7 +19,7 @@ export class VirtualTime {
     return this.#nowUs / 1_000
   }
 
-  /** Virtual Unix time, milliseconds. */
+  /** The virtual Unix time, in milliseconds. */
   get wallMs(): number {
     return startTimeMs + this.#nowUs / 1_000
   }
@@ -29,7 +29,7 @@ export class VirtualTime {
     return this.#steps
   }
 
-  /** Number of events still to run. */
+  /** Number of events that are still scheduled. */
   get waiting(): number {
     return this.#queue.size
   }
@@ -39,7 +39,7 @@ export class VirtualTime {
     this.#queue.push(this.#nowUs + Math.max(0, Math.ceil(delayUs)), event)
   }
 
-  /** Schedules an event at `atUs`, or now if that has passed. */
+  /** Schedules an event at `atUs`, or immediately if that time has passed. */
   at(atUs: number, event: ScheduledEvent): void {
     this.#queue.push(Math.max(this.#nowUs, atUs), event)
   }

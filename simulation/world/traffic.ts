@@ -11,7 +11,7 @@ export interface Count {
   bytes: number
 }
 
-/** Offset of the kind in an encoded message. */
+/** The offset of the message kind in an encoded message. */
 const kindOffset = 2
 
 const classes: Readonly<Record<number, TrafficClass>> = {
@@ -22,24 +22,23 @@ const classes: Readonly<Record<number, TrafficClass>> = {
   [Message.news]: 'news',
 }
 
-/** The class of an encoded message. */
+/** Returns the traffic class of an encoded message. */
 export function getTrafficClass(message: Uint8Array): TrafficClass {
   return classes[message[kindOffset] ?? 0] ?? 'repair'
 }
 
-/** Counters at zero. */
+/** Returns a set of counters that are all zero. */
 export function createTrafficCounters(): Record<TrafficClass, Count> {
   return { news: { messages: 0, bytes: 0 }, repair: { messages: 0, bytes: 0 }, liveness: { messages: 0, bytes: 0 } }
 }
 
-/** Counts one message. */
 export function countMessage(counts: Readonly<Record<TrafficClass, Count>>, kind: TrafficClass, bytes: number): void {
   const counted = counts[kind]
   counted.messages++
   counted.bytes += bytes
 }
 
-/** Difference between the counters `now` and `before`. */
+/** Returns the difference between the `now` and `before` counters. */
 export function trafficSince(
   now: Readonly<Record<TrafficClass, Count>>,
   before: Readonly<Record<TrafficClass, Count>>,
@@ -52,7 +51,7 @@ export function trafficSince(
   return counts
 }
 
-/** Sum of all classes. */
+/** Sums the counters of all traffic classes. */
 export function totalTraffic({ news, repair, liveness }: Readonly<Record<TrafficClass, Count>>): Count {
   return {
     messages: news.messages + repair.messages + liveness.messages,

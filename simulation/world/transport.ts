@@ -12,21 +12,23 @@ import type { Machine } from './machine.js'
 import type { Network } from './network.js'
 import type { ScheduledEvent } from './queue.js'
 
-/** First and longest wait before a kept link is dialled again. The wait doubles with each failure. */
+/** The initial delay before a persistent link is reconnected. It doubles with each failure, up to `maxRedialMs`. */
 const initialRedialMs = 100
 const maxRedialMs = 5_000
 
-/** Time that a look-up takes, and a dial of a host name that fails at once. */
+/** How long a DNS lookup takes, or a connection attempt to a hostname that fails immediately. */
 const localResponseUs = 500
 
-/** Sockets of a peer on the virtual network, valid until its machine crashes. */
+/** A peer's sockets on the virtual network, which are valid until its machine crashes. */
 export class VirtualTransport implements Transport, LinkOwner {
   readonly machine: Machine
   cluster: string | undefined
   readonly #network: Network
   readonly #epoch: number
   readonly #links = new Map<string, Link>()
-  /** The link that a dial of a host name has led to. It serves that name until it is down. */
+  /**
+   * Maps a hostname to the link that connecting to it produced. The link is reused for that name until it goes down.
+   */
   readonly #aliases = new Map<string, Link>()
   #persistentPeers = new Set<string>()
   readonly #redialMs = new Map<string, number>()
@@ -41,12 +43,12 @@ export class VirtualTransport implements Transport, LinkOwner {
     this.#epoch = machine.epoch
   }
 
-  /** Whether it was not opened yet, was closed, or ended with a crash. */
+  /** Whether the transport hasn't been opened yet, has been closed, or has crashed. */
   get isClosed(): boolean {
     return this.#handlers === undefined
   }
 
-  /** Number of connections, including those being dialled. */
+  /** Number of connections, including those that are still being established. */
   get links(): number {
     return this.#links.size
   }
@@ -55,7 +57,7 @@ export class VirtualTransport implements Transport, LinkOwner {
     return this.openNow(options, handlers)
   }
 
-  /** Like {@link open}, but synchronous: bare peers use no promises. */
+  /** Like {@link open}, but synchronous, because bare peers don't use promises. */
   openNow(
     options: Pick<OpenOptions, 'maxDatagramBytes' | 'maxFrameBytes'> & { readonly cluster?: string },
     handlers: TransportHandlers,
@@ -102,7 +104,10 @@ export class VirtualTransport implements Transport, LinkOwner {
     })
   }
 
-  /** The machine of a stalled process accepts connections. An unanswered dial is repeated each second. */
+  /**
+   * Checks whether a peer's port accepts connections, which it does even if the process is stalled. If there is no
+   * response, retries every second.
+   */
   async mayRun(name: string): Promise<boolean> {
     const network = this.#network
     const [from, to] = [this.machine, network.machine(name)]
@@ -117,7 +122,11 @@ export class VirtualTransport implements Transport, LinkOwner {
     return false
   }
 
-  /** @internal Frames arrive in parts only under a limit of bandwidth. */
+  /**
+   * Reports whether a frame is partly received, which only happens on a throttled link.
+   *
+   * @internal
+   */
   progressOf(name: string): LinkProgress {
     const network = this.#network
     const [from, to] = [this.machine, network.machine(name)]
@@ -148,12 +157,11 @@ export class VirtualTransport implements Transport, LinkOwner {
     this.#closeLinks(false)
   }
 
-  /** Ends all connections after a crash. The other ends are notified unless the whole host is down. */
+  /** Closes all connections after a crash. The other ends are notified, unless the whole host is down. */
   sever(): void {
     this.#closeLinks(this.machine.isSilent)
   }
 
-  /** Receives a datagram. */
   receiveDatagram(bytes: Uint8Array, from: Machine): void {
     this.traffic.datagramsIn++
     this.traffic.datagramBytesIn += bytes.length
@@ -180,20 +188,20 @@ export class VirtualTransport implements Transport, LinkOwner {
   accept(dialler: Link): Link {
     const from = dialler.owner.machine.name
     const known = this.#links.get(from)
-    // both sides dialled at once: the first connection serves both
+    // If both sides connect at the same time, they share the connection that arrives first.
     const link = known !== undefined && !known.isUp && !known.isDown ? known : new Link(this, from, this.#network)
     this.#links.set(from, link)
     link.accepted(dialler)
     return link
   }
 
-  /** A link is up. */
+  /** Called when a link has connected. */
   opened(link: Link): void {
     this.#redialMs.delete(link.peer)
     this.#handlers?.linkUp(link.peer)
   }
 
-  /** A link was refused, timed out or broke. */
+  /** Called when a link is refused, times out or breaks. */
   failed(link: Link, how: LinkDown, wasDialling: boolean, framesLost: number): void {
     this.traffic.dropped += framesLost
     for (const [name, aliased] of this.#aliases) {
@@ -209,12 +217,12 @@ export class VirtualTransport implements Transport, LinkOwner {
     this.#handlers?.linkDown(link.peer, how)
   }
 
-  /** The backlog of a link has drained. */
+  /** Called when a link's backlog has drained. */
   drained(link: Link): void {
     this.#handlers?.drained(link.peer)
   }
 
-  /** Lets stalled links try again. */
+  /** Lets stalled links retry. */
   networkChanged(): void {
     for (const link of this.#links.values()) link.networkChanged()
   }
@@ -227,8 +235,8 @@ export class VirtualTransport implements Transport, LinkOwner {
   }
 
   /**
-   * Dials a peer or a host name. Sockets try the addresses of a name in random order, and stay with the first that
-   * accepts. Undefined: all refuse, or that address is the own one.
+   * Connects to a peer or a hostname. Like real sockets, it uses a random one of the hostname's addresses that accepts
+   * the connection. Returns undefined if all of them refuse, or if the chosen address is this peer's own.
    */
   #dialAddress(address: string): Link | undefined {
     const network = this.#network
@@ -240,7 +248,7 @@ export class VirtualTransport implements Transport, LinkOwner {
     )
     const accepting = reachable.filter(({ socket }) => socket !== undefined)
     const to = accepting[Math.floor(network.unit() * accepting.length)]
-    // The link has no machine, so it times out.
+    // No machine has the hostname as its address, so this attempt times out.
     if (to === undefined && reachable.length < machines.length) return this.#dial(address)
     if (to === undefined || to === from) {
       this.#scheduleInput(() => this.#handlers?.linkDown(address, to === from ? 'unreachable' : 'refused'))
@@ -251,7 +259,7 @@ export class VirtualTransport implements Transport, LinkOwner {
     return link
   }
 
-  /** Runs a function soon, as input of the process. */
+  /** Runs a function after a short delay, as an I/O event of this process. */
   #scheduleInput(run: () => void, afterUs = localResponseUs): void {
     const event: ScheduledEvent = {
       run: () => {
@@ -298,7 +306,7 @@ function concatBytes(parts: readonly Uint8Array[]): Uint8Array {
   const bytes = new Uint8Array(length)
   let at = 0
   for (const part of parts) {
-    // for a few bytes, a loop is faster than a call of `set`
+    // For a few bytes, a loop is faster than calling `set`.
     if (part.length > 64) bytes.set(part, at)
     else for (let i = 0; i < part.length; i++) bytes[at + i] = part[i] as number
     at += part.length

@@ -9,20 +9,22 @@ import { VirtualTime } from './time.js'
 import { Trace } from '../report/trace.js'
 import { getTrafficClass, countMessage, createTrafficCounters, type Count, type TrafficClass } from './traffic.js'
 
-/** Number of events between two calls of {@link World.onProgress}: from a second to several of real time. */
+/**
+ * Number of events between calls to {@link World.onProgress}, which corresponds to one or more seconds of real time.
+ */
 const stepsPerProgressReport = 10_000
 
-/** Settings of a simulated world. */
+/** Options for a simulated world. */
 export interface WorldOptions {
   readonly seed: number
-  /** Differences from a good local network. */
+  /** Overrides for the default network conditions, which are those of a healthy local network. */
   readonly conditions?: Partial<Conditions>
   readonly checks?: readonly ((context: CheckContext) => Check)[]
-  /** Interval of the expensive checks, milliseconds; default 1,000. */
+  /** The interval between runs of the expensive checks, in milliseconds. Defaults to 1,000. */
   readonly sweepMs?: number
   /**
-   * Only every n-th peer serves the checks as an observer; default 1, all. The memory of the checks grows with the
-   * number of observed pairs.
+   * The checks only inspect the view of every nth peer, because their memory usage grows with the number of observed
+   * pairs. Defaults to 1, which inspects all peers.
    */
   readonly watchEvery?: number
 }
@@ -33,7 +35,7 @@ export interface SimulatedPeer extends ObservedPeer {
   readonly isUp: boolean
 }
 
-/** Sees every message and notice of a world, and must change nothing. */
+/** Observes every message and notice in a world. It must not modify anything. */
 export interface WorldObserver {
   sent(from: Machine, to: string, bytes: Uint8Array): void
   lost(from: Machine, to: Machine, bytes: Uint8Array): void
@@ -42,8 +44,8 @@ export interface WorldObserver {
 }
 
 /**
- * Everything that a run needs beside the peers: time, network, machines and checks. All random numbers come from one
- * seed, and the trace covers every message and notice.
+ * Everything that a run needs apart from the peers: time, the network, machines and checks. All random numbers come
+ * from one seed, and the trace covers every message and notice.
  */
 export class World implements TrafficListener {
   readonly time = new VirtualTime()
@@ -52,13 +54,15 @@ export class World implements TrafficListener {
   readonly network: Network
   readonly checker: Checker
   readonly peers: SimulatedPeer[] = []
-  /** Messages that all machines have sent. */
+  /** Counts of the messages sent by all machines. */
   readonly traffic: Readonly<Record<TrafficClass, Count>> = createTrafficCounters()
-  /** Called with all notices of all peers. */
+  /** Called with every peer's notices. */
   onNotices: (observer: SimulatedPeer, notices: readonly Notice[]) => void = () => {}
   /** Called with every message that arrives, and the machine that sent it. */
   onDelivery: ((via: 'datagram' | 'stream', bytes: Uint8Array, from: Machine) => void) | undefined
-  /** Called after each batch of events in {@link World.run}, because a busy virtual second can take minutes. */
+  /**
+   * Called after each batch of events in {@link World.run}, because a busy virtual second can take minutes to simulate.
+   */
   onProgress: (() => void) | undefined
   tap: WorldObserver | undefined
   readonly #seed: number
@@ -75,28 +79,28 @@ export class World implements TrafficListener {
     this.#scheduleSweep()
   }
 
-  /** Adds a machine, which is connected and switched off. */
+  /** Adds a machine that is connected to the network, but hasn't been booted. */
   addMachine(): Machine {
     const machine = new Machine(this.time, this.network.size, this.#seed)
     this.network.attach(machine)
     return machine
   }
 
-  /** All running peers. */
+  /** Returns all running peers. */
   up(): SimulatedPeer[] {
     return this.peers.filter((peer) => peer.isUp)
   }
 
   /**
-   * Advances time by `ms`. For bare peers only: full peers use promises, which can only settle between two steps of
-   * {@link VirtualTime.step}.
+   * Advances time by `ms`. This only works for bare peers, because full peers use promises, which need a chance to
+   * settle between calls to {@link VirtualTime.step}.
    */
   run(ms: number): void {
     const untilUs = this.time.nowUs + Math.round(ms * 1_000)
     while (this.time.step(untilUs)) if (this.time.steps % stepsPerProgressReport === 0) this.onProgress?.()
   }
 
-  /** Advances time until `holds` returns true, at most by `maxMs`. Returns the last result of `holds`. */
+  /** Advances time until `condition` returns true, or for at most `maxMs`. Returns the last result of `condition`. */
   runUntil(condition: () => boolean, maxMs: number, everyMs = 10): boolean {
     for (let leftMs = maxMs; leftMs > 0; leftMs -= everyMs) {
       if (condition()) return true
@@ -105,7 +109,7 @@ export class World implements TrafficListener {
     return condition()
   }
 
-  /** A peer delivers notices to its user. */
+  /** Called when a peer delivers notices to the application. */
   noticed(observer: SimulatedPeer, notices: readonly Notice[]): void {
     this.trace.number(this.time.nowUs)
     this.trace.number(observer.index)
@@ -127,7 +131,7 @@ export class World implements TrafficListener {
     this.tap?.lost(from, to, bytes)
   }
 
-  /** A peer has processed a message or a timer, effects included. */
+  /** Called after a peer has processed a message or a timer, and applied the resulting effects. */
   stepped(observer: SimulatedPeer): void {
     if (observer.index % this.#watchEvery === 0) this.checker.onStep(observer)
   }

@@ -175,7 +175,7 @@ t.test('ignores invalid orders of other peers', async (t) => {
   ]
   for (const [key, value] of nonsense) {
     a.peer.set(key, value)
-    a.host.run('zoo/other') // has it look
+    a.host.run('zoo/other') // Triggers a re-read.
     t.strictSame(
       a.host.apps().map(({ name }) => name),
       ['zoo/other'],
@@ -264,7 +264,7 @@ t.test('a version that fails on the first peer starts on no other', async (t) =>
   await settled(all, 'zoo/echo', await deploy(1, echo('1')), version(1))
   const running: string[] = []
   for (const { host } of all) host.on('state', (_, { state, order }) => state === 'running' && running.push(order))
-  // it comes up, and goes down a moment later
+  // This version starts successfully but exits a moment later.
   const bad = await deploy(2, `${echo('2')}; setTimeout(() => process.exit(7), 200)`)
   const { chosen = [] } = a.host.app('zoo/echo') ?? {}
   const [first] = rankPeers('zoo/echo', chosen)
@@ -285,14 +285,14 @@ t.test('a version that fails on the first peer starts on no other', async (t) =>
   await settled(all, 'zoo/echo', await deploy(3, echo('3')), version(3))
 })
 
-/** Answers each task with its process id, once there is a file of the task's name. */
+/** Source of an app that waits until a file named after the task exists, then responds with its process ID. */
 const patient = `process.on('message', (name) => {
   console.log('begins ' + name)
   const look = () => require('node:fs').existsSync(name) ? process.send(process.pid) : setTimeout(look, 5)
   look()
 })`
 
-/** Resolves when the app has begun a task. */
+/** Resolves when the app has started the given task. */
 const begins = ({ host }: Hosted, name: string): Promise<void> =>
   new Promise((resolve) => {
     host.on('output', (_, line) => line === `begins ${name}` && resolve())

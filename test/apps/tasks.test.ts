@@ -3,7 +3,7 @@ import { RunningTasks, type TaskOptions } from '../../lib/apps/tasks.js'
 import { virtualTime } from '../fixtures/virtual-time.js'
 import { clock } from './fixtures/clock.js'
 
-/** Tasks, and what was cancelled of them. */
+/** Creates a `Tasks` instance, and records which tasks it dispatches and cancels. */
 function tasksOf(idleMs = 0) {
   const cancelled: [number, boolean][] = []
   const tasks = new RunningTasks(clock, idleMs, (id, why) => cancelled.push([id, why === 'idle']))
@@ -105,7 +105,7 @@ t.test('a stream fails at a refused answer, also if its end is read in the same 
 t.test('an answer that waited while the peer was held up keeps its stream open', async (t) => {
   const { tasks, cancelled, add } = tasksOf(1)
   const task = add({ streams: true })
-  // the second timer stands for the input, which is read after the first has fired
+  // The timer below simulates an incoming message, which is read after the idle timer has fired.
   tasks.handleResponse(1, 'a')
   setTimeout(() => tasks.end(1, 'done'), 1)
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 3)

@@ -1,4 +1,4 @@
-/** Worker apps with real processes: each peer in a folder of its own, the command line as users have it. */
+/** Tests worker apps end to end through the CLI. Each peer is a real process with its own directory. */
 import { spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
@@ -19,7 +19,7 @@ const counter = 'apps/wordcount/counter'
 
 t.setTimeout(fileMs)
 
-/** A command that runs in a folder. */
+/** A telepathine CLI command running in the given directory. */
 class Command {
   stdout = ''
   stderr = ''
@@ -40,7 +40,7 @@ class Command {
     })
   }
 
-  /** Resolves once it has printed what fits. */
+  /** Resolves once stdout matches `pattern`. Rejects if the command exits first. */
   prints(pattern: RegExp): Promise<void> {
     return new Promise((resolve, reject) => {
       this.#told = () => pattern.test(this.stdout) && resolve()
@@ -237,7 +237,7 @@ t.test('a log can be followed through any peer', async (t) => {
   t.strictSame(JSON.parse((await lines.next()).value as string), { type: 'chunk', value: 'third' })
 })
 
-/** Resolves once a process is no more. */
+/** Resolves once the process has exited. */
 async function gone(pid: number): Promise<void> {
   await until(() => !isAlive(pid))
 }

@@ -1,6 +1,7 @@
 /**
- * Stops, kills and restarts peers and apps under load and deploys. The apps write a log of their own, which says what
- * ran where. `APPS_SEED` and `APPS_STEPS` choose another run; a seed repeats the faults, but not their timing.
+ * Stops, kills and restarts peers and apps at random, under load and during deploys. The apps log which task ran in
+ * which process. Set `APPS_SEED` and `APPS_STEPS` to vary the run. A seed reproduces the sequence of faults, but not
+ * their timing.
  */
 import { execFile } from 'node:child_process'
 import { readFileSync } from 'node:fs'
@@ -29,7 +30,10 @@ t.setTimeout(120_000 + steps * 30_000)
 const folder = await tempFolder(t)
 const logFile = join(folder, 'log')
 
-/** Answers by a timer, by a shared thread, or with a stream. A broken one does not start. */
+/**
+ * Returns the source of an app that responds from a timer, from a shared worker thread or with a stream. If the tag
+ * starts with "broken", the app throws on startup.
+ */
 const program = (tag: string): string => `
 const { Worker } = require('worker_threads')
 const tag = '${tag}'
@@ -127,7 +131,7 @@ t.test(`every task is answered rightly or its loss is reported, with seed ${seed
 
   /** The tags of the deploys that succeeded, in order. */
   const good: string[] = []
-  /** The tag that a rollback brings. */
+  /** The tag of the version that a rollback would restore. */
   let previous: string | undefined
   function command(name: string, ...more: string[]): Promise<{ isDone: boolean; text: string }> {
     const args = [main, name, `:${anyPeer().port}`, service, ...more]
@@ -144,7 +148,7 @@ t.test(`every task is answered rightly or its loss is reported, with seed ${seed
     previous = good.at(-1)
     if (isDone) good.push(tag)
   }
-  /** Waits until each peer answers with the last version that ran. */
+  /** Waits until every peer responds with the last successfully deployed version. */
   async function healed(): Promise<void> {
     const runs = async (port: number): Promise<boolean> => {
       if (!serves(port)) return false
@@ -155,7 +159,7 @@ t.test(`every task is answered rightly or its loss is reported, with seed ${seed
     for (const { port } of peers) await until(() => runs(port))
   }
 
-  /** Processes of peers and apps that the test has killed. */
+  /** PIDs of the peers and apps that the test has killed. */
   const killed = new Set<number>()
   async function replace(signal: 'SIGTERM' | 'SIGKILL', isNew: boolean): Promise<void> {
     const peer = anyPeer()

@@ -12,7 +12,7 @@ import { warningsOf } from '../fixtures/warnings.js'
 t.setTimeout(fileMs)
 const options = { skip: noOpenssl }
 
-/** The option `tls` before a change of the authority, and after each of its three steps. */
+/** Returns the `tls` option before a CA rotation and after each of its three steps. */
 function rotation(): Record<'old' | 'trusting' | 'switched' | 'next', Issued> {
   const [old, next] = [certificate(authority('old'), [-50, 50]), certificate(authority('next'))]
   const ca = old.ca + next.ca
@@ -32,7 +32,7 @@ async function start(t: Test, tls: Issued, seed?: Telepathine, days = 0, Peer = 
 
 let writes = 0
 
-/** Waits until each peer has read a fresh write of every other. */
+/** Has every peer write a new value, and waits until all peers have received all of them. */
 async function allConverse(...peers: Telepathine[]): Promise<void> {
   const value = ++writes
   for (const peer of peers) peer.set('fresh', value)

@@ -7,7 +7,7 @@ import { freePorts, Script, scriptFile, sourceOf } from '../fixtures/script.js'
 import { until } from '../fixtures/until.js'
 
 const chat = readFileSync(join(import.meta.dirname, 'fixtures/chat.js'), 'utf8')
-/** Lines of the chat, and what takes their place when its processes become a cluster. */
+/** Maps lines of the chat program to the replacements that turn its processes into a cluster. */
 const moved: Readonly<Record<string, string>> = {
   "import { Server } from 'socket.io'": `import { Server } from 'socket.io'
 import { Telepathine } from 'telepathine'
@@ -19,9 +19,9 @@ const io = new Server(server, { adapter: createAdapter(peer) })`,
 
 const browser = await browserOfFile()
 
-/** Starts two processes of the chat, and opens the page of each. */
+/** Starts two chat processes and opens a browser page for each. */
 async function openChats(t: Test, code: string): Promise<[Page, Page]> {
-  // the script is in a folder without packages
+  // Resolve the imports here, because the script's directory has no node_modules.
   const local = code.replaceAll(/(?<= from ')(?!node:)[^']+/g, (name) => {
     return name.startsWith('telepathine') ? sourceOf(name as 'telepathine') : import.meta.resolve(name)
   })
@@ -33,7 +33,8 @@ async function openChats(t: Test, code: string): Promise<[Page, Page]> {
     const page = await browser.newPage()
     t.teardown(() => page.close())
     const url = `http://127.0.0.1:${port}/`
-    // the browser must not poll: after a refused navigation, each new one is interrupted by the one before
+    // Poll with `fetch` rather than the browser. After a refused navigation, each new navigation is interrupted by the
+    // previous one.
     await until(() => {
       if (script.child.exitCode !== null) throw new Error(script.stderr)
       return fetch(url, { method: 'HEAD' }).then(
@@ -73,7 +74,7 @@ t.test('after five changed lines, browsers see the messages of both processes', 
     .map((line) => moved[line] ?? line)
     .join('\n')
   const [one, other] = await openChats(t, cluster)
-  // the processes find each other within moments; until then, a message stays on its server
+  // Messages stay on their own server until the processes have found each other, which takes a moment.
   await until(async () => {
     await write(one, 'try')
     return (await other.locator('li').count()) > 0

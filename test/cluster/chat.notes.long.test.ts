@@ -14,7 +14,7 @@ const newcomer = await GuideRunner.create(t)
 await newcomer.bring('examples')
 for (const name of ['express', 'express-session', 'express-rate-limit', 'socket.io']) await newcomer.link(name)
 
-/** @param url empty for a folder */
+/** @param url the database URL, or an empty string to use a file queue */
 async function deploy(t: Test, url: string): Promise<void> {
   const first = await freePorts(2)
   const all: Running[] = []
@@ -52,7 +52,7 @@ async function deploy(t: Test, url: string): Promise<void> {
   for (const page of [one, other]) await shown(page, '<b>tea</b> at five o’clock')
   t.ok(published().length < 13, `26 keys gave ${published().length} jobs`)
 
-  // the draft outlasts the process that took it
+  // The draft must survive the shutdown of the process that received it.
   await Promise.all([one.waitForResponse('**/draft'), one.getByLabel('Note of anna').fill('before the deploy')])
   await stop(old[0])
   await shown(other, 'before the deploy')

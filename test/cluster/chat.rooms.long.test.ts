@@ -31,7 +31,7 @@ async function enter(port: number, room = 'tea'): Promise<Page> {
   return page
 }
 
-/** The host of the room, once the page names one other than `old`. */
+/** Waits until the page shows a room host whose PID isn't `old`, and returns that host. */
 async function hostOn(page: Page, old = 0): Promise<{ port: number; pid: number }> {
   const status = page.getByRole('status').filter({ hasText: new RegExp(`kill -9 (?!${old}$)`) })
   const [, port, pid] = /:(\d+)\..* (\d+)$/.exec(await status.innerText())!
@@ -43,7 +43,7 @@ async function write(page: Page, text: string): Promise<void> {
   await page.press('#text', 'Enter')
 }
 
-/** The messages of a page, once it has so many. */
+/** Waits until the page shows at least `count` messages, and returns them all. */
 async function messagesOn(page: Page, count: number): Promise<string[]> {
   await page
     .locator('li')

@@ -23,7 +23,7 @@ function create(t: Test, seeds: string[], options: TelepathineOptions): Telepath
   return peer
 }
 
-/** The source holds a map, and the joining peer brings keys of its own. Resolves when each has the other's data. */
+/** Joins a peer that has its own keys to a source that holds a map. Resolves when each has the other's data. */
 async function sync(t: Test, sourceOptions: TelepathineOptions, joinerOptions: TelepathineOptions) {
   const source = await create(t, [], sourceOptions).start().joined()
   const joiner = create(t, [source.name], joinerOptions)

@@ -1,4 +1,7 @@
-/** User code never runs in the async context of another request. Each step here is a request of its own. */
+/**
+ * Checks that user code never runs in the async context of an unrelated request. Each `tenant.run` simulates a separate
+ * request.
+ */
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -17,7 +20,7 @@ import { folder } from '../work/fixtures/queued.js'
 
 const tenant = new AsyncLocalStorage<string>()
 
-/** Records the stores that callbacks see. */
+/** Creates callbacks that record a leak if they run with an AsyncLocalStorage store set. */
 class Sightings {
   readonly leaks: string[] = []
   readonly #missing = new Set<string>()
@@ -36,7 +39,7 @@ class Sightings {
     return new Promise((resolve) => signal.addEventListener('abort', () => resolve(see())))
   }
 
-  /** Waits until each callback has run. */
+  /** Waits until every callback has run, then asserts that no context has leaked. */
   async check(t: Test): Promise<void> {
     await until(() => this.#missing.size === 0).catch(() => t.fail(`never ran: ${[...this.#missing].join(', ')}`))
     t.strictSame(this.leaks, [])

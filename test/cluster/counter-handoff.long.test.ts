@@ -43,7 +43,7 @@ interface Plan {
   readonly sharesPerRestart: number
 }
 
-/** Replaces the pods in turn while a peer of `release` stays up, and checks the shares and the totals. */
+/** Replaces the pods one at a time while a peer running `release` stays up, and checks the share counts and totals. */
 async function restartUnderTraffic(t: Test, release: PublishedRelease, plan: Plan): Promise<void> {
   const { counterHandoff, restarts, sharesPerRestart } = plan
   const hasCounters = release !== firstRelease
@@ -61,7 +61,7 @@ async function restartUnderTraffic(t: Test, release: PublishedRelease, plan: Pla
     const index = done % podCount
     reports.push(await pods[index]!.stop())
     const successor = (pods[index] = await startPod())
-    // The successor has already added to every counter.
+    // The new pod has already incremented every counter.
     t.equal(await counterShares(successor), sharesAfter(done + 1), `shares after restart ${done + 1}`)
   }
 
@@ -86,7 +86,7 @@ interface Peer {
   stop(): Promise<CountingReport>
 }
 
-/** Starts a process with the package in `folder`, and waits until it has joined. */
+/** Starts a peer process from the given package directory, and waits until it has joined. */
 async function startPeer(
   t: Test,
   folder: string,

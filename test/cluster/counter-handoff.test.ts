@@ -9,7 +9,10 @@ const names = (count: number) => Array.from({ length: count }, (_, page) => `vie
 const sharesOf = (peer: Telepathine) => getPeerPort(peer).getInstance(SharedRegistry)!.census().counter
 const totalOf = (peer: Telepathine) => peer.counterNames().reduce((sum, name) => sum + peer.counter(name).value, 0)
 
-/** Starting a process takes at least this long, which is enough for the heir's advertisement to spread. */
+/**
+ * A lower bound on process startup time. It is long enough for the peer that inherits a writer ID to advertise it to
+ * the cluster.
+ */
 const processStartMs = 40
 
 async function start(peers: number, seed = 1, options: TelepathineOptions = {}): Promise<Simulation> {
@@ -18,7 +21,7 @@ async function start(peers: number, seed = 1, options: TelepathineOptions = {}):
   return sim
 }
 
-/** Four pods that keep incrementing five counters from `joined()` on. */
+/** Four pods that continuously increment five counters once `joined()` has resolved. */
 class Deployment {
   added = 0
   isBusy = true
@@ -126,7 +129,7 @@ t.test('an increment between start() and the end of the previous shutdown is cou
   pod.counter('views').add(100)
   await sim.run(100)
   sim.network.set({ latencyMs: [10, 10] })
-  // The heir can't receive the next increment before it uses the inherited ID.
+  // The inheriting peer uses the inherited ID before it can receive the next increment.
   const { writerIds } = getPeerPort(heir).getInstance(SharedRegistry)!.tables.peer.gossip
   const inherit = writerIds.addSpares.bind(writerIds)
   writerIds.addSpares = (ids) => {
@@ -134,7 +137,7 @@ t.test('an increment between start() and the end of the previous shutdown is cou
     heir.after(0, () => heir.counter('views').add(1))
   }
   void pod.stop()
-  // The heir has confirmed the tables by now, but its claim is still in flight.
+  // By now the inheriting peer has confirmed the tables, but its claim is still in flight.
   await sim.run(35)
   t.equal(writerIds.spareCount, 0)
   pod.start().counter('views').add(10)

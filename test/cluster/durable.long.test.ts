@@ -13,7 +13,9 @@ import { missing } from '../queue/fixtures/servers.js'
 
 t.setTimeout(fileMs)
 
-/** Has workers and the engine fail while there is work; each violation says what happened to a job. */
+/**
+ * Injects worker and engine failures while jobs are running, and asserts that no job violates the delivery guarantees.
+ */
 async function survives(t: Test, engine: EngineName, seeds: number): Promise<void> {
   for await (const { seed, stored, violations } of chaos(engine, 1, seeds)) {
     t.ok(stored > 0, `seed ${seed}: ${stored} jobs`)
@@ -43,7 +45,7 @@ const task = { id: 'a', ms: 0, throws: 0, isDeadly: false }
 const order = { task, options: { key: 'a' } }
 const dead = { token: 'A', input: task, error: new CallError('ERR_PEER_LOST', 'its worker was lost') }
 
-/** What the checks find when a queue answers so, and the log has these lines. */
+/** Runs an audit against stubbed queue responses and the given log lines. Returns the violations that it finds. */
 async function found(
   t: Test,
   answers: Partial<Work>,

@@ -1,4 +1,4 @@
-/** Hosts of entities of release 1.2.0 and of the sources, in one cluster. */
+/** Tests a cluster that mixes entity hosts from release 1.2.0 and the current version. */
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import * as entities from '../../lib/entities/index.js'

@@ -1,4 +1,4 @@
-/** Entities in real processes. `entities.deep.test.ts` has eight hosts. */
+/** Tests entities in real processes. `entities.deep.test.ts` runs the same scenario with eight hosts. */
 import t from 'tap'
 import { fileMs } from '../fixtures/limits.js'
 import { noPostgres } from '../queue/fixtures/postgres.js'

@@ -1,4 +1,4 @@
-/** How the programs in the guides behave during startup. */
+/** Tests the startup behavior of the programs in the guides. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
@@ -16,7 +16,7 @@ t.setTimeout(fileMs)
 /** Sends SIGTERM as soon as the program yields for the first time. */
 const earlySignal = "queueMicrotask(() => process.kill(process.pid, 'SIGTERM'))\n"
 
-/** The guides whose programs are meant to be deployed in containers. */
+/** The programs from the guides that are meant to be deployed in containers. */
 const programs = ['durable', 'machines', 'persistence', 'postgres', 'service', 'stopping'].flatMap((page) =>
   readPage(`docs/${page}.md`)
     .blocks.filter(({ code }) => /^\/\/ \w+\.m?js\n/.test(code) && code.includes("'SIGTERM'"))

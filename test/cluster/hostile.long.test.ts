@@ -18,12 +18,12 @@ import { mutate } from '../fuzz/mutate.js'
 interface Health {
   readonly name: string
   readonly rss: number
-  /** 99th percentile of its CPU time between two timers so far. */
+  /** The 99th percentile of the CPU time that the peer has used between two timer ticks. */
   readonly busyMs: number
   readonly rejections: number
   readonly rejected: number
   readonly lastRejection?: RejectedMessage
-  /** Each time a connection went `up` or `down`, by peer. */
+  /** The `up` and `down` events of each connection, by peer. */
   readonly linkEvents: Readonly<Record<string, readonly string[]>>
   /** The number of keys that other peers have set. */
   readonly updates: number
@@ -41,7 +41,7 @@ async function victimOf(t: Test, key: string, ...seeds: string[]) {
   return { script, health, port: Number(health().name.split(':')[1]) }
 }
 
-/** What a peer that talks with the victim sends: datagrams, and pieces of streams. */
+/** Records the datagrams and TCP chunks that a legitimate peer sends to the victim. */
 async function recordedTalk(t: Test, port: number, options: TelepathineOptions): Promise<Relay> {
   const relay = await Relay.open(t)
   relay.target = port
@@ -67,7 +67,7 @@ function flood(t: Test, port: number, payloads: readonly Uint8Array[]): void {
   for (const payload of payloads) open(t, port).end(payload)
 }
 
-/** Everything that one who has no key can throw at a port. */
+/** Floods a port with the malformed, mutated and replayed traffic that an attacker without the key could send. */
 async function attack(t: Test, port: number, relay: Relay, name: string): Promise<void> {
   const pick = <T>(from: readonly T[]): T => from[random.below(from.length)]!
   const whole = Buffer.from(encodeHello(hello))
@@ -91,7 +91,7 @@ async function attack(t: Test, port: number, relay: Relay, name: string): Promis
     const piece = pick(relay.streams)
     flood(t, port, [mutate(piece, pick(relay.streams), random), piece.subarray(0, random.below(piece.length))])
   }
-  // the beginning of TLS, as it should be, and then anything
+  // Send a valid TLS ClientHello followed by garbage.
   for (let i = 0; i < 50; i++) {
     flood(t, port, [Buffer.concat([clientHello, mutate(pick(relay.streams), clientHello, random)])])
   }
@@ -107,7 +107,7 @@ async function attack(t: Test, port: number, relay: Relay, name: string): Promis
     if (i % 100 === 0) await new Promise((resolve) => setImmediate(resolve))
   }
   for (const size of [0, 1, 1_600, 60_000]) udp.send(Buffer.alloc(size, 0x73), port, '127.0.0.1')
-  // one drop at a time
+  // Send one byte at a time.
   const slow = [open(t, port), open(t, port)]
   const drip = Buffer.concat([whole, Buffer.from([0, 0, 0x80, 0])])
   for (let i = 0; i < drip.length; i++) {

@@ -1,4 +1,7 @@
-/** The program of docs/machines.md on machines of its own, with one DNS name and no address set. */
+/**
+ * Runs the program from docs/machines.md on simulated machines, with one DNS name as the seed and no configured
+ * address.
+ */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
@@ -21,7 +24,10 @@ writeFileSync(join(folder, 'server.js'), quiet.replace("'telepathine'", JSON.str
 const server = await bundle(join(folder, 'server.js'), join(folder, 'server.mjs'))
 const platformProgram = await bundle('test/cluster/fixtures/platform.ts', join(folder, 'platform.mjs'))
 
-/** Hosts with a bridge as their first interface, and one more for the platform. Undefined where there can be none. */
+/**
+ * Creates `count` hosts whose first interface is a bridge, and one more host for the platform. Skips the test and
+ * returns undefined if network namespaces are unavailable.
+ */
 async function deployment(t: Test, count: number, family: 4 | 6) {
   const nameServerHost = count + 1
   const hosts = Hosts.open(t, nameServerHost, { family, hasBridge: true, nameServerHost })
@@ -59,7 +65,7 @@ async function deployment(t: Test, count: number, family: 4 | 6) {
     start: (host: number): Script => hosts.runWith(env, host, server),
     answers: (host: number, path: string, status: number): Promise<void> =>
       until(async () => (await ask(host, path)).status === status),
-    /** Waits until each of these hosts sees exactly them as alive. */
+    /** Waits until each of these hosts sees exactly this set of hosts as alive. */
     async unite(numbers: readonly number[]): Promise<void> {
       const names = numbers.map(nameOf).sort().join()
       for (const host of numbers) await until(async () => (await peersOf(host, 'alive')).join() === names)
@@ -79,7 +85,7 @@ t.test('eight processes with IPv6 alone start at once, and are all replaced', as
   for (const host of old) {
     const written = await cluster.ask(host, `/maps/deploy/from-${host}`, { method: 'PUT', body: String(host) })
     t.equal(written.status, 204)
-    // The name lists the new process only once it is ready.
+    // Add the new process to DNS only once it is ready.
     processes.set(host + 8, cluster.start(host + 8))
     await cluster.answers(host + 8, '/readyz', 200)
     listed = [...listed.slice(1), host + 8]

@@ -1,4 +1,4 @@
-/** Gray failures between network namespaces: links that pass some packets and drop others. */
+/** Tests gray failures between network namespaces, where links deliver some packets and drop others. */
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { formatAddress } from '../../lib/net/address/address.js'
@@ -15,7 +15,10 @@ const folder = t.testdir()
 const keyedCaller = await bundle('test/cluster/fixtures/keyed-caller.ts', join(folder, 'keyed-caller.mjs'))
 const quietWriter = await bundle('test/cluster/fixtures/quiet-writer.ts', join(folder, 'quiet-writer.mjs'))
 
-/** Hosts with a firewall between them. Undefined where there can be none. */
+/**
+ * Creates hosts with a firewall between them. Skips the test and returns undefined if this machine doesn't support
+ * that.
+ */
 function behindFirewall(t: Test, count: number, layout: Layout = {}): Hosts | undefined {
   const hosts = Hosts.open(t, count, layout)
   if (typeof hosts === 'string') return void t.pass('skipped', { skip: `LEFT OUT: ${hosts}` })
@@ -28,7 +31,7 @@ function nameOf(hosts: Hosts, host: number): string {
   return formatAddress(hosts.addressOf(host), 9_000)
 }
 
-/** Waits for a further round of a keyed caller that meets a condition. */
+/** Waits for the worker to report a new round of calls that satisfies the predicate. */
 async function nextRound(worker: Script, isSo: (round: Round) => boolean): Promise<Round> {
   const from = worker.lines.length
   const find = (): Round | undefined => roundsOf(worker, from).find(isSo)
@@ -49,18 +52,18 @@ t.test('a worker that can send but not receive is dropped once, and returns with
   const answeredBy = (names: string[]) => (round: Round) => round.outcomes.join() === names.join()
   const untilAllAnswer = (): Promise<Round[]> =>
     Promise.all([...healthy, deaf].map((worker) => nextRound(worker, answeredBy([...healthyNames, deafName]))))
-  // The first three changes are the starts of the other workers.
+  // The first three changes are the other workers joining.
   const changesOf = ({ changes }: Round): string[] => changes.slice(3)
   await untilAllAnswer()
 
-  // Neighbour discovery still passes. Without it, the host would soon stop sending too.
+  // Let IPv6 neighbor discovery through. Without it, the host would soon stop sending too.
   hosts.block(`ip6 daddr ${hosts.addressOf(4)} meta l4proto { tcp, udp }`)
   await Promise.all(
     healthy.map(async (worker) => {
       await nextRound(worker, ({ changes }) => changes.includes(`stop ${deafName}`))
       const { received } = await nextRound(worker, answeredBy(healthyNames))
       const from = worker.lines.length
-      // Each message of the deaf worker could revive it.
+      // Wait for 20 more messages from the unreachable worker, each of which could wrongly revive it.
       const last = await nextRound(worker, (round) => round.received[deafName]! >= received[deafName]! + 20)
       t.strictSame(changesOf(last), [`stop ${deafName}`], 'a healthy worker drops only the deaf one, once')
       const outcomes = new Set(roundsOf(worker, from).flatMap((round) => round.outcomes))
@@ -74,7 +77,10 @@ t.test('a worker that can send but not receive is dropped once, and returns with
   }
 })
 
-/** All sizes from 1,050 to 1,449 bytes. The first exceeds the MTU, because the writer is quietest then. */
+/**
+ * All sizes from 1,050 to 1,449 bytes. The list starts with a size that exceeds the MTU, because the writer has the
+ * least other traffic at its first write.
+ */
 const sizes = Array.from({ length: 400 }, (_, i) => 1_050 + ((170 + i) % 400))
 const writes = sizes.flatMap((bytes) => [`value ${bytes}`, `event ${bytes}`])
 
@@ -95,7 +101,8 @@ for (const { about, family, key, fragment } of smallLinks) {
 
     for (const write of writes) {
       writer.child.stdin?.write(`${write}\n`)
-      // A further write would join a stuck one in a batch that is large enough for TCP.
+      // Wait for each write. Otherwise, a stuck write could be batched with the next one and become large enough to go
+      // over TCP.
       for (const reader of readers) await reader.prints((lines) => lines.includes(write))
     }
     for (const reader of readers) t.strictSame(reader.lines.slice(1), writes, `each write arrives ${reader.stderr}`)

@@ -5,7 +5,7 @@ import type { Script } from '../fixtures/script.js'
 import { Hosts } from './fixtures/hosts.js'
 import type { Report } from './fixtures/resident.js'
 
-/** Whether a peer prints a report like that, from now on. */
+/** Resolves to true when the peer prints a new report that satisfies the predicate, or to false if it exits first. */
 function reports(peer: Script, isSo: (report: Report) => boolean): Promise<boolean> {
   const from = peer.lines.length
   return peer.prints((lines) => lines.slice(from).some((line) => isSo(JSON.parse(line) as Report)))
@@ -38,7 +38,7 @@ t.test('peers on machines of their own', async (t) => {
     hosts.block('meta l4proto tcp')
     for (const peer of [a, b]) peer.child.stdin?.write('\n')
     for (const peer of [a, b]) t.ok(await reports(peer, ({ lagSeconds }) => lagSeconds > 1), 'the lag shows it')
-    // New connections pass from now on, and the old ones are unknown.
+    // From now on, the firewall allows new connections but drops the segments of existing ones.
     hosts.startFirewall()
     for (const kind of ['value', 'event', 'answer']) {
       for (const peer of [a, b]) t.ok(await reports(peer, ({ arrived }) => arrived.includes(kind)), `${kind} arrived`)

@@ -1,6 +1,6 @@
 /**
- * Channel servers on two machines, which here are two network namespaces with a cable between them. Unix sockets know
- * no network namespaces, so the agents are in this process.
+ * Tests channel servers on two machines, simulated by two connected network namespaces. The agents run in this process,
+ * because Unix sockets work across network namespaces.
  */
 import { execFileSync, spawn } from 'node:child_process'
 import { writeFile } from 'node:fs/promises'
@@ -17,7 +17,10 @@ function ip(...args: string[]): string {
   return execFileSync('ip', args, { stdio: 'pipe', encoding: 'utf8' })
 }
 
-/** Creates two network namespaces, 10.254.44.1 and 10.254.44.2, or returns why the machine does not allow it. */
+/**
+ * Creates two network namespaces with the addresses 10.254.44.1 and 10.254.44.2. Returns the error message if this
+ * machine doesn't allow it.
+ */
 function wire(t: Test): string | undefined {
   try {
     for (const name of names) {

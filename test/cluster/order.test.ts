@@ -1,6 +1,7 @@
 /**
- * No guide promises these orders, but programs rely on them. Both peers share an event loop, so the order in which the
- * system gets a datagram and a frame decides. Only Linux delivers over loopback within the call that sends.
+ * Tests ordering that isn't documented, but that programs rely on. Both peers share an event loop, so the outcome
+ * depends on the order in which the OS receives a datagram and a TCP frame. Only Linux delivers loopback traffic
+ * synchronously, within the send call.
  */
 import t, { type Test } from 'tap'
 import { Telepathine } from '../../lib/index.js'

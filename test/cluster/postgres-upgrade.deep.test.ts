@@ -1,4 +1,7 @@
-/** Four members go from a release to the sources and back, one at a time, while they run jobs and share a lock. */
+/**
+ * Upgrades four peers from an earlier release to the current version and back, one at a time, while they run jobs and
+ * share a lock.
+ */
 import { join } from 'node:path'
 import pg from 'pg'
 import t from 'tap'
@@ -37,7 +40,7 @@ for (const { title, old, first } of cases) {
     const faults: string[] = []
     let [rounds, holders, lastToken] = [0, 0, 0]
 
-    /** Resolves to a function that stops the member. */
+    /** Starts a peer that generates load. Resolves to a function that stops it. */
     const start = async ({ Telepathine, Dispatcher, openQueue }: Release): Promise<() => Promise<void>> => {
       const queue = await openQueue(server.url)
       const peer = new Telepathine(0, () => queue.peers())

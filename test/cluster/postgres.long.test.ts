@@ -1,4 +1,7 @@
-/** Short runs on a real server. `postgres.deep.test.ts` has the long ones, and those through PgBouncer. */
+/**
+ * Short tests against a real PostgreSQL server. The long ones, and those that use PgBouncer, are in
+ * `postgres.deep.test.ts`.
+ */
 import t from 'tap'
 import { Telepathine } from '../../lib/index.js'
 import { Dispatcher, openQueue } from '../../lib/work/index.js'
@@ -52,7 +55,7 @@ t.test('peers with only a URL and a key form one cluster for each queue', option
   t.notOk((await first.queue.peers()).includes(third.peer.name), 'a closed queue lists its peer no longer')
 })
 
-/** The rows of all tables, whatever their names. */
+/** Returns the total number of rows in all user tables. */
 async function rowsIn(url: string): Promise<number> {
   const tables = await sql<{ name: string }>(url, 'SELECT relid::regclass::text AS name FROM pg_stat_user_tables')
   const counts = tables.map(({ name }) => `(SELECT count(*) FROM ${name})`)
@@ -73,7 +76,7 @@ t.test('the tables lose all rows of finished work once keep has passed', options
   })
   work.serve('echo', (input) => input, { durable: true, concurrency: 64 })
   let count = 0
-  /** Each kind of work that leaves rows. */
+  /** Runs each kind of operation that leaves rows in the database. */
   const round = async (): Promise<void> => {
     const id = `round ${++count}`
     const plain = await Promise.all(
@@ -85,12 +88,12 @@ t.test('the tables lose all rows of finished work once keep has passed', options
     await queue.lock(id, () => undefined)
     await until(async () => (await work.peek(last)) !== undefined || !(await work.has(last)))
   }
-  // The process, its rules and the identity of the queue have a few rows.
+  // A few rows always remain, for the process, the job controls and the queue's identity.
   const maxRest = 10
   for (let i = 0; i < 20; i++) await round()
   const before = count
   t.ok((await rowsIn(server.url)) > maxRest)
-  // Rows go while the work goes on: twenty rounds leave 2,000 outcomes.
+  // Rows must also be deleted under load. Without cleanup, twenty rounds would leave 2,000 outcomes.
   const load = async (): Promise<boolean> => (await round(), (await rowsIn(server.url)) < (count - before) * 100)
   await t.resolves(until(load), 'under load')
   await t.resolves(

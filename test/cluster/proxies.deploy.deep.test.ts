@@ -1,4 +1,4 @@
-/** The web service of docs/service.md on PostgreSQL, behind nginx as in docs/server.md. */
+/** Tests the web service from docs/service.md on PostgreSQL, behind nginx as configured in docs/server.md. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
@@ -11,12 +11,18 @@ import { noPostgres, postgres } from '../queue/fixtures/postgres.js'
 
 const deploys = 10
 const visitors = 8
-/** The system resets a connection that arrives just as the port closes; see docs/stopping.md. */
+/**
+ * Number of tolerated connection resets. The OS resets a connection that arrives just as the port closes (see
+ * docs/stopping.md).
+ */
 const maxResets = 5
 
 t.setTimeout(fileMs)
 
-/** Writes the guide's program with another queue. It also prints the id of each POST that it begins. */
+/**
+ * Writes the guide's program to a file, modified to use the queue at `url` and to print the ID of each POST that it
+ * starts handling.
+ */
 function serviceFile(t: Test, url: string): string {
   const { code = '' } = readPage('docs/service.md').blocks.find((each) => each.code.startsWith('// service.mjs')) ?? {}
   const printing = `app.use(({ method, headers }, _, next) => {
@@ -33,12 +39,15 @@ function serviceFile(t: Test, url: string): string {
   return file
 }
 
-/** Visitors that log in without a pause. Every fourth also orders a report each time, and waits for it. */
+/**
+ * Simulates visitors that log in continuously. Every fourth visitor also requests a report after each login and waits
+ * for it.
+ */
 class Load {
   sent = 0
   reports = 0
   readonly failures: string[] = []
-  /** The ids of the requests that got status 502. */
+  /** The IDs of the requests that got status 502. */
   readonly cutOff: string[] = []
   readonly #port: number
   readonly #visits: Promise<void>[]
@@ -143,6 +152,6 @@ t.test('the service goes through deploys and a restart of its database', needs, 
   )
 
   const inRestart = await underLoad('a restart of the database', () => database.restart())
-  // A write that may have been sent is not repeated. That can happen to a visitor once at each process.
+  // A write that may have been sent isn't retried, so each visitor can see one failure per process.
   t.ok(inRestart.length <= visitors * running.length, 'only requests under way fail')
 })

@@ -1,4 +1,4 @@
-/** Peers behind real proxies, with the configurations that the guide shows. */
+/** Tests peers behind real proxies, using the configurations from the guide. */
 import { Agent, createServer, request } from 'node:http'
 import { Server } from 'node:net'
 import sinon from 'sinon'
@@ -34,7 +34,7 @@ async function peersFor(t: Test, count: number): Promise<Telepathine[]> {
   return peers
 }
 
-/** The status of a request through a proxy. */
+/** Sends a request through a proxy and returns the status code. */
 function statusOf(port: number, way: string, method = 'GET', headers = {}, agent = new Agent()): Promise<number> {
   const json = method === 'GET' ? {} : { 'content-type': 'application/json' }
   return new Promise((resolve, reject) => {
@@ -120,7 +120,7 @@ for (const [program, folder] of programs) {
       peer.say = (...args) => (said++, say(...args))
     }
     const over = new AbortController()
-    // Each client sends both methods. With one each, round robin can keep all events away from one peer.
+    // Each client sends both methods. With one method per client, round-robin could keep all events away from one peer.
     const client = async (): Promise<void> => {
       for (let count = 0; !over.signal.aborted; count++) {
         const [method, way] = count % 3 === 0 ? ['GET', 'peers'] : ['POST', 'events/x']
@@ -128,7 +128,7 @@ for (const [program, folder] of programs) {
         const closes = close.callCount
         const answer = statusOf(port, `${folder}${way}`, method, headers, agent)
         const status = await answer.catch((error: Error) => error.message)
-        // The system resets a connection that arrives just as the port closes; see docs/stopping.md.
+        // The OS resets a connection that arrives just as the port closes (see docs/stopping.md).
         const isReset = program === 'nginx' && method === 'POST' && status === 502 && close.callCount > closes
         if (!isReset) statuses.set(status, (statuses.get(status) ?? 0) + 1)
       }
@@ -137,7 +137,8 @@ for (const [program, folder] of programs) {
     for (const peer of peers) {
       await peer.stop({ drainMS: 3_000, grace: 20_000 })
       const [other] = peers.filter((each) => each !== peer) as [Telepathine]
-      // the balancer uses it again once an event comes from it; until then the other one must stay
+      // An event from the restarted peer shows that the load balancer is using it again. The other peer must stay up
+      // until then.
       const isUsed = new Promise<void>((resolve) => {
         const off = other.hear('x', (_, from) => {
           if (from !== peer.name) return

@@ -1,4 +1,7 @@
-/** A cluster in which all traffic of each peer passes its own HAProxy, in both directions, as in a service mesh. */
+/**
+ * Tests a cluster in which each peer's inbound and outbound traffic passes through its own HAProxy, as in a service
+ * mesh.
+ */
 import { once } from 'node:events'
 import t from 'tap'
 import { Telepathine } from '../../lib/index.js'
@@ -77,7 +80,7 @@ await t.test('peers behind sidecars', needs, async (t) => {
       await once(sidecars[3]!, 'exit')
       await until(() => peers[3]!.livePeers().length === 0)
       sidecars[3] = await runSidecar(3)
-      // A call that fails rejects the wait.
+      // If any of these calls fails, `until` rejects and the test fails.
       await until(() => work[1]!.request('ping', null, { target: nameOf(2) }).then(isWhole))
     }
     worker.child.stdin!.write('\n')

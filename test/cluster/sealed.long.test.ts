@@ -14,7 +14,7 @@ async function peerOn(t: Test, seeds: string[], options: TelepathineOptions, por
   return peer.start().ready()
 }
 
-/** Two peers that reach each other only through relays. */
+/** Starts two peers that can reach each other only through relays. */
 async function apart(t: Test, options: TelepathineOptions) {
   const [toA, toB] = [await Relay.open(t), await Relay.open(t)]
   const first = await freePorts(2)
@@ -119,7 +119,7 @@ t.test('replacing the key of a busy cluster loses no event', async (t) => {
       peer.rekey(keys)
       const upTo = said + 200
       await until(() => heard.every((numbers, i) => peers[i] === a || (numbers.at(-1) ?? 0) >= upTo))
-      // Also over connections.
+      // Send a large value to check TCP connections as well.
       peer.set('large', `${secured}${upTo}`)
       const others = peers.filter((other) => other !== peer)
       await until(() => others.every((other) => other.getRemote(peer.name, 'large') === peer.get('large')))

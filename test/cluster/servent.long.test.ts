@@ -1,4 +1,4 @@
-/** Tests servents in processes of their own, with the examples of the original README. */
+/** Tests servents in separate processes, using the examples from the original README. */
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { createServer, type AddressInfo } from 'node:net'
@@ -11,7 +11,7 @@ import { freePorts, Script, scriptFile, sourceOf, top } from '../fixtures/script
 
 const door = fileURLToPath(sourceOf('telepathine/servent'))
 
-/** Starts an example of the original README. Only its import and port are changed. */
+/** Returns the code of an example from the original README, changing only its import and port. */
 function original(name: string, port: number): string {
   return readFileSync(join(top, `test/fixtures/seed/${name}.js`), 'utf8')
     .replace(`'partition.io'`, `'${door}'`)
@@ -39,7 +39,7 @@ t.test('the examples of the original README run unchanged, in three processes', 
     scripts.map(async (script) => {
       t.ok(await script.prints((lines) => lines.length === 2), script.stdout + script.stderr)
       const [atFirst, all] = script.lines.toSorted() as [string, string]
-      // The first jobs run at the nodes that have started by then, at least at their own.
+      // The first job runs on the nodes that have started by then, which always include the local one.
       t.match(atFirst, /^\[ \d{1,3}(, \d{1,3}){0,2} \]$/)
       t.match(all, /^all \[ \d{1,3}, \d{1,3}, \d{1,3} \]$/, 'not a star: each has the two others as peers')
       t.equal(script.stderr, '')

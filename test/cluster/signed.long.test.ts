@@ -37,7 +37,7 @@ class Impostor extends CertificateSignatures {
   }
 }
 
-/** A message from `sender` with a forged entry in the log of `name`, after its fourth. */
+/** Builds a message from `sender` that forges the fifth entry in the log of the peer `name`. */
 function forged(sender: string, name: string, incarnation: number, certificates: Certificates | undefined): Uint8Array {
   const notary = certificates && new Impostor(certificates)
   const { memberList, config } = new Home({}, name, notary, incarnation)

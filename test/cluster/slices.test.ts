@@ -1,4 +1,4 @@
-/** Much state goes in slices. A tick of the protocol stands for a turn of the event loop. */
+/** Tests that large amounts of state are processed in slices. One protocol tick represents one event loop iteration. */
 import { spy } from 'sinon'
 import t, { type Test } from 'tap'
 import { Gossip } from '../../lib/gossip/gossip.js'
@@ -22,7 +22,9 @@ async function cluster(t: Test, options: TelepathineOptions = {}) {
   return { sim, reader, writer, third }
 }
 
-/** Records a figure at the end of each tick of a peer. The result gives its largest change from one to the next. */
+/**
+ * Samples `read` after each of the peer's ticks. Returns a function that gets the largest change between two samples.
+ */
 function largestChange(t: Test, peer: Telepathine, read: () => number): () => number {
   const tick = Reflect.get(Gossip.prototype, 'tick')
   let [last, largest] = [read(), 0]
@@ -178,7 +180,7 @@ t.test('tombstones beyond their budget are collected in slices', async (t) => {
     writer.delete(String(i).padEnd(150))
     await sim.run(1)
   }
-  // Each key has taken two versions.
+  // Each key uses two versions: one to set it and one to delete it.
   t.ok(collected() > 120 && largest() < 60, `${largest()} of ${collected()} versions in a turn`)
 })
 
@@ -194,7 +196,7 @@ t.test('entries that have expired leave their room to new ones, also before thei
   t.strictSame([writer.keys().length, writer.map('m').size], [100, 100])
 })
 
-/** The most calls of a method in one turn of a peer's clock. */
+/** Returns a function that gets the maximum number of calls to `method` in one event loop iteration of the peer. */
 function mostCalls(t: Test, peer: Telepathine, method: { readonly callCount: number; restore(): void }): () => number {
   const { clock } = getPeerPort(peer)
   const soon = clock.soon.bind(clock)

@@ -16,7 +16,7 @@ const agent = new Agent({ keepAlive: true })
 t.teardown(() => agent.destroy())
 t.setTimeout(fileMs)
 
-/** A process of `fixtures/store-server.ts`. */
+/** A child process that runs `fixtures/store-server.ts`. */
 class WebServer {
   readonly script: Script
 
@@ -46,7 +46,7 @@ async function webRounds(t: Test, servers: readonly WebServer[]): Promise<void> 
     const [one, other] = (number % 2 === 0 ? servers : servers.toReversed()) as [WebServer, WebServer]
     const { cookie } = await one.ask('/login')
     if ((await other.ask('/me', cookie)).body !== 'anna') counts.missingLogins++
-    // one request renews the session, and one saves it
+    // Race the logout against a request that either renews the session (`/me`) or saves it (`/visit`).
     await Promise.all([other.ask(number % 4 < 2 ? '/me' : '/visit', cookie), one.ask('/logout', cookie)])
     if ((await other.ask('/me', cookie)).body !== null) counts.undoneLogouts++
     await one.ask(`/set/token${number}/1`)
@@ -63,7 +63,10 @@ async function webRounds(t: Test, servers: readonly WebServer[]): Promise<void> 
   t.same(counts, { missingLogins: 0, undoneLogouts: 0, tokensNotTakenOnce: 0, allowed: 500 })
 }
 
-/** Clients of all servers use one key until a fault has ended. Resolves to their operations. */
+/**
+ * Has clients of all servers operate on one key before, during and after `fault`. Returns the history of their
+ * operations.
+ */
 async function historyOf(key: string, servers: readonly WebServer[], fault: () => Promise<void>): Promise<Operation[]> {
   const history: Operation[] = []
   let [ids, time, seen, endAt] = [0, 0, 0, Infinity]
@@ -86,7 +89,8 @@ async function historyOf(key: string, servers: readonly WebServer[], fault: () =
   const running = times(3 * servers.length, async (at) => {
     const [server, random] = [servers[at % servers.length] as WebServer, seededRandom(at)]
     const isDue = () => ids < Math.min(endAt, 1_000)
-    // a client ends with its first failure, as each open operation doubles the search
+    // A client stops at its first failure, because each operation with an unknown outcome doubles the linearizability
+    // search.
     while (isDue() && (await act(server, kinds[Math.floor(random.unit() * kinds.length)] as string)));
   })
   await until(() => ids > 200)

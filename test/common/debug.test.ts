@@ -4,7 +4,7 @@ import { createDebug } from '../../lib/common/debug.js'
 
 const debug = createRequire(import.meta.url)('debug') as { enable(to: string): void; disable(): string; log(): void }
 
-/** Returns a function that logs once, and counts the lines that this has written. */
+/** Returns a function that logs one message and returns the number of lines that were actually written. */
 function sample(t: Test): () => number {
   const before = debug.disable()
   t.teardown(() => debug.enable(before))

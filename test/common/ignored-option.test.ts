@@ -37,7 +37,7 @@ async function host(options: EntitiesOptions, hasQueue: boolean): Promise<void> 
 
 type Use = (t: Test) => unknown
 
-/** Each option with a use that ignores it, and similar uses that are fine. */
+/** For each option, a usage in which it has no effect, followed by similar usages that must not warn. */
 const cases: Readonly<Record<string, readonly [ignored: Use, ...fine: Use[]]>> = {
   'http.private': [
     (t) => served(t, { http: { private: true } }),

@@ -13,7 +13,7 @@ const { realSubjects } = await import('./fixtures/real-subjects.js')
 const { simulatedSubjects } = await import('./fixtures/simulated-subjects.js')
 const port = await rejectingServer()
 
-// A secret is a valid relative path, so some calls create it.
+// A secret is also a valid relative path, so some calls create a file or directory with that name.
 const [home, folder] = [process.cwd(), await mkdtemp(join(tmpdir(), 'secrets-'))]
 process.chdir(folder)
 t.teardown(async () => {

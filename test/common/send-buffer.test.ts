@@ -2,7 +2,7 @@ import t from 'tap'
 import { systemClock } from '../../lib/common/time/clock.js'
 import { SendBuffer } from '../../lib/common/send-buffer.js'
 
-/** A buffer of 1,000 bytes with messages of these lengths. Each message is filled with its number. */
+/** Creates a 1,000-byte buffer with messages of the given lengths. Each message is filled with its sequence number. */
 function filled(...lengths: number[]): SendBuffer {
   const buffer = new SendBuffer({ maxBytes: 1_000 })
   for (const length of lengths) buffer.add(new Uint8Array(length).fill(buffer.end))

@@ -16,7 +16,7 @@ import { warningsOf } from '../fixtures/warnings.js'
 import { getPeerPort } from '../../lib/peer/port.js'
 import { Simulation } from '../../simulation/index.js'
 
-/** The warnings of the process while something runs, and until all that it started is over. */
+/** Collects the process warnings emitted while `run` executes, and until the next event loop iteration. */
 async function warnings(run: () => unknown): Promise<Error[]> {
   const seen: Error[] = []
   const take = (warning: Error): void => void seen.push(warning)
@@ -116,7 +116,7 @@ long('a process that ends while ready() waits for start() prints a warning', asy
     await cancelled.stop()
     await cancelled.ready().catch(() => {})`
   const args = [...transpiled, '--input-type=module', '--eval', source]
-  // On Node.js 26, tap puts --no-warnings into NODE_OPTIONS.
+  // Use a clean environment, because on Node.js 26 tap adds --no-warnings to NODE_OPTIONS.
   const { stderr } = await promisify(execFile)(process.execPath, args, { env: childEnv() })
   t.match(stderr, /ready\(\) of 127\.0\.0\.1:4711 is waiting for start\(\), which was never called/)
   t.equal(stderr.match(/is waiting for start/g)?.length, 1)

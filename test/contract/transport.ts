@@ -2,16 +2,16 @@ import root, { type Test } from 'tap'
 import type { OpenOptions, Transport } from '../../lib/net/transport.js'
 import { message, RecordingTransport } from '../net/fixtures/recording-transport.js'
 
-/** Options under which a transport is tested. */
+/** A configuration to test a transport with. */
 export interface Variant {
   readonly open: () => Partial<OpenOptions>
-  /** Bytes that encryption adds to a datagram; undefined without datagrams. */
+  /** Encryption overhead per datagram, in bytes. Undefined if the transport sends no datagrams. */
   readonly datagramOverheadBytes: number | undefined
 }
 
 const plain: Variant = { open: () => ({}), datagramOverheadBytes: 0 }
 
-/** Tests the duties of every {@link Transport}, with up to three of them on loopback. */
+/** Tests the contract that every {@link Transport} must meet, using up to three instances on loopback. */
 export async function transportContract(make: () => Transport, variant = plain, t: Test = root): Promise<void> {
   const { open, datagramOverheadBytes } = variant
   const openAll = async (t: Test, count: number): Promise<RecordingTransport[]> => {

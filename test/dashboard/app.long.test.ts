@@ -22,7 +22,7 @@ const browser = await browserOfFile()
 
 const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8')
 
-/** Opens the page of a peer. `found` collects errors and foreign requests of the page. */
+/** Opens a peer's dashboard. `found` collects the page's errors and cross-origin requests. */
 async function open(t: Test, { port }: { port: number }, options: BrowserContextOptions = {}) {
   const origin = `http://127.0.0.1:${port}`
   const context = await browser.newContext({ locale: 'en-GB', viewport: { width: 1280, height: 800 }, ...options })
@@ -33,7 +33,7 @@ async function open(t: Test, { port }: { port: number }, options: BrowserContext
   return { page, found }
 }
 
-/** Opens an embedded queue in a temporary folder until the end of the test. */
+/** Opens an embedded queue in a temporary directory, and removes both after the test. */
 async function openFolder(t: Test): Promise<NonNullable<DispatcherOptions['queue']>> {
   const folder = await mkdtemp(join(tmpdir(), 'telepathine-page-'))
   const queue = await openQueue(`file:${folder}`)
@@ -54,7 +54,7 @@ async function shows(page: Page, selector: string, text: string | RegExp): Promi
   await page.locator(selector).filter({ hasText: text }).first().waitFor()
 }
 
-/** The accessibility violations that axe finds. */
+/** Returns the accessibility violations that axe finds. */
 async function flaws(page: Page): Promise<string[]> {
   await page.evaluate(axe)
   const found = await page.evaluate(async () => {
@@ -264,7 +264,7 @@ t.test('a view shows a change that arrives right after it opens', async (t) => {
   const a = await served(t)
   const { page } = await open(t, a)
   await shows(page, '.health', /./)
-  // Preact runs `useEffect` in a timer after the paint, so this prolongs the gap before it
+  // Preact runs `useEffect` from a timer after painting, so disabling timers widens the gap before the effect.
   await page.evaluate(`setTimeout = () => 0; location.hash = 'work'`)
   await shows(page, 'h2', 'Work')
   new Dispatcher(a).serve('sum', (n: number) => n + 1)
@@ -391,7 +391,7 @@ t.test('the queues view lists jobs in pages, shows stacks and throughput, and re
     { durable: true },
   )
   await shows(page, '.queues .c-dead', '25')
-  // the chart samples a rate, and could miss one burst
+  // Keep the calls coming, because the chart samples a rate and could miss a single burst.
   const calls = setInterval(() => void work.request('mail').catch(() => undefined), 100).unref()
   await shows(page, '.jobs .legend', /failed [\d.]*[1-9]/)
   clearInterval(calls)
@@ -430,7 +430,7 @@ t.test("the page answers an operator's five questions on PostgreSQL", { skip: no
   }
   const { page, found } = await open(t, a)
   const click = (role: 'link' | 'button', name: string | RegExp) => page.getByRole(role, { name }).click()
-  /** Checks a view on a phone and on a desk. `SHOTS` names a folder for screenshots. */
+  /** Checks a view at phone and desktop widths. Set `SHOTS` to a directory to save screenshots. */
   const inspect = async (view: string): Promise<void> => {
     for (const width of [375, 1280]) {
       await page.setViewportSize({ width, height: 800 })
@@ -462,7 +462,7 @@ t.test("the page answers an operator's five questions on PostgreSQL", { skip: no
   await shows(page, '.pages', 'newest first (more available)')
   await inspect('dead')
 
-  // What became of this job?
+  // What happened to this job?
   const search = async (token: string, text: RegExp): Promise<void> => {
     await page.getByLabel('Find a job').fill(` ${token} `)
     await page.keyboard.press('Enter')
@@ -550,7 +550,7 @@ t.test('the queues view shows jobs and dead letters, and retries and discards de
   await page.getByRole('link', { name: 'queues' }).click()
   const row = (name: string) => page.locator('.queues .row').filter({ hasText: name })
   const cells = (name: string) => row(name).locator('.cell:not(.c-oldest)').allTextContents()
-  // the last job: an earlier count may have only some of them
+  // Wait for the last job, because an earlier count may include only some of the jobs.
   await shows(page, '.queues .row', 'report')
   t.strictSame(
     [await cells('mail/send'), await cells('report')],
@@ -593,7 +593,7 @@ t.test('the queues view shows jobs and dead letters, and retries and discards de
     .getByRole('form', { name: `Retry ${one}` })
     .getByRole('button')
     .click()
-  // until the peer has answered, the job still has its old outcome
+  // The job keeps its old outcome until the peer has responded to the retry.
   await shows(page, '.value', 'No dead letters.')
   t.equal(await work.outcome(one), 'sent')
   await t.rejects(work.outcome(two), { code: 'ERR_ABORTED' })
@@ -761,15 +761,15 @@ t.test('the page reports a partition of a hundred peers, without accessibility v
   t.teardown(() => work.stop({ grace: 0 }))
   stage.world.network.partition(Array.from({ length: 30 }, (_, i) => i + 10))
   const first = await open(t, stage)
-  // Finding the failures takes virtual time, which falls behind on a busy machine.
+  // Failure detection runs in virtual time, which falls behind real time on a busy machine.
   const foundByUs = stage.world.time.nowUs + 30_000_000
   await until(() => stage.seen.deadPeers().length === 30 || stage.world.time.nowUs > foundByUs, 300_000)
   await shows(first.page, '.health', '30 peers failed within 10 s')
-  // suspicions are shown for a minute, and the loop below can take longer
+  // Check this first, because suspicions are shown for only a minute, and the loop below can take longer.
   await shows(first.page, '.disputes li', 'declared dead by')
   t.ok((await first.page.locator('.ring .chord.dead').count()) > 0)
   await first.page.setViewportSize({ width: 1280, height: 1000 })
-  // the leftmost peer: three quarters around the ring
+  // Click the leftmost peer, which is three quarters of the way around the ring.
   await first.page.locator('.ring .spot').nth(75).click()
   await first.page.locator('.ring .name').nth(1).waitFor()
   const panel = await first.page.locator('.ring-panel').boundingBox()

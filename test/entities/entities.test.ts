@@ -53,7 +53,7 @@ for (const hasQueue of [true, false]) {
     for (const { peer, work } of cluster.members.slice(0, 3)) {
       cluster.add()
       await cluster.sim.run(60)
-      // the dispatcher stops first, or the peer alone
+      // Cover both shutdown paths: stopping the dispatcher first, and stopping only the peer.
       if (peer !== cluster.sim.peers[1]) await cluster.until(work.stop())
       await cluster.until(peer.stop())
     }

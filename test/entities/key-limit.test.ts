@@ -3,7 +3,7 @@ import t from 'tap'
 import { KeyLimit } from '../../lib/entities/key-limit.js'
 import { holds } from '../fixtures/holds.js'
 
-/** Adds one at a time until the key is refused. Returns how many it has got. */
+/** Adds one unit at a time until the key has no room left or has reached `most`. Returns the number added. */
 function fill(limit: KeyLimit, key: string, most = Infinity): number {
   let count = 0
   for (; count < most && limit.hasRoom(key, 1); count++) limit.add(key, 1)

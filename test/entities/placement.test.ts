@@ -64,7 +64,10 @@ t.test('a host with a copy of the queue gets no entities', async (t) => {
   t.strictSame(new Set(owners), new Set([0]))
 })
 
-/** Two hosts of one queue, and a third that stands by with another queue or none. The counter is 1. */
+/**
+ * Creates two hosts that share a queue, and a third on standby with a different queue or none. The counter's value is
+ * 1.
+ */
 async function withStandby(hasQueue = true) {
   const cluster = await Cluster.of(counter, { peers: 2, entities: { leaseMS: 1_000 } })
   const other = hasQueue ? await openQueue('memory:') : undefined
@@ -142,7 +145,7 @@ t.test('hosts with another queue or none stand by through a deploy during an out
   }
 })
 
-/** A host without a queue whose counter is 1, after a host with a queue has joined. */
+/** Creates a host without a queue, increments its counter to 1, and then adds a host with a queue. */
 async function withFirstQueue() {
   const cluster = await Cluster.of(counter, { peers: 1, hasQueue: false })
   const tea = cluster.at(0).get('tea')

@@ -1,4 +1,7 @@
-/** Three synced folders with seeded edits, deletions, restarts and swaps. `SEED=7 ROUNDS=200` runs others. */
+/**
+ * Randomized test of three synced directories, with edits, deletions, restarts and volume swaps. To vary the run, set
+ * for example `SEED=7 ROUNDS=200`.
+ */
 import { existsSync, readdirSync, readFileSync, renameSync, rmSync, utimesSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -14,7 +17,7 @@ const rounds = Number(process.env['ROUNDS'] ?? 120)
 
 interface Machine {
   readonly folder: string
-  /** Holds the volume while the mount point is in its place, and the reverse. */
+  /** The directory that is currently swapped out: either the volume or the bare mount point. */
   readonly hidden: string
   readonly stateDirectory: string
   running: { readonly peer: Telepathine; readonly sync: FileSync } | undefined
@@ -83,7 +86,7 @@ for (const seed of [firstSeed, firstSeed + 1]) {
       const printOf = async ({ folder }: Machine) => JSON.stringify(Object.entries(await filesOf(folder)).sort())
       const agree = () => until(async () => new Set(await Promise.all(machines.map(printOf))).size === 1)
       await agree()
-      // a hidden folder may hold edits that were never seen
+      // A swapped-out directory may contain edits that were never synced.
       for (const { folder, hidden } of machines) {
         swap(folder, hidden)
         await agree()

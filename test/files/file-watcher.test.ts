@@ -1,4 +1,4 @@
-// Files are written synchronously: a watch must not get the time to take a half-written one for settled.
+// Files are written synchronously, so that a watcher has no chance to treat a half-written one as settled.
 import {
   appendFileSync,
   chmodSync,
@@ -72,7 +72,7 @@ t.test('waits until a file is complete', async (t) => {
   for (let i = 0; i < 12; i++) {
     appendFileSync(join(folder, 'slow'), 'part ')
     t.strictSame(told, [], 'not before the last part')
-    // timers fire in the order of their ends, so a part comes between two checks however slow the machine is
+    // Timers fire in order of expiry, so a write happens between any two checks, however slow the machine is.
     await sleep(50)
   }
   await until(() => told.length > 0)
@@ -112,7 +112,7 @@ t.test('a replaced file counts as changed, not as deleted', async (t) => {
   t.teardown(() => watch.close())
   found.length = 0
   renameSync(join(folder, 'x'), join(folder, 'x~'))
-  // this timer ends before any that the watch sets for the removal
+  // This timer fires before any timer that the watcher sets for the removal.
   await sleep(10)
   writeFileSync(join(folder, 'x'), 'new')
   await until(() => found.length > 0)
@@ -184,7 +184,10 @@ t.test('waits for a settling time beyond the range of one timer', async (t) => {
   }
 })
 
-/** Watches a private folder on a file system that gives its inode to the next folder, as ext4 often does. */
+/**
+ * Watches a private directory on a simulated file system that reuses its inode for the next directory, as ext4 often
+ * does.
+ */
 async function withReusedInode(t: Test) {
   const clock = withoutPolls(t)
   const folder = await emptyFolder(t)
@@ -231,7 +234,7 @@ for (const polls of [0, 1]) {
     async (t) => {
       const { clock, folder, watch, replace, replaced } = await withReusedInode(t)
       const before = WatchedTree.eventCount
-      // Linux holds 16,384 events, and merges equal ones in a row.
+      // Overflows the inotify queue, which holds 16,384 events and merges consecutive identical ones.
       for (let i = 0; i < 17_000; i++) utimesSync(join(folder, i % 2 === 0 ? 'x' : 'y'), i, i)
       replace(0o700)
       await until(() => WatchedTree.eventCount >= before + 16_000)

@@ -20,7 +20,7 @@ async function sharing(t: Test, path: string, options: FileInputOptions = {}) {
   return { peer, input, errors }
 }
 
-/** Waits until a peer shares exactly these files. */
+/** Waits until the peer has published exactly these files. */
 function shares(peer: LocalPeer, files: Record<string, string>): Promise<void> {
   const textOf = (key: string) => Buffer.from((peer.get(key) as SharedFile).data).toString()
   return until(() =>
@@ -28,7 +28,7 @@ function shares(peer: LocalPeer, files: Record<string, string>): Promise<void> {
   )
 }
 
-/** Puts files into a folder as Kubernetes does with a volume. */
+/** Writes files to a directory the way Kubernetes updates a mounted volume. */
 function mount(folder: string, round: number, text: string): void {
   const dated = (n: number) => `..2026_01_02_03_04_05.${n}`
   mkdirSync(join(folder, dated(round), 'sub'), { recursive: true })
@@ -166,7 +166,7 @@ t.test('waits while the peer is overloaded, and shares the rest when it is close
   const peer = new Peers().add('a')
   peer.isFull = true
   const input = new FileInput(peer.peer, folder, { settleMS: 10 })
-  // a slower input of the same folder shows that there was time to share all files
+  // Once a slower input on the same directory is ready, the first one has had time to publish every file.
   await sharing(t, folder, { settleMS: 100 })
   await until(() => peer.listenerCount('drain') > 0)
   t.equal(peer.keys().length, 1)
@@ -268,7 +268,7 @@ t.test('is ready beside a busy file, and reports it', async (t) => {
   writeFileSync(join(folder, 'quiet'), 'quiet')
   const append = () => appendFileSync(join(folder, 'log'), '.')
   append()
-  // each turn of the event loop changes the file
+  // Changes the file on every event loop iteration.
   let next = setImmediate(function again() {
     append()
     next = setImmediate(again)

@@ -1,4 +1,4 @@
-// Sharers and receivers that restart, as real peers on loopback.
+// Tests senders and receivers that restart, using real peers on loopback.
 import { mkdirSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
@@ -20,7 +20,7 @@ interface Start {
   readonly peer?: core.TelepathineOptions
 }
 
-/** A cluster with a peer that only holds state, a folder to share, and one for copies. */
+/** Sets up a hub peer that only holds state, a source directory and a destination directory. */
 async function scene(t: Test, files: Record<string, string>) {
   const ends: (() => Promise<void>)[] = []
   const endAll = async () => void (await Promise.all(ends.map((end) => end())))
@@ -238,7 +238,7 @@ for (const { version, commit } of besideReleases) {
     rmSync(join(mine, 'key'))
     for (const folder of [to, theirs]) await has({ b: 'b', c: 'c' }, folder)
     t.strictSame(errors, [])
-    // the releases leave a watcher open if their folder is removed while they close
+    // Earlier releases leak a watcher if their directory is removed while they are closing.
     await endAll()
   })
 }

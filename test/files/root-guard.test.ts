@@ -1,4 +1,4 @@
-/** Recreating a synced directory on a file system that reuses inodes and doesn't record creation times. */
+/** Tests recreating a synced directory on a file system that reuses inodes and doesn't record creation times. */
 import fs, { chmodSync, mkdirSync, rmSync, type Stats, utimesSync, watch, writeFileSync } from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
 import { join } from 'node:path'
@@ -67,7 +67,7 @@ for (const [kind, birthOf] of [
 
   t.test(`if the birthtime is ${kind}, a burst of events doesn't hide a new directory`, onLinux, async (t) => {
     const { folder, recreate, handled, withdrawn } = await synced(t, birthOf)
-    // Linux holds 16,384 events, and merges equal ones in a row.
+    // Overflows the inotify queue, which holds 16,384 events and merges consecutive identical ones.
     for (let i = 0; i < 17_000; i++) utimesSync(join(folder, i % 2 === 0 ? 'x' : 'y'), i, i)
     recreate()
     await handled(3)

@@ -1,8 +1,11 @@
-// Real processes share, receive and sync while files change and the processes are stopped, killed and restarted.
+// Runs real processes that send, receive and sync files while the files change and the processes are stopped, killed
+// and restarted.
 //
-//   node --import tsx test/files/share.long.test.ts [seed] [rounds]
+// ```sh
+// node --import tsx test/files/share.long.test.ts [seed] [rounds]
+// ```
 //
-// A seed repeats the changes and the faults, but not their timing.
+// A seed reproduces the changes and faults, but not their timing.
 import { appendFileSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { mkdir, mkdtemp, rm } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
@@ -23,13 +26,13 @@ t.setTimeout(timeout)
 interface Member {
   readonly role: 'input' | 'output' | 'sync'
   readonly folder: string
-  /** The names that the test changes in this folder, and in no other. */
+  /** The file names that the test changes in this directory. No other member uses them. */
   readonly names: readonly string[]
   port: number
   script?: Script | undefined
 }
 
-/** What the test did to a file. */
+/** The changes that the test has made to a file. */
 interface History {
   readonly texts: string[]
   state: 'written' | 'deleted' | 'too large'
@@ -88,7 +91,7 @@ t.test(`every file and deletion arrives or is reported, seed ${seed}`, { timeout
     history.texts.push(text)
     appendFileSync(log, `${JSON.stringify([folder, 'changed', name])}\n`)
     writeFileSync(join(home, 'draft'), text)
-    // a peer that syncs removes folders that become empty, at any moment
+    // Retries because a `FileSync` peer can remove an empty directory at any moment.
     for (let isDone = false; !isDone;) {
       try {
         mkdirSync(dirname(join(folder, name)), { recursive: true })

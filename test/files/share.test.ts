@@ -8,7 +8,7 @@ import { Telepathine } from '../../lib/index.js'
 import { until } from '../fixtures/until.js'
 import { emptyFolder, filesOf } from './fixtures/disk.js'
 
-/** Three real peers on loopback, which know each other. */
+/** Starts three real peers on loopback and waits until they have discovered each other. */
 async function cluster(): Promise<Telepathine[]> {
   const first = await new Telepathine(0).start().ready()
   const others = await Promise.all([0, 1].map(() => new Telepathine(0, [first.name]).start().ready()))

@@ -8,8 +8,8 @@ const mayMount = spawnSync('unshare', ['--mount', 'mount', '-t', 'tmpfs', 'none'
 const options = { skip: !mayMount && 'needs mount namespaces' }
 
 /**
- * Runs a program in which `source` is shared to `volume/site`, on a volume of 4 MiB that also has the receiver's state.
- * Resolves to the program's result and the warnings.
+ * Runs a program that shares `source` to `volume/site`, on a 4 MiB volume that also holds the receiver's state.
+ * Resolves to the program's result and warnings.
  */
 async function onSmallVolume(t: Test, kind: string, program: string): Promise<{ result: unknown; warnings: string }> {
   const file = await scriptFile(

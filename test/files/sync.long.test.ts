@@ -8,7 +8,7 @@ import { until } from '../fixtures/until.js'
 import { emptyFolder } from './fixtures/disk.js'
 import { Peers } from './fixtures/peers.js'
 
-/** Requests to the file system for each file that is synced from one folder to another. */
+/** Syncs `count` files between two directories, and returns the number of file system requests per file. */
 async function requestsPerFile(t: Test, count: number): Promise<number> {
   const [from, to, peers] = [await emptyFolder(t), await emptyFolder(t), new Peers()]
   for (let i = 0; i < count; i++) writeFileSync(join(from, `file-${i}`), String(i))
@@ -33,7 +33,7 @@ t.test('a change arrives although the system has dropped its event', async (t) =
   const folder = await emptyFolder(t)
   const peer = new Peers().add('a')
   const input = await new FileInput(peer.peer, folder, { settleMS: 20 }).ready()
-  // Linux holds 16,384 events, and merges only equal ones in a row
+  // Overflows the inotify queue, which holds 16,384 events and merges only consecutive identical ones.
   for (let i = 0; i < 18_000; i++) writeFileSync(join(folder, `noise-${i % 2}`), 'x', { flag: 'a' })
   writeFileSync(join(folder, 'last'), 'x')
   await until(() => peer.keys().includes('file:last'))

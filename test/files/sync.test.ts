@@ -1,4 +1,4 @@
-// Files are written synchronously: a peer must not get the time to share a half-written one.
+// Files are written synchronously, so that a peer has no chance to publish a half-written one.
 import {
   appendFileSync,
   chmodSync,
@@ -34,7 +34,7 @@ interface Side {
   errors: (string | undefined)[]
 }
 
-/** One peer and its folder, syncing. */
+/** Starts a peer that syncs a new temporary directory. */
 async function side(
   t: Test,
   peers: Peers,
@@ -67,10 +67,13 @@ async function begin(
   return { name, peer, folder, sync, shared, errors }
 }
 
-/** Release 1.2.0 is the last whose journal and records name no ancestors. */
+/** Includes 1.2.0 because it is the last release whose journal and records don't track a version's ancestors. */
 const earlierReleases = releases.filter((each) => each.version === '1.2.0' || besideReleases.includes(each))
 
-/** Adds the peer `b`. Since 1.3.0, a release accepts only peers for which it has a port. */
+/**
+ * Adds peer `b` for use with an earlier release. Since 1.3.0, a release accepts only peers that have its own
+ * `PeerPort`.
+ */
 async function addPeerOf(peers: Peers, version: string, commit: string): Promise<void> {
   if (/^1\.[012]\./.test(version)) return
   const file = join(await releasedPackage(commit), 'dist/lib/peer/port.js')
@@ -83,7 +86,10 @@ async function allHave(sides: readonly Side[], files: Record<string, string>): P
   for (const { folder } of sides) await until(async () => print(await filesOf(folder)) === wanted)
 }
 
-/** Counts how often each side has shared a file, after a marker has passed through its watch and reached all sides. */
+/**
+ * Counts how many times each side has published a file. To flush pending changes, it first syncs a marker file from
+ * each side to all sides.
+ */
 async function shareCounts(sides: readonly Side[]): Promise<number[]> {
   for (const { name, folder } of sides) {
     writeFileSync(join(folder, 'marker'), name)
@@ -92,13 +98,13 @@ async function shareCounts(sides: readonly Side[]): Promise<number[]> {
   return sides.map(({ shared }) => shared.filter((name) => name !== 'marker').length)
 }
 
-/** Shares a marker, and waits until a side has written it. By then the side has handled the records before it. */
+/** Publishes a marker file and waits until `to` has written it, which means that it has handled all earlier records. */
 async function pass(from: LocalPeer, to: Side, marker = 'marker'): Promise<void> {
   from.set(`file:${marker}`, { data: Buffer.alloc(0), time: 1 })
   await until(async () => marker in (await filesOf(to.folder)))
 }
 
-/** Which peers share a file. */
+/** Returns the names of the peers that publish a file. */
 function sharers(sides: readonly Side[], name: string): string[] {
   return sides.filter((side) => side.peer.keys().includes(`file:${name}`)).map((side) => side.name)
 }
@@ -215,7 +221,7 @@ t.test('a remote change does not damage a file that is being written', async (t)
     await pass(c, a)
     await allHave([b], { x: 'other', marker: '' })
     appendFileSync(join(a.folder, 'x'), ' and half')
-    // the file system has a coarser clock, by which this change may seem to be the earlier one
+    // The file system's clock is coarser, which could make this change look older than the remote one.
     utimesSync(join(a.folder, 'x'), new Date(), new Date(Date.now() + 1))
   })
   await allHave([a, b], { x: 'half and half', marker: '' })
@@ -237,12 +243,13 @@ t.test('a truncated file with its old time does not count as complete', async (t
   utimesSync(path, 1_000, 1_000)
   await allHave([a, b], { x: 'as it was' })
   await withoutTime(async () => {
-    // What the system shows for a moment while it truncates: no contents, and the time of before.
+    // Simulates the moment during truncation when the file is empty but still has its old modification time.
     writeFileSync(path, '')
     utimesSync(path, 1_000, 1_000)
     const c = peers.add('c')
     c.set('file:x', { data: Buffer.from('older, but something to look at'), time: 1 })
-    // the record makes the watch check the file, and a wrong report of the watch would make the peer share it
+    // The record makes the watcher check the file. If the watcher wrongly reported it as settled, the peer would
+    // publish it.
     for (const marker of ['read', 'checked', 'reported']) await pass(c, a, marker)
     writeFileSync(path, 'whole again')
   })
@@ -433,7 +440,7 @@ t.test('a rollback during a restart wins over the version of the ended peer', as
   const record = a.peer.get('file:x')
   await a.sync.close()
   peers.kill('a')
-  // a killed peer withdraws nothing
+  // A killed peer wouldn't have unpublished its record, so restore it.
   a.peer.set('file:x', record)
   writeFileSync(join(a.folder, 'x'), 'good')
   utimesSync(join(a.folder, 'x'), 1_000, 1_000)
@@ -499,7 +506,7 @@ for (const { version, commit } of earlierReleases) {
       await until(() => a.shared.length >= Number(text))
       b = await begin(t, peers, 'b', b.folder, {}, Kind)
       await allHave([a, b], { x: text })
-      // 1.1.0 has no journal, so its copy may be an edit
+      // Release 1.1.0 has no journal, so its outdated copy can't be distinguished from an edit.
       if (!/^1\.[01]\./.test(version)) t.strictSame(b.errors, [])
     }
   })
@@ -528,7 +535,7 @@ t.test('a journal inside the folder is neither shared nor overwritten', async (t
   const a = await begin(t, peers, 'a', folder, { stateDirectory: folder })
   const other = peers.add('other')
   await pass(other, a)
-  // the journal is written after the file that it lists
+  // The journal is written after the file that it lists.
   const journal = async () =>
     Object.keys(await filesOf(folder)).find((name) => /^\.telepathine-ledger-[^.]+$/.test(name))
   await until(async () => (await journal()) !== undefined)
@@ -558,7 +565,7 @@ t.test('a deletion that waits in a backlog does not remove a later edit', async 
   writeFileSync(join(a.folder, 'blocker'), '')
   await until(() => a.peer.keys().includes('file:blocker'))
   rmSync(join(a.folder, 'x'))
-  // a second watch shows when the system has reported the deletion
+  // A second watcher indicates when the operating system has reported the deletion.
   const witness = await side(t, new Peers(), 'witness', (folder) => writeFileSync(join(folder, 'y'), ''))
   rmSync(join(witness.folder, 'y'))
   await new Promise((resolve) => witness.sync.once('withdrawn', resolve))
@@ -596,7 +603,7 @@ for (const [kind, unseen] of [
       const time = Date.now() - 1_000
       renameSync(join(a.folder, 'draft'), join(a.folder, 'final'))
       await until(() => a.shared.filter((name) => name === 'final').length === (targetTime === 0 ? 1 : 2))
-      // the new time of a file that replaces a newer one also outlasts a restart
+      // The new timestamp of a file that replaces a newer one must also survive a restart.
       if (targetTime === 3_000) await a.sync.close()
       else t.equal((await stat(join(a.folder, 'final'))).mtimeMs, 2_000_000, 'keeps its time without a conflict')
       const other = peers.add('other')
@@ -702,7 +709,7 @@ t.test('a peer gets back a missing file that it shared before a restart that no 
   const a = await side(t, peers, 'a')
   const b = await side(t, peers, 'b', (folder) => writeFileSync(join(folder, 'x'), 'text'))
   await allHave([a], { x: 'text' })
-  // a busy peer looks at the mark only when it is set again
+  // Simulates a busy peer, which reads the `sync:file:` marker only after it has been set again.
   const getRemote = a.peer.getRemote.bind(a.peer)
   a.peer.getRemote = (peer, key) => key === 'sync:file:' || getRemote(peer, key)
   await b.sync.close()
@@ -738,7 +745,7 @@ t.test("a restored backup wins, and another peer's later edit is kept", async (t
   await allHave([b], { x: 'archived' })
   writeFileSync(join(b.folder, 'x'), 'edited')
   await allHave([a], { x: 'edited' })
-  // a folder counts as new only if the file system's coarse clock has advanced since the edit
+  // A directory is treated as new only if the file system's coarse clock has advanced since the edit.
   const probe = join(await emptyFolder(t), 'probe')
   await until(() => (writeFileSync(probe, 'x'), statSync(probe).ctimeMs > statSync(a.folder).ctimeMs))
   const restored = await emptyFolder(t)

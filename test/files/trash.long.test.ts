@@ -1,4 +1,7 @@
-/** Three synced folders with seeded edits, restores and restarts. `SEED=7 ROUNDS=200` runs others. */
+/**
+ * Randomized test of three synced directories, with edits, restores and restarts. To vary the run, set for example
+ * `SEED=7 ROUNDS=200`.
+ */
 import { cpSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
@@ -11,7 +14,7 @@ import { emptyFolder, swap, trashed } from './fixtures/disk.js'
 const seed = Number(process.env['SEED'] ?? 1)
 const rounds = Number(process.env['ROUNDS'] ?? 100)
 
-/** A peer with a user, who notes each change of the folder that was not the user's own. */
+/** A peer with a simulated user, who records every change to the directory that they didn't make themselves. */
 class Desk {
   readonly folder: string
   readonly stateDirectory: string

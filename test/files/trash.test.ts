@@ -118,7 +118,9 @@ t.test('a removed trash is created anew, and a link in its place is not followed
 })
 
 for (const Kind of [FileOutput, FileSync]) {
-  /** Receives two versions of a file and its deletion, each in a run of its own. Resolves to the warnings. */
+  /**
+   * Receives two versions of a file and then its deletion, reopening the receiver for each. Resolves to the warnings.
+   */
   const receive = (folder: string, options: Pick<FileSyncOptions, 'trash' | 'stateDirectory'>) =>
     warningsOf(async () => {
       const peers = new Peers()

@@ -10,14 +10,14 @@ interface Coverage {
   readonly result: readonly { readonly url: string; readonly functions: readonly { readonly ranges: Range[] }[] }[]
 }
 
-/** A piece of code. */
+/** A range of source code in a script. */
 export interface Block {
   readonly url: string
   readonly startOffset: number
   readonly endOffset: number
 }
 
-/** What ran in some time. */
+/** The code that ran between two coverage samples. */
 export class Ran {
   readonly #ranges = new Map<string, Range[]>()
 
@@ -31,14 +31,17 @@ export class Ran {
     }
   }
 
-  /** The blocks that ran, as far as V8 tells them from those around them. */
+  /** Yields the blocks that ran, if V8 reports them separately from their enclosing block. */
   *blocks(): IterableIterator<Block> {
     for (const [url, ranges] of this.#ranges) {
       for (const { startOffset, endOffset, count } of ranges) if (count > 0) yield { url, startOffset, endOffset }
     }
   }
 
-  /** Whether a block ran. V8 leaves out a block that ran as often as the one around it. */
+  /**
+   * Whether a block ran. V8 omits a block that ran as often as its enclosing block, so this checks the innermost range
+   * that contains it.
+   */
   has({ url, startOffset, endOffset }: Block): boolean {
     let innermost: Range | undefined
     for (const range of this.#ranges.get(url) ?? []) {
@@ -53,12 +56,12 @@ function lengthOf({ startOffset, endOffset }: Range): number {
   return endOffset - startOffset
 }
 
-/** Which blocks of code run, as V8 counts them. */
+/** Collects block coverage from V8. */
 export class BlockCoverage {
   readonly #part: string
   readonly #session = new Session()
 
-  /** @param part what the URL of a script has in it that counts */
+  /** @param part only scripts whose URL contains this string are tracked */
   constructor(part: string) {
     this.#part = part
     this.#session.connect()
@@ -66,7 +69,7 @@ export class BlockCoverage {
     this.#session.post('Profiler.startPreciseCoverage', { callCount: true, detailed: true })
   }
 
-  /** What has run since this was asked last. */
+  /** Returns the coverage since the previous call. */
   take(): Ran {
     let ran: Ran | undefined
     this.#session.post('Profiler.takePreciseCoverage', (error, coverage) => {

@@ -1,6 +1,6 @@
 /**
- * Feeds a whole peer with what strangers may send: messages of peers, and HTTP. An error that leaves the library ends
- * the process. The network between peers is virtual, so no address in a changed message is ever dialled.
+ * Fuzzes a complete peer with untrusted input: peer messages and HTTP requests. An uncaught error from the library
+ * crashes the test process. The peer network is virtual, so addresses in mutated messages are never dialled.
  */
 import { once } from 'node:events'
 import { connect, createServer, type AddressInfo } from 'node:net'
@@ -22,14 +22,14 @@ const times = Number(process.env['FUZZ_TIMES'] ?? 1)
 
 type Via = 'datagram' | 'frame'
 
-/** Keeps copies of what a peer receives, and shows its handlers. */
+/** Records the messages that a peer receives, and exposes its handlers. */
 class OpenTransport extends MemoryTransport {
   readonly received: { readonly via: Via; readonly bytes: Uint8Array }[] = []
   handlers!: TransportHandlers
 
   override open(options: OpenOptions, handlers: TransportHandlers): Promise<{ host: string; port: number }> {
     const keep = (via: Via, bytes: Uint8Array, from: string): void => {
-      // without the checksum of a datagram
+      // Strip the checksum from datagrams.
       this.received.push({ via, bytes: bytes.slice(0, via === 'datagram' ? -4 : undefined) })
       handlers[via](bytes, from)
     }
@@ -46,11 +46,11 @@ interface Victim {
   readonly peer: Telepathine
   readonly transport: OpenTransport
   readonly world: World
-  /** Where its HTTP is. */
+  /** The port of the peer's HTTP server. */
   readonly port: number
 }
 
-/** A peer with calls and HTTP. What it reports as an error is one of its own, and fails the test. */
+/** Starts a peer with a dispatcher and HTTP. Any `error` event indicates a bug in the peer, and fails the test. */
 async function victimFor(t: Test): Promise<Victim> {
   const world = new World(seed)
   const transport = new OpenTransport(world)
@@ -102,7 +102,8 @@ long('a peer takes any datagram and any frame, while a dashboard shows what it k
       return
     }
   }
-  // a forged message may say anything of the other one: without a key all are trusted
+  // Check with a new peer. Without a network key, all senders are trusted, so forged messages may have corrupted the
+  // state of `other`.
   const newcomer = world.peer(9_100, [peer.name]).start()
   newcomer.set('last', 1)
   await world.until(() => peer.getRemote(newcomer.name, 'last') === 1)
@@ -152,7 +153,7 @@ long('HTTP takes any request, and any number of them in a row', async (t) => {
           .on('error', () => undefined)
           .resume()
         const closed = new Promise((resolve) => socket.on('close', resolve))
-        // An answer that waits for virtual time is not waited for.
+        // Don't wait for the response, because it may depend on virtual time.
         socket.write(bytes, () => setTimeout(() => socket.destroy(), 10))
         await closed
       }),

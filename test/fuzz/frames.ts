@@ -1,4 +1,4 @@
-/** Targets for the frame decoder, on connections with and without compression. */
+/** Fuzz targets for the frame decoder, with and without compression. */
 import assert from 'node:assert/strict'
 import { updateChecksum, initialChecksum } from '../../lib/common/pure/hash.js'
 import { seededRandom } from '../../lib/common/pure/random.js'
@@ -13,7 +13,7 @@ interface Settings {
 interface Decoded {
   readonly frames: readonly (Uint8Array | 'end' | 'ack')[]
   readonly savedBytes: number
-  /** The reason for a rejection, or else whether a frame is incomplete. */
+  /** The rejection reason, or otherwise whether a frame is still incomplete. */
   readonly outcome: string | boolean
 }
 
@@ -79,7 +79,9 @@ function input(limit: number, startsBulk: 0 | 1, ...chunks: Uint8Array[]): Buffe
   return Buffer.concat([Uint8Array.of(limit, startsBulk), ...chunks])
 }
 
-/** Valid inputs for {@link readCompressedStream}. The frames in each fit within its limit, some of them exactly. */
+/**
+ * Valid inputs for {@link readCompressedStream}. Their frames all fit within the selected limit, some of them exactly.
+ */
 export function compressedStreams(): Uint8Array[] {
   const random = seededRandom(1)
   const text = (bytes: number, flags = 0): Buffer => {
@@ -110,8 +112,8 @@ export function outOfBoundsStreams(): Uint8Array[] {
 }
 
 /**
- * The first byte of an input selects `limitBytes`, and the second whether a bulk frame has already started, because
- * mutated inputs are too short for a full chunk. The rest is the stream.
+ * Decodes a fuzz input. Its first byte selects `limitBytes`. The second selects whether a bulk frame has already
+ * started, because mutated inputs are too short for a full chunk. The rest is the stream.
  */
 export function readCompressedStream(input: Uint8Array): Decoded {
   const [limit = 0, startsBulk = 0] = input

@@ -31,7 +31,7 @@ t.test('the valid compressed seeds are accepted and decompressed', async (t) => 
   }
 })
 
-/** Harmless to all but one kind of input, which is found step by step or not at all. */
+/** A planted bug that only one three-byte prefix triggers, so a fuzzer has to find it one byte at a time. */
 function planted(bytes: Uint8Array): void {
   if (bytes[0] !== 0xc1) return
   if (bytes[1] !== 0xf5) return

@@ -1,10 +1,12 @@
-// Fuzzes the parsers of network input and of files; see targets.ts. V8's block coverage guides it. The fuzzer is our
-// own because jazzer.js 4 needs glibc 2.38, which Debian 12 does not have.
+// Fuzzes the parsers of network input and files (see targets.ts), guided by V8's block coverage. We use our own fuzzer
+// because jazzer.js 4 needs glibc 2.38, which Debian 12 doesn't have.
 //
-//     npm run fuzz -- [--seconds 60] [--seed N] [--keep] [target …]
+// ```sh
+// npm run fuzz -- [--seconds 60] [--seed N] [--keep] [target …]
+// ```
 //
-// Ends with code 1 at the first input that does what must not be, and prints it: a line for corpus/<target>.txt, where
-// it will be tried in every run of the tests. --keep adds there what reached new code, and crashes.
+// At the first failing input, it prints the input and exits with code 1. Add that line to corpus/<target>.txt to replay
+// it in every test run. With --keep, failing inputs and those that reach new code are added automatically.
 import { appendFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'

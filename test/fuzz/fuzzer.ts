@@ -5,13 +5,13 @@ import type { Block, BlockCoverage, Ran } from './coverage.js'
 import { mutate } from './mutate.js'
 import type { Target } from './targets.js'
 
-/** Inputs between two looks at the coverage. */
+/** Number of inputs between two coverage checks. */
 const batch = 256
-/** A target that inputs leave traces in is made anew after so many. */
+/** The target is recreated after this many inputs, because inputs can change its state. */
 const lifeInputs = 20_000
 const maxPool = 2_000
 
-/** What a target did that it must not. */
+/** A failure of a fuzz target, with the input that caused it. */
 export class Crash extends Error {
   readonly input: Uint8Array
 
@@ -21,19 +21,19 @@ export class Crash extends Error {
   }
 }
 
-/** Inputs that once were of interest, or did harm: a line each, in base64. */
+/**
+ * Reads a target's saved inputs, which once reached new code or caused a failure. The file has one base64 input per
+ * line.
+ */
 export function corpusOf(name: string): Uint8Array[] {
   const lines = readFileSync(join(import.meta.dirname, 'corpus', `${name}.txt`), 'utf8').split('\n')
   return lines.filter((line) => line !== '').map((line) => Buffer.from(line, 'base64'))
 }
 
-/**
- * Feeds a target with what mutation makes of its seeds and corpus. An input that reaches code which none has reached
- * before is kept, and mutated further.
- */
+/** Feeds a target with mutations of its seeds and corpus. Inputs that reach new code are kept for more mutation. */
 export class Fuzzer {
   inputs = 0
-  /** Inputs that reached something new. */
+  /** Inputs that reached new code. */
   readonly found: Uint8Array[] = []
   readonly #target: Target
   readonly #random: Random
@@ -49,24 +49,24 @@ export class Fuzzer {
     this.#feed = target.make()
   }
 
-  /** Blocks of code that inputs have reached. */
+  /** The number of code blocks reached so far. */
   get blocks(): number {
     return this.#blocks.size
   }
 
-  /** Feeds it with everything that is known, as it is. */
+  /** Runs all known inputs without mutating them. */
   replay(coverage?: BlockCoverage): void {
     for (const input of this.#pool) this.#try(input)
     if (coverage !== undefined) this.#freshOf(coverage.take())
   }
 
-  /** One batch of new inputs. */
+  /** Runs one batch of mutated inputs. */
   run(coverage?: BlockCoverage): void {
     const inputs = Array.from({ length: batch }, () => mutate(this.#pick(), this.#pick(), this.#random))
     for (const input of inputs) this.#try(input)
     if (coverage === undefined) return
     const fresh = this.#freshOf(coverage.take())
-    // Which of them it was shows when they run once more, one at a time.
+    // Rerun the inputs one at a time, to find out which of them reached the new code.
     for (const input of fresh.size > 0 ? inputs : []) {
       this.#try(input)
       const ran = coverage.take()
@@ -77,7 +77,7 @@ export class Fuzzer {
     }
   }
 
-  /** The blocks that have never run before. */
+  /** Records the blocks that ran, and returns those that ran for the first time. */
   #freshOf(ran: Ran): Map<string, Block> {
     const fresh = new Map<string, Block>()
     for (const block of ran.blocks()) {

@@ -1,4 +1,7 @@
-/** A peer reads writer IDs only after a claim or a request, which mutation alone would hardly reach. */
+/**
+ * Fuzzes the handoff of writer IDs. A peer parses IDs only after a claim or a request, a state that mutation alone is
+ * unlikely to reach.
+ */
 import assert from 'node:assert/strict'
 import { sparesKey } from '../../lib/gossip/tables/id-handoff.js'
 import { Step } from '../../lib/gossip/tables/steps.js'
@@ -35,7 +38,7 @@ function victimIn(role: (typeof roles)[number]): (bytes: Uint8Array) => void {
   const victim = role === 'joining' ? cluster.add() : cluster.peers[0]!
   const { gossip } = victim
   if (role === 'joining') {
-    // The sender advertises a spare, and never gets the request for it.
+    // The sender advertises a spare ID, but the request for it is dropped.
     sender.set(sparesKey, '\0\x01')
     let isAsked = false
     intercept(sender, Step.wantsId, () => {

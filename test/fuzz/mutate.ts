@@ -1,8 +1,8 @@
 import type { Random } from '../../lib/common/pure/random.js'
 
-/** Bytes that stand at the edges of what readers tell apart: lengths, varints, tags, text. */
+/** Boundary values for lengths, varints, type tags and UTF-8. */
 const edges = [0x00, 0x01, 0x7f, 0x80, 0xbf, 0xc0, 0xc1, 0xc7, 0xd4, 0xdd, 0xdf, 0xe0, 0xed, 0xf0, 0xf4, 0xf5, 0xff]
-/** Lengths that cannot be, and varints that do not end. */
+/** Byte sequences that encode impossible lengths, overlong varints or deep nesting. */
 const runs = [
   [0xff, 0xff, 0xff, 0xff],
   [0x80, 0, 0, 0],
@@ -16,7 +16,7 @@ const runs = [
 ]
 const maxLength = 8_192
 
-/** Makes something else of some bytes, with the help of some others: one change, or a few. */
+/** Applies one or more random mutations to `bytes`, sometimes splicing in part of `other`. */
 export function mutate(bytes: Uint8Array, other: Uint8Array, random: Random): Uint8Array {
   let result = bytes
   do result = mutateOnce(result, other, random)

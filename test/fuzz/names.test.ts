@@ -1,7 +1,7 @@
 import t from 'tap'
 import { World } from '../fixtures/world.js'
 
-/** Names that mean something to JavaScript, to patterns, to terminals, or to nobody. */
+/** Names that are special to JavaScript, wildcard patterns or terminals, or are unusual Unicode. */
 const names = [
   '__proto__',
   'constructor',

@@ -1,11 +1,14 @@
-/** Parts and closing offers count only with the token of an open pull, which mutation would hardly guess. */
+/**
+ * Adds a valid token to fuzz inputs. Parts and closing offers are only accepted with the token of an open pull, which
+ * mutation is unlikely to guess.
+ */
 import { defaultConfig } from '../../lib/gossip/config.js'
 import { getIdentity } from '../../lib/gossip/identity.js'
 import { Reader, Writer } from '../../lib/gossip/wire/bytes.js'
 import { clusterTag, Message, readHeader, writeHeader, type MessageKind } from '../../lib/gossip/wire/message.js'
 import { nameOf } from '../gossip/fixtures/members.js'
 
-/** Turns an input into the messages for the victim, and sees what the victim sends. */
+/** Converts a fuzz input to messages for the peer under test, and observes the messages that the peer sends. */
 export interface Framing {
   wrap(bytes: Uint8Array): Uint8Array[]
   sent(message: Uint8Array): void
@@ -21,13 +24,13 @@ function open(message: Uint8Array): { index: number; token: number; rest: Uint8A
   return index < 0 ? undefined : { index, token: reader.varint(), rest: message.subarray(reader.at) }
 }
 
-/** The input for a recorded offer, pull or part: its kind, and what follows its token. */
+/** Converts a recorded offer, pull or part to a fuzz input: its kind, followed by the bytes after its token. */
 export function withoutToken(message: Uint8Array): Uint8Array[] {
   const opened = open(message)
   return opened === undefined ? [] : [Uint8Array.of(opened.index, ...opened.rest)]
 }
 
-/** The other member offers its log again and again, and each input has the token of the victim's latest pull. */
+/** Keeps a pull open by repeating the other member's offer, and gives each input the token of the latest pull. */
 export function inOpenPull(): Framing {
   const sender = { name: nameOf(2), incarnation: 1, beat: 0 }
   let token = 0

@@ -15,7 +15,7 @@ import { writtenShared } from '../common/fixtures/written.js'
 
 const clock = { now: () => 1e9, wall: () => Date.UTC(2027, 0, 3), after: () => () => {}, soon: () => () => {} }
 
-/** Whole files, and the bodies of their frames. */
+/** Returns the seed inputs: complete files, and the body of each of their frames. */
 export function savedFiles(): Uint8Array[] {
   return readdirSync(join(writtenShared, '1'))
     .sort()

@@ -21,11 +21,13 @@ import { idHandoff, idHandoffInputs } from './id-handoff.js'
 import { inOpenPull, withoutToken, type Framing } from './open-pull.js'
 import { loadSavedFile, savedFiles } from './saved-files.js'
 
-/** Something that takes bytes from strangers. */
+/** A parser of untrusted input. */
 export interface Target {
-  /** What it usually gets: where mutation begins. */
+  /** Typical inputs, which mutation starts from. */
   readonly seeds: readonly Uint8Array[]
-  /** Makes one; what it is fed may leave traces in it. The function throws on what must not happen. */
+  /**
+   * Creates an instance, which may keep state between inputs. The returned function throws if an invariant is violated.
+   */
   readonly make: () => (bytes: Uint8Array) => void
 }
 
@@ -47,7 +49,7 @@ export const targets: Readonly<Record<string, Target>> = {
   persistence: { seeds: savedFiles(), make: () => loadSavedFile },
 }
 
-/** Messages of a small cluster that does all there is to do. */
+/** Records the messages of a small cluster that exercises the whole protocol. */
 function recorded(): Uint8Array[] {
   const cluster = new Cluster({ maxEventBytes: 10_000, tombstoneGraceMs: 1_000 }, 9)
   cluster.keepsMessages = true
@@ -60,7 +62,7 @@ function recorded(): Uint8Array[] {
     share(other.gossip, `s${i % 4}`, i + 1, cluster.now)
     cluster.run(60)
   }
-  // The newcomer pulls these, and a batch takes two parts.
+  // The joining peer pulls these values, which are large enough to split a batch into two parts.
   for (const bytes of [9_000, 17_000]) other.set(`long${bytes}`, 'z'.repeat(bytes))
   cluster.add().start(1, [one])
   cluster.run(100)
@@ -79,7 +81,7 @@ function share(machine: Gossip, key: string, stamp: number, now: number): void {
   machine.share(machine.tables.open('M', 'map'), key, Uint8Array.of(0, 0, 0, 0, 0, 0, stamp, 0, 1), undefined, now)
 }
 
-/** A member of a cluster of two. What it is fed comes as a frame, and as a datagram with a checksum that fits. */
+/** Fuzzes one peer in a cluster of two. Inputs alternate between frames and datagrams with a valid checksum. */
 function gossip(frame: Framing = { wrap: (bytes) => [bytes], sent: () => {} }): (bytes: Uint8Array) => void {
   const limits = { maxEventBytes: 10_000, tombstoneGraceMs: 1_000, maxStateBytes: 100_000, maxPeers: 50 }
   const cluster = Cluster.formed(2, limits, 7)
@@ -164,7 +166,10 @@ function socketIOFrames(): Uint8Array[] {
   return [Buffer.concat([head, ...start, ...message]), Buffer.concat([head, ...start, large]), head]
 }
 
-/** Holds no more than it may, and delivers nothing that is no message. */
+/**
+ * Checks that the Socket.IO inbox respects its size limit, and that each message either decodes to an array or is
+ * rejected.
+ */
 function socketIO(): (bytes: Uint8Array) => void {
   const inbox = new MessageAssembler(200_000, (message) => {
     assert.ok(message.length <= 200_000)
@@ -196,7 +201,7 @@ function openings(): Uint8Array[] {
   return [preamble, Uint8Array.of(0x16, 3, 1, 2, 0, 1), clientHello(), ...texts.map((text) => Buffer.from(text))]
 }
 
-/** The shortest TLS message with which a peer of a closed cluster can begin. */
+/** The shortest TLS ClientHello that a peer with a network key can open a connection with. */
 function clientHello(): Uint8Array {
   const identity = Buffer.from('\0\x0e\0\b0123abcd\0\0\0\0')
   const extensions = Buffer.concat([Buffer.from([0, 41, 0, identity.length]), identity])
@@ -204,7 +209,10 @@ function clientHello(): Uint8Array {
   return Buffer.concat([Buffer.from([0x16, 3, 1, 0, body.length + 4, 1, 0, 0, body.length]), body])
 }
 
-/** Eight bytes are enough, or a TLS record where a server shares the port; and what was said once stays. */
+/**
+ * Checks that protocol detection decides within eight bytes, or within one TLS record on a shared port, and that more
+ * bytes never change the result.
+ */
 function readOpening(bytes: Uint8Array): void {
   const read = (find: (bytes: Uint8Array) => string | undefined): string | undefined => {
     let verdict: string | undefined
@@ -219,7 +227,10 @@ function readOpening(bytes: Uint8Array): void {
   assert.ok(bytes.length < 20_000 || read((part) => sniffShared(part, offersNetworkKey)) !== undefined)
 }
 
-/** Bytes are sealed, changed by themselves, and opened: nothing comes out that was not put in, and that once. */
+/**
+ * Encrypts the input, and checks that corrupted, truncated and replayed copies are rejected, while the original
+ * decrypts once.
+ */
 function seal(): (bytes: Uint8Array) => void {
   const ring = new Keyring(['a key for fuzzing only'], 'fuzz')
   const [ours, theirs] = [new Seal(ring), new Seal(ring)]

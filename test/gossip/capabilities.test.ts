@@ -14,7 +14,7 @@ import { bytesOf, textOf } from './fixtures/members.js'
 const announcing = (...names: string[]): { capabilities: Capabilities } => ({
   capabilities: new Capabilities(encodeCapabilities(versions, names)),
 })
-/** Like the first release. */
+/** Announces no capabilities, like the first release. */
 const silent = { capabilities: undefined }
 
 t.test('an announcement survives encoding', async (t) => {
@@ -96,7 +96,7 @@ const listener = {
 }
 const spaceOf = (): LocalKeyLog => new LocalKeyLog('a:1', defaultConfig, new Expiry(), listener)
 
-/** Two records, the first of a kind that only a later release knows. */
+/** Encodes two records, the first of a kind that only a later release knows. */
 function laterRecords(): Uint8Array {
   const writer = new Writer()
   for (const [kind, key, value] of [

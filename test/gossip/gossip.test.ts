@@ -17,7 +17,7 @@ const first = (cluster: Cluster): [Peer, Peer, ...Peer[]] => cluster.peers as [P
 const everybodyKnows = (cluster: Cluster, key: string, value: string | undefined, of: Peer) => () =>
   cluster.peers.every((peer) => !peer.up || peer.get(of, key) === value)
 
-/** Every live peer has been notified that `gone` stopped. */
+/** Returns a predicate that checks whether every running peer has been notified that `gone` stopped. */
 const allToldOfStop = (cluster: Cluster, gone: Peer) => () =>
   cluster.peers.every((peer) => peer === gone || !peer.up || peer.toldAt('peer:stop', gone) !== undefined)
 
@@ -116,7 +116,7 @@ t.test('keys', async (t) => {
     let reached = 0
     for (let i = 0; i < 30; i++) {
       one.set('k', String(i))
-      // Too soon for anti-entropy.
+      // Check before anti-entropy has had time to repair anything.
       cluster.run(14)
       reached += others.filter((other) => other.get(one, 'k') === String(i)).length
       cluster.run(486)
@@ -607,7 +607,7 @@ t.test('routes', async (t) => {
     const cluster = Cluster.formed(2)
     cluster.run(9_000)
     cluster.udp = false
-    // Three exchanges go unanswered. An observer is otherwise asked for an echo only after ten seconds.
+    // Three exchanges get no response. Without them, it would take ten seconds until an observer is asked for an echo.
     for (let i = 0; i < 6; i++) {
       cluster.peers[0]!.set('a', `${i}`)
       cluster.run(1_000)
@@ -886,11 +886,11 @@ long('the same seed gives the same bytes at the same times', async (t) => {
   t.notOk(trace(1) === trace(2))
 })
 
-/** A message without the checksum of datagrams. */
+/** Returns a message without its datagram checksum. */
 const bodyOf = ({ via, bytes }: { readonly via: 'datagram' | 'stream'; readonly bytes: Uint8Array }): Uint8Array =>
   via === 'datagram' ? bytes.subarray(0, -4) : bytes
 
-/** A datagram with a valid checksum. */
+/** Appends a valid datagram checksum to a message. */
 const sealed = (body: Uint8Array): Uint8Array => {
   const bytes = new Uint8Array(body.length + 4)
   bytes.set(body)
@@ -898,10 +898,10 @@ const sealed = (body: Uint8Array): Uint8Array => {
   return bytes
 }
 
-/** A damaged message: bytes changed, cut off, repeated, or continued with another message. */
+/** Corrupts a message by changing bytes, truncating it, repeating part of it, or splicing in another message. */
 function mutated(bytes: Uint8Array, other: Uint8Array, random: ReturnType<typeof seededRandom>): Uint8Array {
   const copy = bytes.slice()
-  // Most mutations leave the header intact, so that the rest is read at all.
+  // Most mutations leave the header intact, because otherwise the body would never be parsed.
   const from = random.below(10) === 0 ? 0 : Math.min(11, copy.length - 1)
   const at = from + random.below(copy.length - from)
   switch (random.below(5)) {

@@ -12,10 +12,10 @@ import { until } from '../fixtures/until.js'
 import { World } from '../fixtures/world.js'
 import { ask } from '../http/fixtures/ask.js'
 
-/** A machine with a bridge as its first interface, and routes through the second one. */
+/** The addresses of a machine that has a bridge as its first external interface, but routes through the second one. */
 const bridged = ['127.0.0.1', '172.17.0.1', '10.0.0.5', 'fe80::1', 'fd00::5']
 
-/** Searches on a machine that the test describes. The name `silent` never gets an answer. */
+/** Runs address detection on a fake machine. A DNS lookup of the name `silent` never resolves. */
 function search(given: string[] | SeedFunction, { own = bridged, bind = 'auto', listed = [] as string[] } = {}) {
   const world = new World()
   const seeds = new SeedAddresses({})

@@ -7,7 +7,7 @@ import { Host } from '../../lib/host/host.js'
 import type { Transport, TransportHandlers } from '../../lib/net/transport.js'
 import { World } from '../fixtures/world.js'
 
-/** A host with a fake gossip machine and a fake transport, which log their calls. */
+/** Creates a host with a fake gossip state machine and a fake transport, both of which log their calls. */
 function scripted(snapshot?: string) {
   const world = new World()
   const log: string[] = []

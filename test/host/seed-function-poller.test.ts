@@ -3,7 +3,7 @@ import type { SeedFunction, Telepathine } from '../../lib/index.js'
 import { MemoryTransport, World } from '../fixtures/world.js'
 import { Service } from './fixtures/service.js'
 
-/** A running peer, with the addresses that it dials and the errors that it emits. */
+/** Starts a peer, and records the addresses that it dials and the errors that it emits. */
 function watched(world: World, seeds: SeedFunction | string[], options = {}) {
   const transport = new MemoryTransport(world)
   const dials: string[] = []

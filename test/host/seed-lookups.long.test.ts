@@ -1,4 +1,6 @@
-/** Takes the number of starts of each size and kind of seed: `node --import tsx <this file> 200`. */
+/**
+ * The number of cluster startups per size and kind of seed. To override it, run `node --import tsx <this file> 200`.
+ */
 import t from 'tap'
 import { shuffle } from '../../lib/common/pure/random.js'
 import { Service } from './fixtures/service.js'
@@ -7,7 +9,7 @@ const starts = Number(process.argv[2] ?? 3)
 const twoLooksMs = 10_000
 const timeout = starts * 30_000
 
-/** Lets time pass until all peers see all. Returns whether that took at most two looks. */
+/** Runs until all peers see each other, and returns whether that took at most two seed lookup intervals. */
 async function unites(service: Service): Promise<boolean> {
   for (let ms = 0; ms < twoLooksMs; ms += 100) {
     await service.run(100)
@@ -16,7 +18,10 @@ async function unites(service: Service): Promise<boolean> {
   return false
 }
 
-/** Of four starts, two are at once, one is in a random order with a list that grows, and one is in a partition. */
+/**
+ * Starts a cluster and returns whether it converges. Of every four random seeds, two start all peers concurrently, one
+ * staggers them in random order as the seed list grows, and one starts them in a partition.
+ */
 async function start(size: number, kind: string, seed: number): Promise<boolean> {
   const service = new Service(0, seed)
   const { network, random } = service.world

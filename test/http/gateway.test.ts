@@ -26,7 +26,8 @@ async function gatewayFor(
     isLocal: true,
     ...limits,
   })
-  // as the peer's port does it, so that no time limit of the gateway can end before the first bytes are read
+  // Hand the socket over only after its first bytes, as the peer's listener does, so that no gateway timeout can expire
+  // before they are read.
   const server = createServer((socket) => socket.once('data', (head) => gateway.accept(socket.pause(), head)))
   server.listen(0, '127.0.0.1')
   await once(server, 'listening')
@@ -149,12 +150,12 @@ t.test('incomplete headers are answered with 408', async (t) => {
 
 t.test('a client that is refused while it sends receives the answer', async (t) => {
   const gateway = await gatewayFor(t, { handler: async (e) => e.json(200, await e.body()) })
-  // The gateway discards a body for a limited time, which a busy machine can exceed.
+  // The gateway discards a rejected body only for a limited time, which a busy machine could exceed.
   virtualTime(t)
   for (const length of ['Content-Length: 33554432', 'Transfer-Encoding: chunked']) {
     const socket = connect(gateway.port, '127.0.0.1')
     const head = `POST /x HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n${length}\r\n\r\n`
-    // this client reads the answer only after it has sent everything
+    // This client reads the response only after it has sent the whole body.
     socket.pause().write(head)
     const chunk = Buffer.concat([Buffer.from('100000\r\n'), Buffer.alloc(1 << 20, 'x'), Buffer.from('\r\n')])
     for (let n = 0; n < 32; n++) if (!socket.write(chunk)) await once(socket, 'drain')
@@ -233,7 +234,7 @@ t.test('close() lets a pending request finish and answers 503 to later ones', as
   await closed
 })
 
-/** Sends a text, and resolves with everything received until the connection ends. */
+/** Sends a raw string, and resolves with everything received until the connection closes. */
 async function raw(port: number, text: string): Promise<string> {
   const socket = connect(port, '127.0.0.1')
   let answer = ''

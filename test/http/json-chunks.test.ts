@@ -12,7 +12,7 @@ import { holds } from '../fixtures/holds.js'
 import { until } from '../fixtures/until.js'
 import { ask, served } from './fixtures/ask.js'
 
-/** A server that answers each request with pieces. */
+/** Starts a server that responds to each request with the given JSON fragments. */
 async function answering(t: Test, pieces: () => JSONChunks) {
   const answers: { exchange: Exchange; ended: Promise<void> }[] = []
   const server = createServer((request, response) => {

@@ -3,7 +3,7 @@ import { QueuePoller } from '../../lib/http/queue-poller.js'
 import type { QueueInfo } from '../../lib/work/index.js'
 import { fakePort } from './live/fixtures/port.js'
 
-/** A poller with a fake engine and clock. The test settles each answer. */
+/** Creates a poller with a fake engine and a fake clock. The test settles each query through `answers`. */
 function fakeEngine() {
   const {
     port: { clock },

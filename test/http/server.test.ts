@@ -34,7 +34,7 @@ t.test('events can be sent, and followed with those of the answering peer', asyn
   const b = await served(t, {}, [a.name])
   const events = follow(t, b, '/events?hear=order:*&know=**', 'application/x-ndjson')
   const first = events.next()
-  await ask(b, '/healthz') // the stream is open when this is answered
+  await ask(b, '/healthz') // Lets the stream open.
   t.match(await ask(b, '/events/order:new', { method: 'POST', json: { id: 1 } }), { status: 202 })
   t.strictSame(JSON.parse((await first).value as string), {
     type: 'say',

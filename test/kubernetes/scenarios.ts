@@ -1,4 +1,4 @@
-/** What operators do with the manifests of docs/machines.md. guide.deep.test.ts runs this file in a sandbox. */
+/** Tests common operations on the manifests in docs/machines.md. guide.deep.test.ts runs this file in a sandbox. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import t, { type Test } from 'tap'
 import { until } from '../fixtures/until.js'
@@ -12,7 +12,7 @@ const [logs = '', release = '', pattern = ''] = process.argv.slice(2)
 
 /** How long a fault lasts: enough for the DNS cache to expire (30 s), and then for a readiness probe to fail (6 s). */
 const faultMs = 45_000
-/** At this age, a lone peer stays ready when one seed rejects it. */
+/** From this age on, a lone peer stays ready when a single seed rejects it. */
 const establishedMs = 30_000
 const wrongKey = 'not-the-key-of-this-cluster'
 
@@ -35,7 +35,7 @@ await scenario(
   },
 )
 
-// The remaining scenarios mostly wait.
+// The remaining scenarios spend most of their time waiting, so they run concurrently.
 t.jobs = 4
 
 scenario(

@@ -8,10 +8,10 @@ import { getPeerPort } from '../../lib/peer/port.js'
 import { Simulation } from '../../simulation/index.js'
 
 const maxSharedBytes = 1 << 16
-/** Long enough for a join and the delayed check. */
+/** Long enough for a peer to join and run its delayed check for share growth. */
 const checkMs = 6_000
 
-/** A cluster whose peers log their warnings about shares. A fifth of the limit is about 106 shares. */
+/** Starts a cluster and collects its warnings about counter shares. A fifth of `maxSharedBytes` is about 106 shares. */
 async function start(peers: number, options: TelepathineOptions = {}, seed = 1) {
   const warnings: string[] = []
   const logger = { warn: (line: string) => line.includes('shares') && warnings.push(line), info() {} }
@@ -24,7 +24,7 @@ function addToAll(peer: Telepathine, counters = 20): void {
   for (let i = 0; i < counters; i++) peer.counter(`views ${i}`).add()
 }
 
-/** Replaces the second peer until there is a warning. Returns the number of processes that it took. */
+/** Restarts the second peer until a warning is logged, and returns the number of restarts. */
 async function restartUntilWarned(
   { sim, warnings }: Awaited<ReturnType<typeof start>>,
   { addsAt = 'joined', crashes = false }: { addsAt?: 'ready' | 'joined'; crashes?: boolean } = {},

@@ -5,7 +5,7 @@ import { Simulation } from '../../simulation/index.js'
 import { World } from '../fixtures/world.js'
 import { long } from '../fixtures/long.js'
 
-/** The joins and leaves that a list reports, in order. */
+/** Records the `join` and `leave` events of a presence list, in order. */
 function reported(presence: Presence): string[] {
   const seen: string[] = []
   presence.on('join', (name, { peer, meta }) => seen.push(`+${name} ${peer} ${String(meta)}`))
@@ -74,7 +74,7 @@ t.test('size counts the names of list(), also while the entries of a stopped pee
   const [a, b] = (await world.cluster(2)) as [Telepathine, Telepathine]
   const users = b.presence('users')
   t.equal(users.size, 0)
-  // more than one slice removes
+  // Use more entries than a single slice can remove.
   const count = thresholds.sliceSteps * 2 + 10
   for (let i = 0; i < count; i++) a.presence('users').track(`u${i}`)
   const [first, second] = [users.track('u0'), users.track('u0')]

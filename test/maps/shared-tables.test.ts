@@ -5,7 +5,10 @@ import { long } from '../fixtures/long.js'
 
 const dayMs = 86_400_000
 
-/** A settled cluster, and the map of each peer. */
+/**
+ * Creates a settled cluster. `of` returns a peer's map, and `read` returns the distinct values of `key` across all
+ * peers.
+ */
 async function cluster(
   peers: number,
 ): Promise<{ sim: Simulation; of: (peer: number) => SharedMap; read(): unknown[] }> {

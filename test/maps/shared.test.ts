@@ -4,7 +4,7 @@ import { SharedRegistry } from '../../lib/maps/shared.js'
 import { getPeerPort } from '../../lib/peer/port.js'
 import { warningsOf } from '../fixtures/warnings.js'
 
-/** A peer with these counters, and their tables. */
+/** Creates a peer with the given counters, and returns it with their tables. */
 function withCounters(...names: string[]) {
   const peer = new Telepathine(0)
   for (const name of names) peer.counter(name).add()

@@ -4,7 +4,7 @@ import { renderMetrics } from '../../lib/metrics/exposition.js'
 import { Families } from '../../lib/metrics/families.js'
 import { lint, parse } from './fixtures/exposition.js'
 
-/** The exposed lines of a peer that hosts so many types. */
+/** Returns the metric lines of a peer that hosts `count` entity types. */
 async function exposed(count: number): Promise<string[]> {
   const stats = { open: 4, waiting: 3, listeners: 2, shards: 1 }
   const families = new Families()

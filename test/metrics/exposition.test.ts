@@ -21,7 +21,7 @@ import { lint, parse, type Exposed } from './fixtures/exposition.js'
 
 const docs = join(import.meta.dirname, '../../docs')
 
-/** The metric families of a peer with work, a queue and apps. */
+/** Returns all metric families of a peer, including those for calls, entities, the queue and apps. */
 function everything(peer: object): Family[] {
   const port = getPeerPort(peer)
   port.getInstance(MessageRouter)?.enableMetrics()
@@ -296,7 +296,8 @@ t.test('the Grafana dashboard uses all metrics, and no others', async (t) => {
       seen.add(family?.name ?? '')
       const known = ['job', 'instance', 'le', 'quantile', ...(family?.labels ?? [])]
       const used = [...matchers.matchAll(/(\w+)\s*(?:=~|!~|!=|=)\s*"/g)].map(([, label = '']) => label)
-      // Counters are joined with the creation time by target, before the outer aggregation.
+      // Counters are joined with the creation time per scrape target before the outer aggregation, so the creation time
+      // doesn't need the grouping labels.
       const isJoined = name === 'telepathine_creation_time_seconds' && expr.includes('on (job, instance)')
       const grouped = [...expr.matchAll(/\bby \(([^)]*)\)/g)].flatMap(([, labels = '']) => labels.split(/,\s*/))
       for (const label of isJoined ? used : [...used, ...grouped]) {

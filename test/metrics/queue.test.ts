@@ -5,7 +5,7 @@ import { queueFamilies } from '../../lib/metrics/queue.js'
 import type { QueueInfo } from '../../lib/work/index.js'
 import { lint, parse } from './fixtures/exposition.js'
 
-/** The exposed values of a queue, by series. */
+/** Returns the values of the queue metrics, keyed by series. */
 async function exposed(found: Promise<readonly QueueInfo[] | undefined> | undefined): Promise<Map<string, number>> {
   const families = new Families()
   families.add(queueFamilies(() => found))

@@ -15,7 +15,7 @@ async function folder(t: Test): Promise<string> {
   return path
 }
 
-/** Connected peers on real sockets, because file operations do not follow virtual time. */
+/** Starts connected peers on real sockets, because file operations don't run in virtual time. */
 async function peers(t: Test, count: number): Promise<Telepathine[]> {
   const all: Telepathine[] = []
   for (let i = 0; i < count; i++) {
@@ -74,7 +74,7 @@ t.test('no destination leads outside the folder', async (t) => {
   const writer = new Agent(b, { file_root: to })
   const read: unknown[] = []
   writer.subscribe_to_files('global', true, (_, destination) => void read.push(destination))
-  // A sender without checks of its own.
+  // Simulates a sender that does no validation.
   const work = new Dispatcher(a)
   work.serve('nanite file', async function* () {
     yield Buffer.from('evil')
@@ -128,7 +128,7 @@ t.test('invalid files, domains and subscriptions are refused', async (t) => {
   t.strictSame((await sender.broadcast_file('file')).delivered, [])
 })
 
-/** A sender with the files `small` and `large`, and a subscriber that passes each file to `reader`. */
+/** Creates a sender with the files `small` and `large`, and a subscriber that passes each file to `reader`. */
 async function pair(t: Test, reader: FileReader) {
   const [a, b] = (await peers(t, 2)) as [Telepathine, Telepathine]
   const from = await folder(t)

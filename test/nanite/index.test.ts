@@ -378,7 +378,7 @@ t.test('an agent that stops finishes its running requests, and accepts no others
     .agent(0)
     .stop()
     .then(() => (isStopped = true))
-  // Sent before the mapper can know that the agent stops.
+  // This request is sent before the mapper can know that the agent is shutting down.
   const surprised = cluster.ask('/mock/echo', 'new', { selector: () => first })
   await cluster.sim.run(1_000)
   t.strictSame(surprised.outcomes[0]?.job.missing, [{ agent: first, reason: 'ERR_DRAINING' }])

@@ -13,7 +13,7 @@ for (const { version, commit } of besideReleases) {
   const load = (path: string): Promise<object> => import(pathToFileURL(join(folder, 'dist/lib', path)).href)
   const released = { ...(await load('index.js')), ...(await load('nanite/index.js')) } as typeof present
 
-  // A released mapper drops the pushes that an agent has no room for.
+  // A mapper from an earlier release drops pushes that exceed the agent's capacity, so it sends fewer.
   for (const [role, ofAgent, ofMapper, count] of [
     ['an agent', released, present, 2_000],
     ['a mapper', present, released, 1_000],

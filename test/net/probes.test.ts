@@ -1,4 +1,7 @@
-/** Whether a silent peer may still run, also behind a proxy that accepts first and connects second. */
+/**
+ * Tests the probes that check whether an unresponsive peer may still be running, including behind a proxy that accepts
+ * a connection before connecting to its backend.
+ */
 import { once } from 'node:events'
 import { type AddressInfo, createServer, type Socket } from 'node:net'
 import { stub } from 'sinon'
@@ -9,7 +12,7 @@ import { SocketTransport } from '../../lib/net/sockets.js'
 import type { OpenOptions } from '../../lib/net/transport.js'
 import { message, RecordingTransport } from './fixtures/recording-transport.js'
 
-/** Far beyond any stall, for probes that must end by a close. */
+/** A timeout much longer than any stall, for probes that must end because the connection closes. */
 const patient = { dialTimeoutMs: 600_000 }
 
 async function openTransport(t: Test, limits: Partial<SocketLimits>, options: Partial<OpenOptions> = {}) {

@@ -53,7 +53,7 @@ const listening = async (t: Test, serve: Serve = () => {}): Promise<{ server: Se
   return { server, port: (server.address() as { port: number }).port }
 }
 
-/** Opens a plain TCP connection and sends the first bytes. */
+/** Opens a plain TCP connection and writes `says` to it. */
 const connectPlain = async (t: Test, port: number, says: Uint8Array | string): Promise<Socket> => {
   const socket = connect(port, '127.0.0.1')
   t.teardown(() => socket.destroy())
@@ -63,7 +63,7 @@ const connectPlain = async (t: Test, port: number, says: Uint8Array | string): P
   return socket
 }
 
-/** A frame with the text `hi`. */
+/** An encoded frame that contains the string `hi`. */
 const hi = Buffer.from([0, 0, 0, 2, 104, 105])
 
 const nothing = (): void => undefined
@@ -214,7 +214,7 @@ t.test('a dial that becomes superfluous during its TLS handshake is not reported
       [near, far].map((socket) => new Promise((resolve) => socket.on('error', () => {}).on('close', resolve))),
     )
     near.pipe(far)
-    // The answer of b is held back until its own dial has succeeded.
+    // Hold back the response from `b` until its own outgoing connection is established.
     await once(far, 'readable')
     b.transport.keep([a.name])
     await b.until('frame')
@@ -239,7 +239,7 @@ t.test('of two connections dialled at the same time, both peers keep the same on
     a.transport.sendFrame(b.name, message('a'))
     b.transport.sendFrame(a.name, message('b'))
     await Promise.all([a.until('frame'), b.until('frame')])
-    // The superfluous connection is closed after a few exchanges over the other one.
+    // The redundant connection is closed within a few round trips on the other one.
     for (let i = 0; i < 5; i++) {
       a.transport.sendFrame(b.name, message(`ping ${i}`))
       await b.until('frame', ({ text }) => text === `ping ${i}`)
@@ -364,7 +364,8 @@ t.test('a peer that dials again long after the first time may have lost frames, 
   const peer = { ...hello, name: '127.0.0.2:9' }
   const first = await connectPlain(t, a.port, encodeHello({ ...peer, serial: 5 }))
   await a.until('linkUp', ({ peer }) => peer === '127.0.0.2:9')
-  // This process stands still. The other one drops the connection, but its new one is read first.
+  // Simulate a stall of this process, during which the other peer drops the connection. Its new connection is read
+  // before the old one's close.
   const now = performance.now.bind(performance)
   const later = stub(performance, 'now').callsFake(() => now() + 2_000)
   t.teardown(() => later.restore())
@@ -373,7 +374,7 @@ t.test('a peer that dials again long after the first time may have lost frames, 
   t.equal(a.all('linkUp').length, 2)
 })
 
-// Only Linux delivers loopback packets synchronously, so that the close is certain to arrive along with the hello.
+// Only Linux delivers loopback packets synchronously, which guarantees that the close arrives together with the hello.
 const onLinux = { skip: process.platform !== 'linux' }
 
 t.test('a queued frame is not written to a connection that its dialer has abandoned', onLinux, async (t) => {
@@ -513,7 +514,7 @@ long('a partly sent bulk frame is sent again on the next connection', async (t) 
   t.equal(a.transport.backlog(b.name), 0)
 })
 
-/** Two transports with short time limits. The first one dials the second through a relay. */
+/** Creates two transports with short timeouts. The first connects to the second through a relay. */
 const relayed = async (t: Test): Promise<{ a: RecordingTransport; b: RecordingTransport; relay: Relay }> => {
   const relay = await Relay.open(t)
   const limits = { sweepIntervalMs: 10, pingAfterMs: 20, deadAfterMs: 60 }
@@ -529,7 +530,7 @@ t.test('a connection that a firewall drops silently is replaced, and the queue g
   const { a, b, relay } = await relayed(t)
   relay.forget()
   b.transport.sendFrame(a.name, message('lost'))
-  // More than the system accepts without acknowledgements.
+  // Send more than the OS can buffer without acknowledgments.
   for (let i = 0; i < 20; i++) a.transport.sendFrame(b.name, [Buffer.alloc(1 << 20, 7)])
   await a.until('unanswered', ({ peer, ms }) => peer === b.name && ms >= 20)
   await a.until('linkUp', (event) => a.all('linkUp').indexOf(event) === 1)
@@ -563,7 +564,7 @@ t.test('the list of all connections of the system is read only after a request f
 t.test('a connection is not replaced while the peer answers', async (t) => {
   const { a, b, relay } = await relayed(t)
   b.onFrame = (bytes) => {
-    // The second byte marks an echo, which needs no answer.
+    // The second byte marks the frame as an echo, which needs no response.
     if (bytes[0] === 0x3f) b.transport.sendFrame(a.name, [Buffer.from([0x74, 1, 2])])
   }
   let asked = 0
@@ -769,7 +770,7 @@ t.test('where localhost is ::1 first', async (t) => {
     const other = await listening(t)
     const bind = stub(DatagramSocket.prototype, 'bind').callThrough()
     t.teardown(() => bind.restore())
-    // The system chooses that port first.
+    // Simulate the OS choosing the occupied port first.
     bind.onFirstCall().callsFake(function (this: DatagramSocket, options) {
       return bind.wrappedMethod.call(this, { ...options, port: other.port })
     })

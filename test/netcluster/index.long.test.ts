@@ -12,7 +12,7 @@ import { socketFolder } from './fixtures/channels.js'
 const door = sourceOf('telepathine/netcluster')
 const seed = join(import.meta.dirname, 'fixtures/seed')
 
-/** Starts a script of the original README. Only its imports are changed. */
+/** Runs a script from the original netcluster README, changing only its imports. */
 async function original(t: Test, name: string, args: readonly string[], runtime: string): Promise<Script> {
   const code = readFileSync(join(seed, `${name}.js`), 'utf8')
     .replace(`var fs = require('fs');`, `import fs from 'node:fs';`)
@@ -24,7 +24,7 @@ async function original(t: Test, name: string, args: readonly string[], runtime:
 t.test('the snippets of the original README run unchanged', async (t) => {
   const runtime = await socketFolder(t)
   const config = join(runtime, 'config.json')
-  // The script parses plain JSON. Without `connecttonet: false` it would join the network of this machine.
+  // The script parses plain JSON. Without `connecttonet: false`, it would join this machine's network.
   const commented = await readFile(join(seed, 'config.json'), 'utf8')
   await writeFile(config, JSON.stringify({ ...JSON5.parse<object>(commented), connecttonet: false }))
   const server = await original(t, 'server', [config], runtime)

@@ -14,7 +14,7 @@ t.test('the listed surface is that of the sources', async (t) => {
   t.equal(await surface(), present, 'npm run surface writes it anew')
 })
 
-// Each release has kept the surface of the one before, so the latest stands for all.
+// Each release is backward compatible with the previous one, so checking the latest covers them all.
 t.test('the surface keeps what the latest release had', async (t) => {
   const file = join(import.meta.dirname, 'surface', `${releases.at(-1)?.commit.slice(0, 7)}.txt`)
   t.strictSame(narrowings(readFileSync(file, 'utf8'), present), [])

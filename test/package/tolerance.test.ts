@@ -22,7 +22,7 @@ interface Scene {
   readonly b: Telepathine
 }
 
-/** A call that a release took, and its warning. It checks its own effect. */
+/** A call that an earlier release accepted, and the warning that it now causes. The call checks its own effect. */
 type Row = readonly [name: string, warning: RegExp | undefined, call: (scene: Scene) => unknown]
 
 async function timer({ t, world, a }: Scene, method: 'after' | 'every', ms: unknown, expected: number[]) {

@@ -1,4 +1,4 @@
-/** `npm run types` compiles the folder `types`. Here is what that cannot show. */
+/** Covers what compiling the `types` directory with `npm run types` can't check. */
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
@@ -12,7 +12,10 @@ t.setTimeout(fileMs)
 
 const folder = join(import.meta.dirname, 'types')
 
-/** The compiler's messages for each of some files of the folder; a file with a text is only in memory. */
+/**
+ * Compiles files in the `types` directory, and returns the errors for each. Files whose content is given exist only in
+ * memory.
+ */
 function messages(files: ReadonlyMap<string, string | undefined>, sources = top): Map<string, string[]> {
   const { config } = ts.readConfigFile(join(folder, 'tsconfig.json'), ts.sys.readFile) as { config: object }
   const { options } = ts.parseJsonConfigFileContent(config, ts.sys, folder)
@@ -40,7 +43,7 @@ const peer = new Telepathine<Shop>(0)
 const work = new Dispatcher(peer)
 `
 
-/** Typical mistakes, and what the message must name. */
+/** Typical mistakes, each with a pattern that its error message must match. */
 const mistakes: readonly (readonly [code: string, named: RegExp])[] = [
   [`peer.set('laod', 1)`, /"laod".*"load"/],
   [`peer.set('load', 'high')`, /'string'.*'number'/],

@@ -18,7 +18,7 @@ import { Simulation } from '../../simulation/index.js'
 
 const surface = readFileSync(join(import.meta.dirname, 'surface/present.txt'), 'utf8')
 
-/** Each field of some public interfaces, with the value `undefined`. */
+/** Returns an object with every field of the given public interfaces set to `undefined`. */
 function unset(...interfaces: readonly string[]): Record<string, undefined> {
   const names = interfaces.flatMap((name) => {
     const [, body = ''] = new RegExp(`export interface ${name}\\b.*\\n([^]*?)\\n  }`).exec(surface) ?? []

@@ -20,7 +20,7 @@ long('concurrent writers settle on one value everywhere, and traffic ends', asyn
       peer.know('leader', () => sets++)
     }
     await world.run(5)
-    // several rounds of writing at once, between which the news is still under way
+    // Run several rounds of concurrent writes, each while earlier updates may still be in flight.
     for (let round = 0; round < 4; round++) {
       for (const [i, peer] of peers.entries()) if (world.random.unit() < 0.7) peer.set('leader', `${round}:${i}`)
       await world.run(world.random.unit() * 60)

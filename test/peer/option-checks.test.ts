@@ -17,7 +17,7 @@ import { certificatesOf } from '../fixtures/tls.js'
 import { warningsOf } from '../fixtures/warnings.js'
 
 const nothing = (): void => undefined
-/** A transport that knows no security. */
+/** A custom transport, which doesn't support `network` or `tls`. */
 const someTransport = { open: nothing, sendDatagram: nothing, sendFrame: nothing, close: nothing }
 
 t.test('without options the protocol uses its defaults on loopback', async (t) => {

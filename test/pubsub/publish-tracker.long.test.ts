@@ -1,4 +1,4 @@
-/** Commands that send events and exit. */
+/** Tests short-lived scripts that send an event and then exit. */
 import t, { type Test } from 'tap'
 import { Telepathine } from '../../lib/index.js'
 import { fileMs } from '../fixtures/limits.js'

@@ -13,14 +13,14 @@ import { childEnv } from '../fixtures/script.js'
 
 t.setTimeout(fileMs)
 
-/** What each kind of server does before TLS begins. */
+/** The plaintext exchange that each kind of server performs before the TLS handshake. */
 const preludes = {
   postgres: (socket: Socket, secure: () => void) => socket.once('data', () => socket.write('S', secure)),
   nats: (socket: Socket, secure: () => void) => socket.write('INFO {"tls_required":true}\r\n', secure),
   amqps: (_: Socket, secure: () => void) => secure(),
 }
 
-/** The URL of a server that only shows its certificate. */
+/** Starts a server that only presents its TLS certificate, and returns its URL. */
 async function listening(t: Test, scheme: keyof typeof preludes, { cert, key }: Issued): Promise<string> {
   const server = createServer((socket) =>
     preludes[scheme](socket, () =>
@@ -40,7 +40,10 @@ t.test('the error for an untrusted server', { skip }, async (t) => {
   const [root, other] = [authority('root'), authority('other')]
   const folder = t.testdir({ root: root.cert, other: other.cert })
   const [rootFile, otherFile] = [join(folder, 'root'), join(folder, 'other')]
-  /** `source` and `list` are expressions. */
+  /**
+   * Calls `openQueue(source)` in a child process with `list` as the default CAs, and returns the error output. Both
+   * arguments are JavaScript source code.
+   */
   const failure = async (source: string, list?: string, env: object = { NODE_EXTRA_CA_CERTS: rootFile }) => {
     const code = `import tls from 'node:tls'
       import pg from 'pg'

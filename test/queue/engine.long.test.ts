@@ -1,4 +1,7 @@
-/** The contract on each broker, with one start of its server. Faults of the servers are in the engines' own tests. */
+/**
+ * Runs the queue contracts against each broker, starting each server only once. Server failures are covered by each
+ * engine's own tests.
+ */
 import { jetstreamManager } from '@nats-io/jetstream'
 import { connect } from '@nats-io/transport-node'
 import t from 'tap'
@@ -20,7 +23,7 @@ import type { TestQueue } from './fixtures/workshop.js'
 t.setTimeout(fileMs)
 t.jobs = 2
 
-/** All tests share one queue, as each has services of its own. */
+/** All tests can share one queue, because each uses its own job names. */
 function sharedQueue({ url }: Server): () => Promise<TestQueue> {
   return async () => ({ open: () => openQueue(url), remove: async () => undefined })
 }
@@ -28,7 +31,7 @@ function sharedQueue({ url }: Server): () => Promise<TestQueue> {
 t.test('RabbitMQ keeps the contract', { skip: missing('rabbitmq-server') ?? false }, async (t) => {
   const server = await rabbit()
   t.teardown(() => server.remove())
-  // A new queue takes 1.5 s, and many at once take no longer.
+  // Create all RabbitMQ queues up front: one takes 1.5 s, and creating many concurrently takes no longer.
   const first = await open(server.url, { name: 'telepathine', keepMs: 3_600_000 })
   const create = async (service: string): Promise<void> => (await first.consume(service, 1, () => undefined)).stop()
   await Promise.all([...services.map(create), first.add({ ...job('late', 'nobody'), delayMs: 600 })])
@@ -45,13 +48,14 @@ t.test('JetStream keeps the contract', { skip: missing('nats-server') ?? false }
   const nc = await connect({ servers: server.url })
   t.teardown(() => nc.close())
   const { streams } = await jetstreamManager(nc)
-  // Stands for the minute that an outcome is kept. A job leaves its stream once its failure has been passed on.
+  // Simulates the expiry of an outcome, which normally takes a minute. First waits for the job to leave its stream,
+  // which happens once its failure has been propagated.
   const forget = async (token: string): Promise<void> => {
     const filter = { subjects_filter: `telepathine.job.*.${token}` }
     await until(async () => (await streams.info('telepathine_jobs', filter)).state.subjects === undefined)
     await streams.purge('telepathine_outcomes', { filter: `telepathine.outcome.${token}` })
   }
-  // without threads, which take long to start
+  // Open the engine in this thread, because worker threads are slow to start.
   const settings = { name: 'telepathine', keepMs: 60_000 }
   const inProcess = async (): Promise<Queue> => new Queue(server.url, await openJetStream(server.url, settings))
   const queue = { open: inProcess, remove: async () => undefined, forget }

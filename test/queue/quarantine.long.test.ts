@@ -11,7 +11,7 @@ t.setTimeout(fileMs)
 
 const tokensOf = (received: readonly Delivery[]): string[] => received.map(({ token }) => token)
 const begin = (engine: Engine, delivery: Delivery | undefined) => engine.control?.begin(delivery!)
-/** Resolves when the engine has looked for jobs since the call. */
+/** Resolves once the engine has polled for jobs after this call. */
 const looked = async (engine: Engine): Promise<void> => {
   for (const _ of [1, 2]) await engine.outcome('none')
 }
@@ -72,7 +72,7 @@ t.test('quarantined jobs on PostgreSQL', { skip: noPostgres ?? false }, async (t
     t.match([...one.received, ...other.received], [{ attempt: 3 }, { attempt: 3 }])
     for (const { engine, received } of [one, other]) t.ok(await begin(engine, received[0]))
     for (const { cut } of [one, other]) cut()
-    // as if one process had begun both, a minute apart
+    // Pretend that one process started both jobs, a minute apart.
     await schema.sql(`update @.jobs set holder = $1, due = due - 60000 * (token = 'long')::integer`, [
       one.engine.notices.process,
     ])

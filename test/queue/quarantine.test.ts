@@ -11,7 +11,7 @@ const codeOf = (work: Dispatcher, token: string): Promise<unknown> =>
     ({ code }: NodeJS.ErrnoException) => code,
   )
 
-/** Peer 0 adds jobs, whose worker on peer 1 then crashes `losses` times. */
+/** Enqueues jobs from peer 0, then crashes their worker on peer 1 `losses` times. */
 async function afterCrashes(jobs: readonly (readonly [name: string, options?: EnqueueOptions])[], losses = 2) {
   const made = await queuedCrew(3)
   const { crew, sim, restart } = made
@@ -25,7 +25,7 @@ async function afterCrashes(jobs: readonly (readonly [name: string, options?: En
     sim.crash(1)
     await sim.run(10)
   }
-  /** The input and the time of each begin. */
+  /** The input and start time of each handler call. */
   const begun: [input: unknown, ms: number][] = []
   const beganAt = sim.now()
   const serve = (at: number, takesMs: number, concurrency = 256): Dispatcher => {

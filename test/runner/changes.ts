@@ -1,4 +1,7 @@
-/** Chooses the parts of `.ci/deep` that changed files touch. As a program it reads paths, each ended by a zero byte. */
+/**
+ * Selects the parts of `.ci/deep` that are affected by changed files. When run as a program, it reads NUL-terminated
+ * paths from stdin.
+ */
 import { text } from 'node:stream/consumers'
 import { filesOf, hasLongCases, releaseSuiteOf, suiteOf, testFiles } from './suites.js'
 
@@ -6,13 +9,13 @@ const packaging = 'archive laptop guides bundlers projects runtimes'
 const protocol = 'long seeds search simulation cost fuzz releases upgrade network kubernetes'
 const sockets = `${protocol} nodes laptop runtimes programs guides-package compression`
 const durable = 'long search simulation cost fuzz brokers newer postgres redis releases upgrade network'
-/** Tests run the programs of the guides behind proxies, in the browser and with each driver. */
+/** The parts that run code from the guides, including behind proxies, in the browser and with each queue driver. */
 const guides = 'guides-package programs-examples network browser postgres-engine long-others projects laptop cases'
 const layer = 'long-others programs guides-package runtimes'
 
 /**
- * The parts by the beginning of a path. The first row that fits counts, and a path without a row touches all parts.
- * A folder of sources also touches the parts of its own tests.
+ * The affected parts, by path prefix. The first matching row applies, and a path without a match affects all parts. A
+ * source directory also affects the parts that run its own tests.
  */
 export const partsByPath: Readonly<Record<string, string>> = {
   'lib/gossip/': protocol,
@@ -53,7 +56,7 @@ export const partsByPath: Readonly<Record<string, string>> = {
   '.github/': '',
 }
 
-/** The parts that repeat test files on other versions of a program, or with the package. */
+/** The parts that rerun test files against other versions of a program or against the built package, by path prefix. */
 export const repeats: Readonly<Record<string, string>> = {
   'test/queue/postgres/': 'postgres-routes postgres-newest-engine',
   'test/cluster/postgres.': 'postgres-newest',
@@ -64,7 +67,7 @@ export const repeats: Readonly<Record<string, string>> = {
   'test/docs.': 'guides-package bundlers laptop',
 }
 
-/** Names for `.ci/deep`, or `all`. */
+/** Returns the names of the `.ci/deep` parts that the changed paths affect, or `['all']`. */
 export function partsOf(paths: readonly string[]): string[] {
   const tests = testFiles()
   const parts = paths.flatMap((path) => {
@@ -72,7 +75,7 @@ export function partsOf(paths: readonly string[]): string[] {
     const start = Object.keys(partsByPath).find((each) => path.startsWith(each))
     if (start === undefined) return 'all'
     const ownTests = tests.filter((file) => file.startsWith(`test/${start.replace(/^lib\//, '')}`))
-    // A long case of any folder may use this code.
+    // A long case in any directory may use this code.
     const cases = /^(lib|simulation)\//.test(path) ? ['cases'] : []
     return [...partsByPath[start]!.split(' '), ...ownTests.flatMap(suitesOf), ...cases]
   })

@@ -1,6 +1,7 @@
 /**
- * Makes every socket transport in this process ask for compression, unless a test sets `compress` itself. All frames
- * are then eligible, including calls and broadcasts, because few tests cause a repair that is large enough.
+ * Makes every socket transport in this process request compression, unless a test sets `compress` itself. All frames
+ * are then eligible, including calls and broadcasts, because few tests cause a repair that is large enough to be
+ * compressed.
  *
  * `transpile/loader.mjs` loads this file during `run.ts --compress`.
  */

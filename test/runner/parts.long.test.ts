@@ -1,4 +1,4 @@
-/** Runs the scripts of `.ci` in a small repository, with parts that only record that they ran. */
+/** Runs the `.ci` scripts in a small repository, with stub parts that only report that they ran. */
 import { execFileSync, spawnSync } from 'node:child_process'
 import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -8,12 +8,12 @@ interface Output {
 
 const eraseLine = '\r\u001B[K'
 
-/** A line in a terminal that shows how far the tests are. A pipe or a file gets nothing. */
+/** Shows test progress on a single terminal line. It prints nothing to a pipe or a file. */
 export class Progress {
   readonly #output: Output
   readonly #timer: NodeJS.Timeout | undefined
 
-  /** @param reports grows while processes start */
+  /** @param reports a live list, which grows as test processes start */
   constructor(output: Output, reports: readonly Report[], files: number) {
     this.#output = output
     if (!output.isTTY) return
@@ -26,12 +26,12 @@ export class Progress {
         `${sum(({ failures }) => failures.length)} failed`,
         `${Math.floor((Date.now() - beganAt) / 1_000)} s`,
       ].join(', ')
-      // A line that wraps could not be erased.
+      // Truncate the line, because a wrapped line can't be erased.
       output.write(eraseLine + line.slice(0, (output.columns || 80) - 1))
     }, 500)
   }
 
-  /** Makes room for other output. The line returns below that. */
+  /** Erases the line so that other output can be printed. The next update redraws it below that output. */
   erase(): void {
     if (this.#output.isTTY) this.#output.write(eraseLine)
   }

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { Report } from './report.js'
 
-/** Reads one line a millisecond. */
+/** Parses TAP output as if one line arrived per millisecond. */
 function reportOf(output: string, exit: number | string): Report {
   const report = new Report('test/folder', 0)
   const lines = output.trim().split('\n')

@@ -1,9 +1,9 @@
 /** Reads the TAP output of one test process. */
 
-/** A process that runs several files prints this comment, with the path, before each of them. */
+/** A process that runs several files prints a TAP comment with this prefix and the path before each file. */
 export const fileMark = 'file: '
 
-/** A test that is skipped for a reason with this prefix lacks something that can be installed. */
+/** A skip reason with this prefix means that the test needs something that isn't installed. */
 const leftOutMark = 'LEFT OUT'
 
 export interface Failure {
@@ -17,19 +17,19 @@ export class Report {
   passed = 0
   skipped = 0
   readonly failures: Failure[] = []
-  /** The names of tests that were skipped for want of a program, each with the reason. */
+  /** The tests that were skipped because a program is missing, each with its reason. */
   readonly leftOut: string[] = []
-  /** Milliseconds by file. */
+  /** The duration of each file, in milliseconds. */
   readonly times = new Map<string, number>()
   #file: string
   #sinceMs: number
-  /** The open subtests from the outside in, each with the number of failures at its start. */
+  /** The running subtests, outermost first, each with the failure count at the time it started. */
   readonly #open: { readonly name: string; readonly failures: number }[] = []
   #diagnostics: { readonly end: string; readonly lines: string[] } | undefined
   #lastFailure: Failure | undefined
   #hasPlan = false
 
-  /** @param file stands for the process until its output names a file */
+  /** @param file the name to report until the output names a test file */
   constructor(file: string, nowMs: number) {
     this.#file = file
     this.#sinceMs = nowMs
@@ -47,7 +47,7 @@ export class Report {
     if (text === '---' && indent % 4 === 2) {
       this.#diagnostics = { end: `${' '.repeat(indent)}...`, lines: this.#lastFailure?.details ?? [] }
     } else if (line.startsWith(`# ${fileMark}`)) {
-      // The start of the process counts for no file.
+      // Don't attribute the startup time of the process to any file.
       if (this.#file.endsWith('.ts')) this.times.set(this.#file, nowMs - this.#sinceMs)
       this.#file = line.slice(2 + fileMark.length)
       this.#sinceMs = nowMs
@@ -56,7 +56,8 @@ export class Report {
     } else if (/^1\.\.[1-9]/.test(line)) {
       this.#hasPlan = true
     } else if (this.#hasPlan && /^\w*Error\b/.test(line)) {
-      // A teardown of the root test ends tap at its next pause. Later tests do not run, and the exit code stays 0.
+      // A teardown on the root test makes tap end as soon as it is idle. Later tests then don't run, yet the exit code
+      // is 0.
       this.#lastFailure = { name: this.#nameOf(line), details: [] }
       this.failures.push(this.#lastFailure)
     } else if (/^(not )?ok \d/.test(text)) {
@@ -64,7 +65,7 @@ export class Report {
     }
   }
 
-  /** @param exit the exit code, or the signal or other cause that ended the process */
+  /** @param exit the exit code, or the signal or other reason that terminated the process */
   end(exit: number | string, nowMs: number): void {
     this.times.set(this.#file, nowMs - this.#sinceMs)
     if (exit === 0 && this.#hasPlan) return
@@ -79,7 +80,7 @@ export class Report {
     const [, reason] = /(?:^| )# SKIP\b ?(.*)/.exec(message) ?? []
     this.#lastFailure = undefined
     if (reason !== undefined) {
-      // A run of the long cases filters out the quick tests of their files.
+      // A run of the long cases filters out the quick tests in the same files. Don't count those as skipped.
       if (reason !== 'filter: only') this.skipped++
       if (reason.startsWith(leftOutMark)) this.leftOut.push(this.#nameOf(message))
     } else if (text.startsWith('ok')) {

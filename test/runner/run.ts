@@ -38,14 +38,17 @@ import {
 } from './suites.js'
 import { transpileAll } from './transpile/cache.mjs'
 
-/** The tests of one process. */
+/** A group of tests that runs in one process. */
 interface Job {
   readonly name: string
   readonly args: readonly string[]
   readonly files: readonly string[]
 }
 
-/** Quick tests end before inlining pays for its compilation, and the other jobs leave no core to the collector. */
+/**
+ * V8 flags for short runs. Quick tests finish before inlining pays off, and the other jobs leave no spare core for
+ * garbage collection.
+ */
 const briefRuns = [
   '--no-turbo-inlining',
   '--min-semi-space-size=32',
@@ -53,7 +56,7 @@ const briefRuns = [
   '--no-flush-bytecode',
   '--single-threaded-gc',
 ]
-/** The failures of a process that are printed with their diagnostics. */
+/** Maximum number of failures per process that are printed with diagnostics. */
 const detailedFailures = 10
 /** The maximum number of omitted long test files to list. */
 const maxListedFiles = 10
@@ -61,7 +64,8 @@ const logs = '.tap/logs'
 
 const { values: options, positionals } = readArguments()
 const names = positionals.length > 0 ? positionals : ['quick']
-// Half of the quick processes mostly wait. Long tests start processes of their own. `freePorts` has twelve ranges.
+// Quick tests run two processes per core, because half of them mostly wait, whereas long tests spawn their own
+// processes. The total is capped because `freePorts` has only twelve port ranges.
 const perCore = names.join() === 'quick' ? 2 : 1
 const slots = Number(options.jobs ?? Math.min(availableParallelism() * perCore, 8))
 if (!Number.isInteger(slots) || slots < 1) exitWithUsageError(`--jobs must be a positive integer, got ${options.jobs}`)
@@ -134,7 +138,10 @@ function jobsForArguments(): Job[] {
   return [...suiteJobs.flat(), ...shared, ...[...separate].map(fileJob)]
 }
 
-/** Takes the first job that can begin. If only crowds are left, the slot that runs one gets them all. */
+/**
+ * Takes the first job that can start. CPU-heavy files never run concurrently, so if only those are left, one slot runs
+ * them all.
+ */
 function next(slot: number): Job | undefined {
   const isCrowd = (job?: Job): boolean => job !== undefined && crowds.includes(job.name)
   const isCrowded = running.some((job, other) => other !== slot && isCrowd(job))
@@ -174,8 +181,8 @@ async function run({ name, args, files }: Job, slot: number): Promise<void> {
   reports.push(report)
   const path = join(logs, `${name.replaceAll(/[/\\]/g, '-')}.tap`)
   const log = createWriteStream(path)
-  // The job id selects a range of ports. The process id makes it unlikely that two runners share one.
-  // receivers of files would keep their journals in the home folder
+  // `TAP_JOB_ID` selects a port range, and includes the process ID so that two runners are unlikely to share one.
+  // `XDG_STATE_HOME` keeps the journals of file receivers out of the home directory.
   const own = { TAP_JOB_ID: String(process.pid + slot), XDG_STATE_HOME: join(top, '.tap/state') }
   const selection = { TELEPATHINE_TEST_FILES: files.join('\n') }
   const env = { TAP_TIMEOUT: String(fileMs / 1_000), ...process.env, ...testEnv, ...own, ...selection }
@@ -213,7 +220,7 @@ async function run({ name, args, files }: Job, slot: number): Promise<void> {
   if (failures.length > 0) console.log(`${stderr}\nAll output is in ${path}\n`)
 }
 
-/** Returns whether all is well. */
+/** Prints the summary, and returns whether the run passed. */
 function summarize(): boolean {
   const slowest = reports
     .flatMap(({ times }) => [...times])

@@ -1,10 +1,12 @@
-/** Adds up the bytes that forced compression saves in all processes of a run, except those that are killed. */
+/** Sums the bytes saved by forced compression across all processes of a run, except those that are killed. */
 import { appendFileSync, readFileSync, writeFileSync } from 'node:fs'
 
 const modes = ['unencrypted', 'network key', 'certificates'] as const
 export type SecurityMode = (typeof modes)[number]
 
-/** Names the file that collects the savings. `transpile/loader.mjs` forces compression if it is set. */
+/**
+ * The environment variable with the path of the savings file. `transpile/loader.mjs` forces compression if it is set.
+ */
 const variable = 'TELEPATHINE_TEST_SAVINGS'
 
 /** Forces compression in the processes that this one starts, and in their children. */

@@ -2,7 +2,7 @@ import { text } from 'node:stream/consumers'
 import t from 'tap'
 import { spawnShell } from '../fixtures/shell.js'
 
-// A page's command counts as started at its first output.
+// This matters because a guide's command is considered started as soon as its shell prints anything.
 t.test('a shell prints nothing of its own', { skip: process.platform === 'win32' }, async (t) => {
   const home = t.testdir({ '.bashrc': 'echo settings', '.zshrc': 'echo settings' })
   for (const hasInput of [true, false]) {

@@ -4,7 +4,7 @@ import { join, sep } from 'node:path'
 
 export const top = join(import.meta.dirname, '../..')
 
-/** The environment of all tests. .taprc repeats it for `npx tap`. */
+/** Environment variables for all tests. .taprc duplicates them for `npx tap`. */
 export const testEnv = { TELEPATHINE_CHECKS: '1', TAP_TYPE_STRIP_ONLY: '1' } as const
 
 /** The long tests that `.ci/run` runs. Slow files come first, so that no core is idle at the end. */
@@ -33,8 +33,8 @@ export const gateFiles: readonly string[] = [
 ].map((name) => `test/${name}.long.test.ts`)
 
 /**
- * All other long tests, by the part of `.ci/deep` that runs them. An entry is the beginning of a path, and the first
- * part that has one gets the file. Slow files come first.
+ * All other long tests, grouped by the part of `.ci/deep` that runs them. Each entry is a path prefix, and a file
+ * belongs to the first part that matches. Slow files come first.
  */
 export const deepSuites: Readonly<Record<string, readonly string[]>> = {
   'brokers-engines': ['test/queue/engine.', 'test/queue/amqp/', 'test/queue/jetstream/'],
@@ -67,7 +67,7 @@ export const deepSuites: Readonly<Record<string, readonly string[]>> = {
   'long-others': ['test/'],
 }
 
-/** Each of these needs so much CPU that two together miss their deadlines on two cores. They take turns. */
+/** CPU-heavy files, which run one at a time because any two of them would miss their deadlines on two cores. */
 export const crowds: readonly string[] = [
   'test/cluster/postgres.deep.test.ts',
   'test/cluster/entities.deep.test.ts',
@@ -79,12 +79,13 @@ export const crowds: readonly string[] = [
   'test/socketio/recovery/recovery.deep.test.ts',
 ]
 
-/** The quick tests of these folders depend on how each version of Node.js implements HTTP. */
+/** The quick tests in these directories depend on the HTTP implementation of each Node.js version. */
 export const webFolders: readonly string[] = ['store-adapters']
 
 /**
- * The folders whose quick tests share a process; all other folders share one more. Each process loads and optimises
- * the library anew, which takes seconds. Slow groups come first, so that no core is idle at the end.
+ * Groups of directories whose quick tests share a process. All remaining directories form one more group. Sharing saves
+ * time, because each process takes seconds to load and optimise the library. Slow groups come first, so that no core is
+ * idle at the end.
  */
 const groups: Readonly<Record<string, readonly string[]>> = {
   calls: ['work', 'entities', 'store-adapters', 'servent', 'nanite', 'pubsub', 'queue'],
@@ -92,7 +93,7 @@ const groups: Readonly<Record<string, readonly string[]>> = {
   sockets: ['socketio', 'net', 'http', 'netcluster'],
 }
 
-/** The folders of some files, by the process that runs them. */
+/** Groups the directories of the given files by the process that runs them. */
 export function groupsOf(files: readonly string[]): [name: string, folders: string[]][] {
   const left = new Set(files.map(folderOf))
   return Object.entries({ ...groups, others: [...left] })
@@ -105,7 +106,7 @@ export function hasLongCases(file: string): boolean {
   return /^import .*\/long\.js'$/m.test(readFileSync(join(top, file), 'utf8'))
 }
 
-/** The paths of the TypeScript files below a folder, from the top of the project. */
+/** Lists the TypeScript files under a directory, with paths relative to the project root. */
 export function sourcesIn(folder: string): string[] {
   return readdirSync(join(top, folder), { recursive: true, encoding: 'utf8' })
     .filter((file) => file.endsWith('.ts'))
@@ -127,21 +128,24 @@ export function quickFiles(): string[] {
   return testFiles().filter((file) => !isLong(file))
 }
 
-/** The folder below `test` that contains a file, however deep; `.` for the files of `test` itself. */
+/** Returns the top-level directory under `test` that contains a file, or `.` for files directly in `test`. */
 export function folderOf(file: string): string {
   const [, folder = '', name] = file.split('/')
   return name === undefined ? '.' : folder
 }
 
-/** The part that repeats a file beside all releases, if the file runs beside the latest. */
+/**
+ * Returns the part that reruns a file against all releases, or undefined if the file doesn't test against the latest
+ * release.
+ */
 export function releaseSuiteOf(file: string): string | undefined {
   if (!/^import \{[^}]*\bbesideReleases\b/m.test(readFileSync(join(top, file), 'utf8'))) return undefined
   return ['gossip', 'simulation', 'search'].includes(folderOf(file)) ? 'releases-simulated' : 'releases-real'
 }
 
 /**
- * The tests that the `compression` part repeats with compression forced on. The tests of the option itself are left
- * out, because they check its default.
+ * Returns the tests that the `compression` part reruns with compression forced on. Tests of the `compress` option
+ * itself are excluded, because they check its default.
  */
 function socketFiles(): string[] {
   const inGate = gateFiles.filter((file) => ['cluster', 'peer', 'socketio'].includes(folderOf(file)))
@@ -149,7 +153,7 @@ function socketFiles(): string[] {
   return [...inGate, ...others].filter((file) => !file.includes('compression'))
 }
 
-/** The files of a suite; none if there is no such suite. `long` has those of `gate` and of all parts. */
+/** Returns the files in a suite, or an empty list for an unknown suite. `long` includes `gate` and all deep suites. */
 export function filesOf(suite: string): string[] {
   if (suite === 'long') return testFiles().filter(isLong)
   if (suite === 'gate') return [...gateFiles]

@@ -1,6 +1,7 @@
 /**
- * Loads tap without its async hook. The hook follows each promise to find the test of an uncaught error, which takes a
- * fifth of the time of a simulation. Tests run one after the other, so the error goes to the running test instead.
+ * Loads tap without its async hook. The hook tracks every promise to attribute uncaught errors to a test, which
+ * accounts for a fifth of a simulation's run time. Because tests run sequentially, we attribute the error to the
+ * running test instead.
  */
 import hooks from 'node:async_hooks'
 import { syncBuiltinESMExports } from 'node:module'
@@ -14,7 +15,7 @@ hooks.createHook = createHook
 syncBuiltinESMExports()
 
 process.on('uncaughtException', (error) => {
-  // A test that listens expects the error.
+  // A test that adds its own listener expects the error.
   if (process.listenerCount('uncaughtException') > 1) return
   process.exitCode = 1
   let running: Test = t

@@ -1,6 +1,6 @@
 import type { Simulation } from '../../simulation/simulation.js'
 
-/** The faults of a simulation that last for a time, by name. */
+/** Tracks a simulation's temporary faults by name, and removes each one when its time is up. */
 export class ActiveFaults {
   readonly #sim: Simulation
   readonly #due = new Map<string, { readonly at: number; end(): void }>()
@@ -17,7 +17,7 @@ export class ActiveFaults {
     this.#due.set(name, { at: this.#sim.now() + ms, end })
   }
 
-  /** Lets time pass, and ends each fault when it is due. */
+  /** Advances time by `ms`, removing the faults that expire along the way. */
   async wait(ms: number): Promise<void> {
     const until = this.#sim.now() + ms
     for (const [name, fault] of [...this.#due].sort(([, a], [, b]) => a.at - b.at)) {

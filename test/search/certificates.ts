@@ -23,13 +23,15 @@ const algorithm = der('sequence', oid('ed25519'))
 const authority = 'authority'
 const ca = issueCertificate(authority, 'basicConstraints', der('boolean', [0xff]))
 
-/** The `tls` option of the peer with this IPv4 address. */
+/** Returns the `tls` option for the peer with this IPv4 address. */
 export function createTLSOptions(host: string): CertificateOptions {
   const cert = issueCertificate(host, 'subjectAltName', der('ipAddress', host.split('.').map(Number)))
   return { cert, key: derivePrivateKey(host).export({ type: 'pkcs8', format: 'pem' }), ca }
 }
 
-/** An X.509 certificate (RFC 5280) with one extension. It never expires, so that any clock accepts it. */
+/**
+ * Issues an X.509 certificate (RFC 5280) with one extension. It never expires, so it is valid despite any clock skew.
+ */
 function issueCertificate(subject: string, extension: keyof typeof oids, value: Buffer): string {
   const body = der(
     'sequence',

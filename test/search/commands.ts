@@ -7,21 +7,23 @@ const keys = ['a', '鍵', 'b', 'größe', 'c']
 
 type WorkloadTrait = 'burst' | 'large' | 'nested' | 'lifetime' | 'delete' | 'react'
 
-/** Draws what programs do. */
+/** Generates the random commands that programs run. */
 export class CommandGenerator {
   readonly #world: World
   readonly #random: Random
   readonly #slowness: number
-  /** Entries and bytes that bursts may still write. Each costs CPU time on every peer. */
+  /**
+   * How many more entries and bytes bursts may write. This is limited because each write costs CPU time on every peer.
+   */
   readonly #budget: { entries: number; bytes: number }
   readonly #lifetimesMs: readonly number[]
   readonly #calls: CallGenerator
   #fills = 0
-  /** What this run's programs do at all, and how often. */
+  /** The probability of each trait in this run, which is 0 if the trait is disabled. */
   readonly #chances: Record<WorkloadTrait, number>
-  /** Few keys, so that writes meet. */
+  /** There are only a few keys, so that writes conflict. */
   readonly #keys: readonly string[]
-  /** Defaults are drawn apart, so that a seed has the same other steps with and without them. */
+  /** `setDefault` commands use a separate generator, so that adding them doesn't change a seed's other steps. */
   readonly #defaults: { readonly random: Random; readonly chance: number }
 
   constructor(world: World, peers: number, random: Random) {
@@ -48,7 +50,10 @@ export class CommandGenerator {
     }
   }
 
-  /** At times a `setDefault`: of a key that other commands write too, or of one that gets only defaults. */
+  /**
+   * Sometimes returns a `setDefault` command, either for a key that other commands also write or for one that only gets
+   * defaults.
+   */
   default(): Command | undefined {
     const { random, chance } = this.#defaults
     if (!randomChance(random, chance)) return undefined
@@ -76,10 +81,13 @@ export class CommandGenerator {
     return this.#commandFor(this.#oneOf(...this.#world.features), payload, count)
   }
 
-  /** Writes a share of what a peer may hold, or more than all. May delete that again, and write other keys. */
+  /**
+   * Returns commands that fill part of a peer's state limit, or exceed it. They may then delete those keys and write
+   * others.
+   */
   fill(): Command[] {
     const space = this.#oneOf('keys', 'maps' as const)
-    // the default limit is for the runs with millions of entries
+    // Only the runs with millions of entries fill the default limit.
     const maxStateBytes = Math.min(1 << 20, this.#oneOf(...this.#world.profiles).maxStateBytes)
     const size = Math.ceil(Math.min(1_000, maxStateBytes >> 8) * this.#oneOf(0.05, 1))
     const wanted = Math.ceil((this.#oneOf(0.4, 0.9, 1.2) * maxStateBytes) / (size + 100))

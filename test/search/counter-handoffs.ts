@@ -2,7 +2,7 @@ import { randomChance, pick, shuffle, type Random } from '../../lib/common/pure/
 import type { Plan, StartStep, Step } from './plan.js'
 import { countMachines, runningAfter, settle } from './rewrite.js'
 
-/** With one successor, this fits the lowest `maxPeers` that a plan can have. */
+/** This many peers plus one successor fit within the lowest `maxPeers` option that a plan can have. */
 const maxPeers = 5
 
 interface HandoffOptions {
@@ -10,7 +10,10 @@ interface HandoffOptions {
   readonly hasNetworkFaults: boolean
 }
 
-/** Draws final rounds in which processes add to the counter just before they stop, and as soon as they have joined. */
+/**
+ * Generates final rounds in which processes increment the counter just before they stop, and as soon as they have
+ * joined.
+ */
 export class CounterHandoffGenerator {
   readonly #basePlan: Plan
   readonly #options: HandoffOptions
@@ -61,13 +64,13 @@ export class CounterHandoffGenerator {
     if (randomChance(this.#random, 0.2)) this.#increment(successor)
     this.#add({ op: 'ready' })
     this.#increment(successor)
-    // A peer that hasn't added yet uses a spare ID.
+    // A peer that hasn't incremented the counter yet uses a spare writer ID.
     if (randomChance(this.#random, 0.3)) this.#increment(this.#oneOf(seed, other))
     if (how === 'overlap') this.#add(this.#waitHops(), end)
     if (faultChance > 0 && randomChance(this.#random, 0.5)) this.#add({ op: 'heal' })
   }
 
-  /** Delays the leaving peer's last additions, so that its writer ID can overtake them on the way to `to`. */
+  /** Delays the leaving peer's last increments, so that its writer ID can overtake them on the way to machine `to`. */
   #delay(from: number, to: number): void {
     const bytesPerSecond = this.#oneOf(20_000, 100_000)
     this.#add(
@@ -98,7 +101,10 @@ export class CounterHandoffGenerator {
     return { op: 'wait', ms: Math.round((2 + 5 * this.#random.unit()) * hopMs) }
   }
 
-  /** A log drops its records after a while, and then only a repair can bring them to an heir. */
+  /**
+   * Keeps the peer partitioned until its log may have dropped the increment, so that only anti-entropy can deliver it
+   * to the successor.
+   */
   #incrementWhilePartitioned(peer: StartStep): void {
     this.#add({ op: 'partition', machines: [peer.machine] })
     this.#increment(peer)
@@ -112,7 +118,7 @@ export class CounterHandoffGenerator {
   #startThrough({ machine: seed, seeds, profile, listens }: StartStep, machine = this.#machines++): StartStep {
     const { releases } = this.#options
     const step: StartStep = { op: 'start', machine, seeds: seeds === 'name' ? seeds : [seed], profile, listens }
-    // Always drawn, so that a seed has the same steps with and without releases.
+    // This number is always generated, so that a seed produces the same steps with and without earlier releases.
     const release = this.#random.below(4 * Math.max(1, releases))
     return release < releases ? { ...step, release } : step
   }

@@ -3,14 +3,14 @@ import type { Link } from '../../simulation/world/link.js'
 import { dialWindowMs } from './plan.js'
 import { RejectableTransport } from './rejectable-transport.js'
 
-/** Sockets that count the failed dials of each address within `dialWindowMs`. */
+/** A transport that counts the failed connection attempts to each address, over a sliding window of `dialWindowMs`. */
 export class DialCountingTransport extends RejectableTransport {
   /**
-   * Called with each new highest count of an address, and the time that these dials took. A report of every dial would
-   * give millions in a run of 60 days.
+   * Called whenever an address's count reaches a new peak, with the time that those attempts spanned. Reporting every
+   * attempt would produce millions of reports in a 60-day run.
    */
   onNewPeak: (address: string, count: number, ms: number) => void = () => {}
-  /** The clock of the counts. */
+  /** The clock that is used to time the attempts. */
   now: () => number = () => 0
   readonly #failures = new Map<string, { readonly times: number[]; peak: number }>()
 
@@ -19,7 +19,7 @@ export class DialCountingTransport extends RejectableTransport {
     super.failed(link, how, wasDialling, framesLost)
   }
 
-  /** A peer that starts again has forgotten its pauses. */
+  /** Resets the counts, because a restarted peer also resets its retry delays. */
   override close(): Promise<void> {
     this.#failures.clear()
     return super.close()

@@ -3,11 +3,11 @@ import type { CallFactData } from './calls/facts.js'
 import type { Feature, Limits, NetworkStep, KeyScope } from './plan.js'
 import type { WriterIdEvent } from './writer-ids.js'
 
-/** What a program or the operator did or saw. The model knows a run by its facts alone. */
+/** An action or observation reported by a program or the operator. Facts are the model's only input. */
 export type Fact = FactData & {
-  /** Milliseconds on one clock for all processes. */
+  /** The time in milliseconds, on a clock that all processes share. */
   readonly at: number
-  /** Number of the process; 0 for the operator. */
+  /** The number of the reporting process, or 0 for the operator. */
   readonly by: number
 }
 
@@ -15,17 +15,19 @@ export type FactOf<Kind extends Fact['is']> = Extract<Fact, { readonly is: Kind 
 
 export type FactData = OperatorFact | MembershipFact | DataFact | CallFactData | WriterIdEvent
 
-/** What the release of a process can do. */
+/** Describes what a process's release supports. */
 export interface ReleaseCapabilities {
-  /** Those of the world that it has. */
+  /** The features in the plan that this release supports. */
   readonly features: readonly Feature[]
-  /** That one has no `joined()`, does not know newcomers, and emits no `delete` for a peer that it forgets. */
+  /**
+   * Whether this is 1.0.0, which has no `joined()` or `newcomers` option, and emits no `delete` when it forgets a peer.
+   */
   readonly isFirstRelease: boolean
-  /** Whether it is 1.0.0 or 1.1.0. These keep shared data in logs, and their `stop()` waits for no receipts. */
+  /** Whether this is 1.0.0 or 1.1.0, which keep shared data in logs, and whose `stop()` doesn't wait for receipts. */
   readonly isEarlyRelease: boolean
-  /** Whether it is 1.6.0 or earlier. These repeat their transfers on low-bandwidth links. */
+  /** Whether this is 1.6.0 or earlier, which sends duplicate transfers on low-bandwidth links. */
   readonly lacksPulls: boolean
-  /** Whether it is any earlier release. */
+  /** Whether this is any earlier release, as opposed to the current sources. */
   readonly isReleased: boolean
 }
 
@@ -36,39 +38,45 @@ type OperatorFact =
       readonly limits: Limits
       readonly listens: boolean
     })
-  /** `seeds`: the addresses that the seeds stand for now. `looksUp`: by a name. `wasSilent`: its host was down. */
+  /**
+   * The peer was started. `seeds` lists the addresses that its seeds currently resolve to, `looksUp` is true if its
+   * seed is a hostname, and `wasSilent` is true if its host was down until now.
+   */
   | {
       readonly is: 'started'
       readonly seeds: readonly string[]
       readonly looksUp: boolean
       readonly wasSilent: boolean
     }
-  /** The operator has called `addPeer`. */
+  /** The operator called `addPeer`. */
   | { readonly is: 'seeded' }
   | { readonly is: 'killed'; readonly silently: boolean }
   | { readonly is: 'stalled'; readonly ms: number }
-  /** The network has a fault. `names`: one side of a partition, both ends of a link, or a deaf machine. */
+  /**
+   * A network fault started. `names` lists one side of a partition, both ends of a link, or a machine that can't
+   * receive.
+   */
   | { readonly is: 'disturbed'; readonly how: NetworkStep['op']; readonly names: readonly string[] }
-  /** `from`: when the last message arrives that a clog has held back. */
+  /** The network faults were removed. `from` is when the last message that a clogged link delayed will arrive. */
   | { readonly is: 'healed'; readonly from: number }
-  /** A dial of this process was rejected. */
+  /** One of this process's connection attempts was rejected. */
   | { readonly is: 'turned away' }
-  /** So many dials of one address have failed within `ms`. That is its highest count within `dialWindowMs` so far. */
+  /** `count` connection attempts to one address failed within `ms`, which is a new peak for a `dialWindowMs` window. */
   | { readonly is: 'dialled'; readonly address: string; readonly count: number; readonly ms: number }
   | { readonly is: 'narrowed'; readonly mtu: number }
   | { readonly is: 'throttled'; readonly names: readonly string[]; readonly bandwidth: Bandwidth }
-  /** All processes have answered one poll of the step `catchUp`. */
+  /** All processes have responded to one poll of the `catchUp` step. */
   | { readonly is: 'compared' }
   | { readonly is: 'skewed' }
-  /** The cluster has been free of faults and quiet, and all processes have reported a view. */
+  /** The cluster has no faults and has stopped changing, and every process has reported its view. */
   | { readonly is: 'settled' }
-  /** How often a real process has crossed each threshold since its last such report. */
+  /** How often a real process crossed each threshold since its previous report. */
   | { readonly is: 'crossed'; readonly counts: Readonly<Record<string, number>> }
-  /** An exception that would end the process, or a wait without an end. */
+  /** An exception occurred that would have terminated the process, or a wait timed out. */
   | { readonly is: 'broke'; readonly how: 'crash' | 'hang'; readonly message: string }
 
 type MembershipFact =
-  /** Earlier releases have no `isFounder`. */
+  /** `joined()` resolved. `isFounder` is undefined for releases that don't have it. */
   | {
       readonly is: 'joined'
       readonly view: PeerSnapshot
@@ -78,18 +86,18 @@ type MembershipFact =
   | { readonly is: 'stopping' | 'stopped' | 'viewed' | 'inspected' | 'polled'; readonly view: PeerSnapshot }
   /** The peer emitted `start`. */
   | { readonly is: 'listening' }
-  /** A sum of the view, which shows whether that still changes. */
+  /** A checksum of the process's view, used to detect whether it is still changing. */
   | { readonly is: 'summed'; readonly sum: number }
   | { readonly is: 'peer:new' | 'peer:start' | 'peer:forgotten'; readonly peer: string }
   | { readonly is: 'peer:stop'; readonly peer: string; readonly reason: string }
   | { readonly is: 'peer:rejected'; readonly reason: string }
-  /** `stop()` has rejected, because some peers did not confirm the last writes. */
+  /** `stop()` rejected because some peers didn't confirm the last writes. */
   | { readonly is: 'unconfirmed'; readonly message: string }
-  /** `stop()` has warned that writes reached no peer. */
+  /** `stop()` warned that some writes didn't reach any peer. */
   | { readonly is: 'unshared' }
   /** A handler threw on purpose. */
   | { readonly is: 'threw' }
-  /** The peer emitted `error`. `isOwn`: with an error that a handler threw on purpose. */
+  /** The peer emitted `error`. `isOwn` is true if a handler threw that error on purpose. */
   | { readonly is: 'error'; readonly message: string; readonly isOwn: boolean }
 
 type DataFact =
@@ -100,12 +108,12 @@ type DataFact =
       readonly id: number
       readonly bytes: number
       readonly ttlMs: number
-      /** What the writer read for the key before. */
+      /** The ID of the value that the writer read for this key just before writing. */
       readonly over: number | undefined
-      /** For a default: the time on its writer's clock. */
+      /** For a `setDefault` write, the time on the writer's clock. */
       readonly defaultAt?: number
     }
-  /** `setDefault` has returned. `over` and `read`: what its caller read before and after. */
+  /** `setDefault` returned. `over` and `read` are the value IDs that the caller read before and after the call. */
   | {
       readonly is: 'defaulted'
       readonly key: string
@@ -114,7 +122,7 @@ type DataFact =
       readonly read: number | undefined
     }
   | { readonly is: 'deleted'; readonly space: KeyScope; readonly key: string; readonly over: number | undefined }
-  /** A handler reported a key. No `id`: it was deleted or has expired. */
+  /** A handler reported a key. `id` is undefined if the key was deleted or has expired. */
   | {
       readonly is: 'saw'
       readonly space: KeyScope
@@ -132,7 +140,7 @@ type DataFact =
       readonly bytes: number
       readonly isNested: boolean
     }
-  /** A write returned false; `drain` was emitted. */
+  /** A write returned false (`held`), or the peer emitted `drain` (`drained`). */
   | { readonly is: 'held' | 'drained' }
   | {
       readonly is: 'said'
@@ -145,22 +153,22 @@ type DataFact =
   | { readonly is: 'missed'; readonly peer: string; readonly count: number }
   | { readonly is: 'tracked' | 'untracked'; readonly id: number }
   | { readonly is: 'entered' | 'left'; readonly peer: string; readonly id: number }
-  /** The machine of a process that has stopped no longer refuses connections. */
+  /** The machine of a stopped process went down, so it now ignores connections instead of refusing them. */
   | { readonly is: 'silenced' }
   | { readonly is: 'added'; readonly amount: number }
 
-/** All that a program can read, with the numbers of the values in place of the values. */
+/** Everything that a program can read from its peer, with each value replaced by its ID. */
 export interface PeerSnapshot {
   readonly live: readonly string[]
-  /** By owner, this peer included. */
+  /** The per-peer keys by owner, including this peer's own. */
   readonly keys: ReadonlyMap<string, ReadonlyMap<string, number>>
   readonly beliefs: ReadonlyMap<string, number>
   readonly maps: ReadonlyMap<string, number>
-  /** The sum of the maps' `size`. */
+  /** The sum of the `size` properties of all maps. */
   readonly mapSize: number
-  /** The peer of each entry. */
+  /** Each presence entry's ID and peer. */
   readonly presence: readonly (readonly [id: number, peer: string])[]
   readonly counter: number
-  /** Numbers of the values that have changed since a handler received them. */
+  /** The IDs of values that were modified after a handler received them. */
   readonly altered: readonly number[]
 }

@@ -6,7 +6,7 @@ export interface RuleFinding<Rule extends string> {
   readonly message: string
 }
 
-/** Counts a check of a rule, and reports a finding unless it holds. */
+/** Counts one check of a rule, and records a finding if `holds` is false. */
 export type RuleCheck<Rule extends string> = (rule: Rule, holds: boolean, at: number, message: () => string) => void
 
 /** Collects the first finding of each rule, and counts the checks. */
@@ -15,7 +15,7 @@ export class FindingCollector<Rule extends string> {
   readonly #found = new Map<Rule, RuleFinding<Rule>>()
   readonly #start: number
 
-  /** @param start the time from which findings are dated */
+  /** @param start the time that the findings' timestamps are relative to */
   constructor(start: number) {
     this.#start = start
   }
@@ -25,7 +25,7 @@ export class FindingCollector<Rule extends string> {
     if (!holds && !this.#found.has(rule)) this.#found.set(rule, { rule, at: at - this.#start, message: message() })
   }
 
-  /** The earliest first. */
+  /** Returns all findings in chronological order. */
   all(): RuleFinding<Rule>[] {
     return [...this.#found.values()].sort((a, b) => a.at - b.at)
   }

@@ -1,6 +1,6 @@
 /**
- * Faults that are mended here, and that an earlier release has. Their switches apply only to runs beside releases, in
- * this order and before those of `known-issues.ts`.
+ * Bugs that are fixed in the current sources, but that an earlier release still has. Their switches apply only to
+ * mixed-release runs, before those in `known-issues.ts`.
  */
 import { mayFail } from './calls/plan.js'
 import { defaultLimits, type Plan, type StartStep, type Step } from './plan.js'
@@ -46,18 +46,18 @@ const removeRoutingKeys = commands((command) => {
   return rest
 })
 
-/** Bugs of the releases up to 1.8.0. */
+/** Bugs in releases up to 1.8.0. */
 export const discoveryBugs: Readonly<Record<string, Switch>> = {
   /** A joining peer reports the end of its partial copy as the end of the log, so others treat later events as new. */
   'concurrent-join-hears-old-events': 'concurrentJoin',
-  /** With signed logs, a forgotten peer returns only on direct contact, which is rare unless it is a neighbor. */
+  /** With signed logs, a forgotten peer only rejoins on direct contact, which is rare unless it is a neighbor. */
   'signed-peers-return-slowly': when(
     (plan) => plan.world.signed === true && peakProcessCount(plan.steps) > 5,
     limits(({ forgetAfterMS }) => ({ forgetAfterMS: Math.max(forgetAfterMS, defaultLimits.forgetAfterMS) })),
   ),
 }
 
-/** Bugs of the releases up to 1.7.0. Both are in the receiver. */
+/** Bugs in releases up to 1.7.0. Both are in the receiver. */
 export const silentGapBugs: Readonly<Record<string, Switch>> = {
   /** `joined()` resolves without the keys that their writer updated during the copy. */
   'joined-lacks-rewritten-keys': excuseInPastReleases('joinedHotKeys'),
@@ -65,9 +65,12 @@ export const silentGapBugs: Readonly<Record<string, Switch>> = {
   'member-misses-events-in-silence': excuseInPastReleases('eventCounted'),
 }
 
-/** Faults of the releases up to 1.5.0. */
+/** Bugs in releases up to 1.5.0. */
 export const bugsThroughV15: Readonly<Record<string, Switch>> = {
-  /** A peer that receives nothing stays alive, or flaps. Cut links do the same to it, but excuse the round. */
+  /**
+   * A peer that can't receive stays alive, or flaps. The switch cuts its links instead, which has the same effect but
+   * excuses the round.
+   */
   'deaf-peer-stays-alive': steps((step, _, plan) => {
     if (step.op !== 'deafen') return step
     const running = runningAt(step, plan)
@@ -76,30 +79,35 @@ export const bugsThroughV15: Readonly<Record<string, Switch>> = {
     const others = running.filter(({ machine }) => machine !== step.machine)
     return others.map(({ machine }): Step => ({ op: 'link', from: machine, to: step.machine, changes }))
   }),
-  /** Datagrams need an MTU of up to 1,428. Other peers must pass them on within the small one. */
+  /**
+   * These releases need an MTU of up to 1,428, so they are exempted. Other peers must still relay their data within the
+   * small MTU.
+   */
   'batch-stuck-at-small-mtu': steps((step, _, plan) => {
     if (step.op !== 'narrow') return step
     const released = runningAt(step, plan).filter(isPastRelease)
     return { ...step, spared: released.map(({ machine }) => machine) }
   }),
-  /** A peer whose digest of all logs outgrows a datagram dials a missing seed without a pause. */
+  /** If a peer's digest of all logs doesn't fit in a datagram, it retries a missing seed without any delay. */
   'seed-dialled-without-pause': when(
     releaseMayLoseSeed,
     steps((step) => (step.op === 'visit' ? [] : step)),
   ),
 }
 
-/** Faults of the releases up to 1.2.0. */
+/** Bugs in releases up to 1.2.0. */
 export const bugsThroughV12: Readonly<Record<string, Switch>> = {
-  /** A handler hangs with its slot and its source if the call ends while it waits for either. */
+  /** If a call ends while its handler is waiting for a slot or for its source, the handler hangs and leaks both. */
   'cancelled-download-leaks-slot': 'callFrees',
-  /** A push that waits beyond its deadline, or until a stop, is dropped without a report. */
+  /** A push that is still queued at its deadline or at shutdown is dropped without being reported. */
   'accepted-pushes-vanish': 'pushRuns',
-  /** A call is lost if its worker or its caller blocks for some seconds. */
+  /** A call is lost if its worker or its caller blocks for several seconds. */
   'slow-handler-loses-its-result': 'callSurvives',
-  /** Chunks that are lost with a connection leave a gap, and the stream goes on. */
+  /** If chunks are lost when a connection drops, the stream continues with a gap. */
   'stream-has-gap': 'streamWhole',
-  /** A restarted seed does not wait for the members that dial it. It is complete and empty, and a deploy loses all. */
+  /**
+   * A restarted seed doesn't wait for members to connect to it. It is complete but empty, so a deploy loses all data.
+   */
   'restarted-seed-is-empty': steps((step, _, plan) => {
     if (step.op !== 'start' || step.seeds === 'name') return step
     const later = plan.steps.slice(plan.steps.findIndex(({ op }) => op === 'settle'))
@@ -110,22 +118,25 @@ export const bugsThroughV12: Readonly<Record<string, Switch>> = {
     )
     return { ...step, seeds: [...new Set([...step.seeds, ...diallers])] }
   }),
-  /** A program cannot tell a peer that has found no cluster from one that has copied it. */
+  /** A program can't distinguish a peer that founded a cluster from one that joined an existing cluster. */
   'founding-is-no-result': 'founding',
-  /** A peer that its seeds reject is complete after five seconds. */
+  /** A peer that is rejected by its seeds considers itself complete after five seconds. */
   'rejected-peer-is-complete': 'rejected',
-  /** `joined()` resolves before any other peer knows the newcomer. */
+  /** `joined()` resolves before any other peer knows about the joining peer. */
   'donor-lacks-newcomer': 'donorKnows',
-  /** `stop()` without a live peer drops the writes without a warning. */
+  /** If there is no live peer, `stop()` drops the writes without a warning. */
   'lone-stop-is-silent': 'lastStop',
-  /** A newcomer whose clock is behind hears earlier events that are not for newcomers. Seed 6067 of 1.2.0 found it. */
+  /**
+   * A joining peer whose clock is behind receives earlier events that have `newcomers: false`. Seed 6067 finds this on
+   * 1.2.0.
+   */
   'slow-clock-hears-old-event': when(
     hasCommand((command) => command.op === 'say' && !command.newcomers),
     steps((step) => (step.op === 'skew' ? [] : step)),
   ),
 }
 
-/** Faults of 1.0.0 and 1.1.0 alone. */
+/** Bugs that only 1.0.0 and 1.1.0 have. */
 export const bugsThroughV11: Readonly<Record<string, Switch>> = {
   'long-log-stops': commands((command) =>
     'count' in command ? { ...command, count: Math.min(command.count, 50_000) } : command,
@@ -143,11 +154,11 @@ export const bugsThroughV11: Readonly<Record<string, Switch>> = {
     const started = plan.steps.slice(0, plan.steps.indexOf(step)).filter((each) => each.op === 'start')
     return { ...step, seeds: started.slice(-3).map(({ machine }) => machine) }
   }),
-  /** A deeply nested value is accepted, and no peer can read it. */
+  /** A deeply nested value is accepted, but no peer can read it. */
   'deep-value-lost': commands((command) =>
     'shape' in command && isNested(command) ? { ...command, size: Math.min(command.size, 30) } : command,
   ),
-  /** An entry above a receiver's limit blocks all later ones of its writer. */
+  /** An entry that exceeds a receiver's limit blocks all later entries from the same writer. */
   'lower-limit-blocks-log': limits((_, plan) => ({
     maxKeyBytes: limitRange(plan, 'maxKeyBytes')[0],
     maxValueBytes: limitRange(plan, 'maxValueBytes')[0],
@@ -155,12 +166,12 @@ export const bugsThroughV11: Readonly<Record<string, Switch>> = {
   })),
   /** At `maxStateBytes`, the dispatcher throws from a timer. */
   'full-state-crashes-worker': when(usesFeature('calls'), withDefaultStateLimit),
-  /** Tombstones keep the room of their keys for a minute. */
+  /** A tombstone continues to use its key's share of the state limit for a minute. */
   'deleting-makes-no-room': when(
     hasCommand(({ op }) => op === 'delete' || op === 'untrack'),
     withDefaultStateLimit,
   ),
-  /** `stop()` drops what waits to be sent, and the leave with it. */
+  /** `stop()` drops any data that is waiting to be sent, including the leave message. */
   'stop-drops-last-writes': when(
     hasCommand(isBulky),
     noStopInHandlers,
@@ -169,13 +180,13 @@ export const bugsThroughV11: Readonly<Record<string, Switch>> = {
       return step.op === 'end' ? { ...step, how: 'kill' } : [settle, step]
     }),
   ),
-  /** An orderly stop is reported as failed: after a burst, or if other peers stop at the same time. */
+  /** A graceful shutdown is reported as a failure if it follows a burst, or if other peers stop at the same time. */
   'stop-seems-failed': 'leave',
   /** After a restart on the same address, `joined()` can take many seconds, or never resolve. */
   'joined-slow-after-restart': 'joinTime',
   /** Right after a second `start()`, writes throw `ERR_STOPPED`. */
   'write-after-restart-refused': steps((step) => (step.op === 'cycle' ? [step, wait(1)] : step)),
-  /** What a peer writes right after `start()` is reported with an empty `by` or `peer`. */
+  /** Data that a peer writes right after `start()` is reported with an empty `by` or `peer`. */
   'own-name-empty-at-start': when(
     usesFeature('presence', 'maps'),
     steps((step, round) => {
@@ -183,76 +194,78 @@ export const bugsThroughV11: Readonly<Record<string, Switch>> = {
       return step.op === 'run' && isStarting ? [wait(1), step] : step
     }),
   ),
-  /** Peers that crash together are noticed late. */
+  /** Peers that crash at the same time are detected late. */
   'neighbours-noticed-late': steps((step, round) =>
     isCrash(step) && round.some(isEnd) && !round.some(isAbsence) ? [wait(5_000), step] : step,
   ),
-  /** A peer that slept for over a minute lists one that crashed meanwhile for as long again. */
+  /** If a peer stalls for over a minute, it takes just as long again to drop a peer that crashed in the meantime. */
   'sleeper-keeps-dead-peer': when(
     (plan) => plan.steps.some(isCrash),
     limitStalls(() => 30_000),
   ),
-  /** A peer that slept passes on the keys and events of one that the others have forgotten. */
+  /** After a stall, a peer relays the keys and events of a peer that the others have already forgotten. */
   'sleeper-passes-on-old-keys': when(
     (plan) => usesFeature('keys', 'beliefs', 'events')(plan) && plan.steps.some(isEnd),
     limitStalls((plan) => Math.min(limitRange(plan, 'forgetAfterMS')[0], 30_000) / 2),
   ),
-  /** A receiver that has forgotten a sender hears its lasting events again. */
+  /** A receiver that has forgotten a sender receives its unexpired events again. */
   'event-twice-after-forget': commands((command, plan) => {
     const [forgetMs] = limitRange(plan, 'forgetAfterMS')
     return command.op === 'say' ? { ...command, durationMS: Math.min(command.durationMS, forgetMs) } : command
   }),
-  /** So does one that stops and starts. */
+  /** A receiver that is stopped and restarted receives unexpired events again. */
   'event-twice-after-restart': when(
     usesFeature('events'),
     steps((step) => (step.op === 'cycle' ? [] : step)),
   ),
-  /** The deletion of a believed key holds for a day only. */
+  /** The deletion of a `believe` key only lasts for a day. */
   'believed-key-returns': when(usesFeature('beliefs'), settleBeforeSleep),
-  /** Calls to a peer fail for good if its incarnation has risen by 25 to 49 days. */
+  /** Calls to a peer fail permanently if its incarnation number has increased by 25 to 49 days. */
   'calls-after-25-days': when(
     usesFeature('calls'),
     steps((step) => (step.op === 'suspend' || step.op === 'skew' ? { ...step, ms: step.ms % dayMs } : step)),
   ),
-  /** Five failures in a row move the keys of a worker. */
+  /** Five consecutive failures move a worker's routing keys to another worker. */
   'key-moves-after-errors': when(
     hasCommand((command) => command.op === 'call' && mayFail(command)),
     removeRoutingKeys,
   ),
-  /** A call overtakes an earlier one of its key. */
+  /** A call can overtake an earlier call with the same routing key. */
   'key-order-lost': 'callOrder',
-  /** A full queue moves a key too. */
+  /** A full queue also moves a routing key to another worker. */
   'key-moves-when-busy': when(({ world: { calls } }) => calls.concurrency + calls.queue < 1_000, removeRoutingKeys),
-  /** Entries of peers that are gone count against the survivor's limit. */
+  /** Entries from departed peers count toward the surviving peer's limit. */
   'takeover-fills-survivor': when(hasShared, withDefaultStateLimit),
-  /** Each peer adds the shares in another order. */
+  /** Each peer sums the counter's shares in a different order, so fractional totals differ. */
   'counter-peers-disagree': commands((command) =>
     command.op === 'add' ? { ...command, amount: Math.ceil(command.amount) } : command,
   ),
-  /** After `stop()`, maps and counters have the own writes alone. */
+  /** After `stop()`, maps and counters contain only the peer's own writes. */
   'shared-shrinks-at-stop': 'afterStop',
-  /** `change` does not report what went while the peer was stopped. */
+  /** `change` doesn't report keys that were removed while the peer was stopped. */
   'change-missed-while-stopped': when(
     (plan) => usesFeature('maps')(plan) && plan.steps.some(({ op }) => op === 'cycle'),
     steps((step) => (step.op === 'start' ? { ...step, listens: false } : step)),
   ),
-  /** The deletion of a key that has not arrived yet writes nothing. */
+  /** Deleting a key that hasn't arrived yet has no effect. */
   'later-delete-loses': commands((command) => (command.op === 'delete' ? { ...command, ifPresent: true } : command)),
-  /** The log of a peer that has left brings a key back when the deletion ends. */
+  /** A departed peer's log restores a deleted key when the tombstone expires. */
   'deleted-key-returns-after-deploy': when(
     (plan) => usesFeature('maps')(plan) && plan.steps.some(isEnd),
     limits(({ forgetAfterMS }, { world }) => ({ forgetAfterMS: Math.min(forgetAfterMS, world.deletionMS / 2) })),
   ),
-  /** A value with a renewed lifetime expires without a deletion, so a peer that was away brings an old one back. */
+  /**
+   * A value with a renewed TTL expires without leaving a tombstone, so a peer that was away can restore an old value.
+   */
   'renewed-lifetime-revives-old-value': when((plan) => plan.steps.some(isAbsence), withMinMapTTL(30 * dayMs)),
-  /** A value that expires on its way leaves the former one readable for seconds. */
+  /** If a value expires in transit, the previous value stays readable for several seconds. */
   'old-value-lingers': when(
     (plan) => plan.world.pace === 'wan' || plan.steps.some(({ op }) => op === 'stall'),
     withMinMapTTL(3_000),
   ),
-  /** If a deletion ends while it is on its way, the peers disagree for good. */
+  /** If a tombstone expires in transit, the peers disagree permanently. */
   'maps-disagree-after-sleep': when(usesFeature('maps'), settleBeforeSleep),
-  /** Entries are lost if peers are replaced faster than they take them over. */
+  /** Entries are lost if peers are replaced faster than their successors can take over the entries. */
   'restart-loses-entries': when(
     hasShared,
     dropSharedDataIfManyExits,
@@ -265,12 +278,18 @@ export const bugsThroughV11: Readonly<Record<string, Switch>> = {
       ),
     ),
   ),
-  /** The entries of a killed writer wait for a quarter of `forgetAfterMS`, and that begins anew in each newcomer. */
+  /**
+   * A killed writer's entries are only taken over after a quarter of `forgetAfterMS`, and this delay restarts in each
+   * joining peer.
+   */
   'replacements-lose-killed-writer': when(
     (plan) => hasShared(plan) && plan.steps.some(isCrash) && plan.world.pace !== 'slow',
     limits(({ forgetAfterMS }) => ({ forgetAfterMS: Math.min(forgetAfterMS, 30_000) })),
   ),
-  /** `joined()` resolves with a part if the seed is still joining. This follows all that add a `settle`. */
+  /**
+   * `joined()` resolves with partial data if the seed is still joining. This switch must follow all those that add a
+   * `settle` step.
+   */
   'joined-through-newcomer': steps((step, round) =>
     step.op === 'start' && round[0]?.op === 'settle' && round.some(isStart) ? [{ op: 'ready' }, step] : step,
   ),
@@ -284,7 +303,7 @@ function runningAt(step: Step, plan: Plan): StartStep[] {
   return runningAfter(plan.steps.slice(0, plan.steps.indexOf(step)))
 }
 
-/** Whether a peer of an earlier release may lack a seed at some time after the visitors. */
+/** Whether a peer on an earlier release may lose one of its seeds at some point after the `visit` step. */
 function releaseMayLoseSeed(plan: Plan): boolean {
   const visit = plan.steps.findIndex(({ op }) => op === 'visit')
   if (visit < 0) return false
@@ -296,7 +315,7 @@ function releaseMayLoseSeed(plan: Plan): boolean {
   return released.some(({ seeds }) => seeds !== 'name' && seeds.some((seed) => !staying.includes(seed)))
 }
 
-/** Settling takes CPU time, so a plan with many ends runs without shared data instead. */
+/** Settling after every exit takes CPU time, so a plan with many exits runs without shared data instead. */
 function dropSharedDataIfManyExits(plan: Plan): Plan {
   const ends = plan.steps.filter(isEnd).length
   if (ends * (plan.steps.filter(isStart).length - ends) <= 60) return plan
@@ -304,7 +323,10 @@ function dropSharedDataIfManyExits(plan: Plan): Plan {
   return { ...plan, world: { ...plan.world, features } }
 }
 
-/** No view shows a takeover, so it must be over by the time that the cluster counts as settled. */
+/**
+ * Restores the real threshold for takeovers. They aren't visible in a view, so they must finish before the cluster is
+ * treated as settled.
+ */
 function withRealTakeover(plan: Plan): Plan {
   const { maxLegacyCopies: _, ...thresholds } = plan.world.thresholds
   return { ...plan, world: { ...plan.world, thresholds } }

@@ -4,10 +4,10 @@ import { countMachines, limitRange, runningAfter, settle } from './rewrite.js'
 
 /** Every peer receives all writes, so larger clusters take too much CPU time. */
 const maxPeers = 6
-/** What an entry adds to its value in a log, roughly. */
+/** The approximate overhead of a log entry, in addition to its value. */
 const entryOverheadBytes = 150
 
-/** Draws final rounds in which a peer could miss keys or events without noticing. */
+/** Generates final rounds in which a peer could miss keys or events without noticing. */
 export class GapRoundGenerator {
   readonly #basePlan: Plan
   readonly #random: Random
@@ -53,7 +53,10 @@ export class GapRoundGenerator {
     this.#add(settle)
   }
 
-  /** Events expire or are displaced while a member is away. Their sender is known, new, restarted or forgotten. */
+  /**
+   * Publishes events that expire or are evicted while a member is away. The sender is known, new, restarted or
+   * forgotten.
+   */
   #publishDuringAbsence(): void {
     while (this.#running().length < 3) this.#add(this.#startThrough(this.#oneOf(...this.#running())), { op: 'ready' })
     if (this.#steps.at(-1)?.op === 'ready') this.#add(settle)
@@ -79,7 +82,7 @@ export class GapRoundGenerator {
 
   #startThrough({ machine: seed, seeds, profile, listens }: StartStep, machine = this.#machines++): StartStep {
     const step: StartStep = { op: 'start', machine, seeds: seeds === 'name' ? seeds : [seed], profile, listens }
-    // Always drawn, so that a seed has the same steps with and without releases.
+    // This number is always generated, so that a seed produces the same steps with and without earlier releases.
     const release = this.#random.below(2 * Math.max(1, this.#releases))
     return release < this.#releases ? { ...step, release } : step
   }

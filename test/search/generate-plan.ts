@@ -1,6 +1,6 @@
 /**
- * Draws a plan from a seed. Each seed first draws which features, faults and moves it has at all (swarm testing):
- * a run with few kinds of step goes deeper into each than one with all of them.
+ * Generates a plan from a random seed. Each run first picks which features, faults and operations to include (swarm
+ * testing), because a run with only a few kinds of step exercises each one more thoroughly.
  */
 import { randomChance, pick, seededRandom, shuffle, type Random } from '../../lib/common/pure/random.js'
 import type { Threshold } from '../../lib/common/pure/thresholds.js'
@@ -14,20 +14,20 @@ import { peakProcessCount } from './rewrite.js'
 import { StepGenerator, type RunSize } from './step-generator.js'
 import { loweredThresholds } from './thresholds.js'
 
-/** Two seeds in so many give a run of another size. */
+/** Out of this many consecutive seeds, one produces a `huge` run and one a `long` run. */
 const rareSizePeriod = 250
-/** The share of the usual seeds that end with faults that last. */
+/** The probability that a normal-sized run ends with sustained faults. */
 const sustainedFaultChance = 0.4
-/** The share of the usual seeds that end on narrow links, if they have data and a cluster of a fitting size. */
+/** The probability that a normal-sized run ends on low-bandwidth links, if it has data and a suitable cluster size. */
 const lowBandwidthChance = 0.3
-/** The share of the usual seeds that end with the rounds of `gaps.ts`, if they have keys or events. */
+/** The probability that a normal-sized run ends with the rounds in `gaps.ts`, if it uses keys or events. */
 const gapRoundsChance = 0.5
 
 export function runSizeForSeed(seed: number): RunSize {
   return seed % rareSizePeriod === 0 ? 'huge' : seed % rareSizePeriod === rareSizePeriod / 2 ? 'long' : 'usual'
 }
 
-/** @param releases how many earlier releases run beside this one */
+/** @param releases the number of earlier releases that run alongside the current one */
 export function generatePlan(seed: number, size = runSizeForSeed(seed), releases = 0): Plan {
   const random = seededRandom(seed)
   const world = generateWorld(seed, size, random.fork('world'))
@@ -49,7 +49,7 @@ export function generatePlan(seed: number, size = runSizeForSeed(seed), releases
       ? new GapRoundGenerator({ world, steps }, releases, gaps).generate()
       : []
   steps.push(...gapRounds)
-  // A join waits only 10 s for rewritten keys, so that round has a time limit too.
+  // A joining peer waits only 10 s for overwritten keys, so the gap rounds have a time limit too.
   const hasTimeLimit = last.length > 0 || (gapRounds.length > 0 && world.features.includes('keys'))
   const maxPeers = Math.max(2 * peers + 4, peakProcessCount(steps))
   const profiles = world.profiles.map(limitPeers(maxPeers, random))
@@ -57,7 +57,10 @@ export function generatePlan(seed: number, size = runSizeForSeed(seed), releases
   return withCounterHandoff(plan, size, releases, seededRandom(seed).fork('counter handoff'))
 }
 
-/** Turns the option on for none, some or all of the processes. If any can have it, adds rounds that exercise it. */
+/**
+ * Enables `counterHandoff` for none, some or all of the processes. Unless it is none, also adds rounds that exercise
+ * it.
+ */
 function withCounterHandoff(plan: Plan, size: RunSize, releases: number, random: Random): Plan {
   const share = pick(random, [0, 0.6, 1, 1]) as number
   if (share === 0) return plan
@@ -72,13 +75,19 @@ function withCounterHandoff(plan: Plan, size: RunSize, releases: number, random:
   return { ...plan, steps: steps.map(withOption) }
 }
 
-/** The same plan with certificates, which turn UDP off. Visitors are left out, because each would verify all others. */
+/**
+ * Returns the plan with certificates enabled, which disables UDP. `visit` steps are removed, because each visiting peer
+ * would have to verify all the others.
+ */
 export function withSignedLogs(plan: Plan): Plan {
   const steps = plan.steps.filter(({ op }) => op !== 'visit')
   return { world: { ...plan.world, signed: true, udp: false }, steps }
 }
 
-/** With few marks, a writer cannot see how far its readers lag. It then queues too much for any time limit. */
+/**
+ * Restores the real number of update marks. With too few, a writer can't tell how far behind its readers are, and
+ * queues too much to meet any time limit.
+ */
 function withRealUpdateMarks(world: World): World {
   const { maxUpdateMarks: _, ...thresholds } = world.thresholds
   return { ...world, thresholds }
@@ -93,7 +102,7 @@ function generateWorld(seed: number, size: RunSize, random: Random): World {
     ...defaultLimits,
     maxKeyBytes: oneOf(1_024, 1_024, 64),
     maxValueBytes: oneOf(8 << 20, 8 << 20, 100_000, 2_000),
-    // a believer without room reports an error, and cannot agree with the others
+    // A peer that uses `believe` and reaches its state limit reports an error, and can't converge.
     maxStateBytes: chosen.includes('beliefs') ? 64 << 20 : oneOf(64 << 20, 1 << 20, 1 << 16),
     maxEventBytes: oneOf(64 << 20, 64 << 20, 1 << 20, 1 << 16),
     ...(!chosen.includes('beliefs') && randomChance(random, 0.15) && { maxSharedBytes: oneOf(1 << 20, 1 << 18) }),
@@ -119,12 +128,12 @@ function generateWorld(seed: number, size: RunSize, random: Random): World {
 
 function pickPeerCount(size: RunSize, random: Random): number {
   if (size !== 'usual') return 2 + random.below(size === 'real' ? 3 : 2)
-  // Small clusters find most for their CPU time.
+  // Small clusters find the most bugs per unit of CPU time.
   const chance = random.unit()
   return chance < 0.85 ? 1 + random.below(5) : chance < 0.98 ? 6 + random.below(9) : 15 + random.below(56)
 }
 
-/** At times leaves room for the live peers only, so that newcomers replace the dead. */
+/** Occasionally lowers `maxPeers` to fit only the live peers, so that joining peers have to evict dead ones. */
 function limitPeers(maxPeers: number, random: Random): (limits: Limits) => Limits {
   return (limits) => (randomChance(random, 0.1) ? { ...limits, maxPeers } : limits)
 }

@@ -1,6 +1,6 @@
 import type { WriterIdEvent } from './writer-ids.js'
 
-/** The invariants that keep counters exact with `counterHandoff`. Their source is `lib/gossip/tables/id-handoff.ts`. */
+/** The invariants that keep counters exact with `counterHandoff`, as defined in `lib/gossip/tables/id-handoff.ts`. */
 export const writerIdRules = {
   oneHolder: 'a process gets a writer ID only after its previous holder has given it up',
   latestShare: 'a process that receives a writer ID already has everything that was added under it',
@@ -9,7 +9,7 @@ export const writerIdRules = {
 type IdRuleCheck = (rule: keyof typeof writerIdRules, holds: boolean, message: () => string) => void
 
 interface LedgerEntry {
-  /** The label of a process. It remains the holder if it stops or dies with the ID. */
+  /** The label of the process that holds the ID. A process that stops or dies with an ID remains its holder. */
   holder: string | undefined
   share: number
 }
@@ -40,7 +40,7 @@ export class WriterIdLedger {
     return this.#entries.get(id)?.holder
   }
 
-  /** Stops tracking the IDs of a process, until another one receives them. */
+  /** Stops tracking a process's IDs until another process receives them. */
   forget(process: string): void {
     for (const [id, { holder }] of this.#entries) if (holder === process) this.#entries.delete(id)
   }

@@ -2,18 +2,20 @@ import { randomChance, pick, shuffle, type Random } from '../../lib/common/pure/
 import { timingPresets, type Command, type WriteRate, type Plan, type Step } from './plan.js'
 import { limitRange, runningAfter, settle } from './rewrite.js'
 
-/** Each further peer gets a copy of all that is written, which takes CPU time. */
+/** Each additional peer receives a copy of every write, which costs CPU time. */
 const maxPeers = 8
 /** Long enough for each side of a partition to declare the other dead. */
 const partitionMs = 6_000
 
-/** Draws the last round of a plan: more data than narrow links carry, and then the time to catch up. */
+/**
+ * Generates a final round that writes more data than low-bandwidth links can carry, and then lets the peers catch up.
+ */
 export class LowBandwidthGenerator {
   readonly #basePlan: Plan
   readonly #random: Random
   readonly #slowness: number
   readonly #features: readonly ('keys' | 'maps' | 'events')[]
-  /** In random order. */
+  /** The running machines, in random order. */
   readonly #machines: readonly number[]
   readonly #bytesPerSecond: number
   readonly #valueBytes: number
@@ -32,13 +34,13 @@ export class LowBandwidthGenerator {
   generate(): Step[] {
     const { length } = this.#machines
     if (length < 2 || length > maxPeers || this.#features.length === 0) return []
-    // Peers that have forgotten each other need not meet again.
+    // Peers that have forgotten each other aren't guaranteed to reconnect.
     const mayPartition = limitRange(this.#basePlan, 'forgetAfterMS')[0] >= 120_000
     const steps = mayPartition && randomChance(this.#random, 0.4) ? this.#partition() : this.#overload()
     return [...steps, { op: 'catchUp' }, settle]
   }
 
-  /** One writer or several outrun their own links, or the link of one reader. */
+  /** One or more writers exceed the capacity of their own uplinks, or of one reader's downlink. */
   #overload(): Step[] {
     const [reader = 0, ...others] = this.#machines
     const writers = others.slice(0, this.#oneOf(1, 1, 3))
@@ -54,7 +56,9 @@ export class LowBandwidthGenerator {
     ]
   }
 
-  /** All peers write during a partition. It heals on links that need seconds for that. */
+  /**
+   * All peers write during a partition, which then heals on links that need several seconds to transfer the backlog.
+   */
   #partition(): Step[] {
     const machines = this.#machines
     const side = machines.slice(0, this.#oneOf(1, machines.length >> 1))

@@ -8,7 +8,7 @@ import { hasDiscoveryBugs, hasBugsThroughV15, hasSilentGaps, lacksPulls } from '
 import { besideReleases, releasedPackage, releases } from '../fixtures/release.js'
 import { search } from './fixtures/search.js'
 
-/** Writes a kept plan to a file, with an earlier release for each start. */
+/** Copies a regression plan to `file`, changed so that every peer runs an earlier release. */
 async function writeReleased(name: string, file: string): Promise<SavedPlan> {
   const plan = await readPlan(`test/search/kept/${name}.json`)
   const steps = plan.steps.map((step) => (step.op === 'start' ? { ...step, release: 0 } : step))

@@ -1,4 +1,4 @@
-/** `npm run search`: runs plans, and prints each finding with the command that repeats it. */
+/** The entry point for `npm run search`. Runs plans, and prints each finding with the command that reproduces it. */
 import { writeFile } from 'node:fs/promises'
 import { inspect } from 'node:util'
 import { Command, InvalidArgumentError, Option } from 'commander'
@@ -96,7 +96,7 @@ interface AnyPlan {
   readonly steps: readonly object[]
 }
 
-/** A kind of search: how it draws, runs and shrinks its plans. */
+/** Defines how one kind of search generates, runs and shrinks its plans. */
 interface SearchMode<P extends AnyPlan> {
   readonly rules: Readonly<Record<string, string>>
   generatePlan(seed: number): P
@@ -128,13 +128,13 @@ if (subject === 'durable') {
   })
 }
 
-/** Searches with runs that are judged by their whole history. */
+/** Runs a search in which each run's complete history is checked after the run ends. */
 function searchHistories<P extends AnyPlan>(
   ruleTexts: SearchMode<P>['rules'],
   generate: SearchMode<P>['generatePlan'],
   runPlan: (plan: P) => Promise<Awaited<ReturnType<SearchMode<P>['run']>> & { history: { lines(): Iterable<string> } }>,
 ): Promise<void> {
-  // runs provoke warnings, such as that of a wrong clock
+  // The runs deliberately trigger warnings, such as for clock skew.
   process.removeAllListeners('warning')
   return search<P>({
     rules: ruleTexts,

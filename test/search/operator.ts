@@ -11,20 +11,20 @@ import {
 import type { OperatorCommand } from './program.js'
 import type { Stage } from './stage.js'
 
-/** A stall up to this long is no fault: every busy process has such turns. */
+/** A stall up to this long isn't treated as a fault, because every busy process has event loop iterations this slow. */
 export const maxHarmlessStallMs = 100
 /**
- * The time that a cluster has to settle, and for how long it must stay unchanged then. `brief` is for small writes
- * without a fault.
+ * How long to wait for the cluster to settle, and how long it must then stay unchanged. `brief` is used if there were
+ * only small writes and no faults.
  */
 const settleTimesMs = { brief: [2_000, 1_000], long: [agreementMs, 5_000] } as const
-/** A cluster that still changes after so many of those times is read as it is. */
+/** If the cluster is still changing after this many polls, its state is read anyway. */
 const maxSettlePolls = 100
-/** Time for `joined()`, `stop()` or an answer of a process. */
+/** Time limit for `joined()`, `stop()`, or a response from a process. */
 const waitTimeoutMs = 120_000
-/** Interval of the polls in the step `catchUp`. */
+/** The interval between polls in the `catchUp` step. */
 const pollIntervalMs = 1_000
-/** Of a large cluster, so many peers call so many others. */
+/** Maximum number of peers that send test calls to each other after the cluster has settled. */
 const maxProbePeers = 5
 
 interface ManagedProcess {
@@ -34,11 +34,11 @@ interface ManagedProcess {
   readonly makesCalls: boolean
   phase: 'joining' | 'joined' | 'stopping' | 'stopped'
   stalledUntil: number
-  /** Whether its view is outstanding. */
+  /** Whether the process has yet to respond to the operator's last query. */
   isAwaitingResponse: boolean
 }
 
-/** Carries out the steps of a plan, and reports what it did. */
+/** Performs the steps of a plan, and reports each action as a fact. */
 export class SearchOperator {
   readonly #stage: Stage
   readonly #world: World
@@ -46,12 +46,12 @@ export class SearchOperator {
   readonly #getCapabilities: (release: number | undefined) => ReleaseCapabilities
   readonly #isCatchingUp: () => boolean
   readonly #slowness: number
-  /** By machine. */
+  /** The current process on each machine. */
   readonly #processes = new Map<number, ManagedProcess>()
   readonly #byNumber: ManagedProcess[] = []
-  /** Machines whose host is down. */
+  /** The machines that are down, and so don't respond at all. */
   readonly #silent = new Set<number>()
-  /** Whether more than small writes have happened since the cluster settled. */
+  /** Whether anything other than small writes has happened since the cluster last settled. */
   #needsLongSettle = true
   #cloggedUntil = 0
   #checksum = 0
@@ -71,13 +71,13 @@ export class SearchOperator {
     this.#slowness = timingPresets[world.pace].slowness
   }
 
-  /** Follows the facts of the programs. */
+  /** Updates the operator's state from a fact that was reported. */
   onFact(fact: Fact): void {
     const process = this.#byNumber[fact.by - 1]
     if (process === undefined) return
     if (fact.is === 'joined' || fact.is === 'stopping' || fact.is === 'stopped') process.phase = fact.is
     if (fact.is === 'stopping' || fact.is === 'held') this.#needsLongSettle = true
-    // the operator stalls processes, and so do handlers that block
+    // A stall can be caused by the operator or by a blocking handler.
     if (fact.is === 'stalled') process.stalledUntil = Math.max(process.stalledUntil, fact.at + fact.ms)
     if (fact.is === 'stalled' && fact.ms > maxHarmlessStallMs) this.#needsLongSettle = true
     if (fact.is === 'summed') this.#checksum += fact.sum
@@ -85,7 +85,10 @@ export class SearchOperator {
       process.isAwaitingResponse = false
   }
 
-  /** Steps that take no time return no promise, so that a program can carry out several in one turn. */
+  /**
+   * Performs a step. Instantaneous steps return no promise, so that a program can run several in one event loop
+   * iteration.
+   */
   perform(step: Step): Promise<void> | undefined | void {
     const stage = this.#stage
     switch (step.op) {
@@ -267,7 +270,7 @@ export class SearchOperator {
     }
   }
 
-  /** Gives an order to all processes, and waits until they have carried it out. */
+  /** Sends a command to all running processes, and waits until they have all responded. */
   async #commandAll(op: 'disarm' | 'poll' | 'sum' | 'view'): Promise<void> {
     const asked = this.#running()
     this.#checksum = 0
@@ -279,8 +282,8 @@ export class SearchOperator {
   }
 
   /**
-   * Adds a seed to each group of processes whose seeds are all gone, as their operator would have to. That does not
-   * last, because `addPeer` ignores a live peer.
+   * Calls `addPeer` on each group of processes whose seeds are all gone, as a human operator would have to. This has to
+   * be done every round, because `addPeer` ignores a peer that is already live.
    */
   #reconnectGroups(): void {
     const running = this.#running()

@@ -5,15 +5,15 @@ import type { CallCommand, CallLimits } from './calls/plan.js'
 import type { Rule } from './model/rules.js'
 import type { Payload } from './values.js'
 
-/** One run of the search, as plain JSON. Any step can be left out, and the rest is still a plan. */
+/** Describes one run of the search as plain JSON. A plan remains valid if any of its steps are removed. */
 export interface Plan {
   readonly world: World
   readonly steps: readonly Step[]
 }
 
-/** What stays the same during a run. */
+/** The configuration that stays the same throughout a run. */
 export interface World {
-  /** Seed of the random numbers of the network and the peers. */
+  /** The random seed for the network and the peers. */
   readonly seed: number
   readonly features: readonly Feature[]
   readonly pace: keyof typeof timingPresets
@@ -21,13 +21,13 @@ export interface World {
   /** Whether simulated peers have certificates, and so sign their logs. */
   readonly signed?: boolean
   readonly latencyMs: readonly [number, number]
-  /** Each process takes one of these. */
+  /** Each process uses one of these sets of limits. */
   readonly profiles: readonly Limits[]
   readonly deletionMS: number
   readonly calls: CallLimits
-  /** Inner thresholds that differ from the real ones. */
+  /** Overrides for the library's internal thresholds. */
   readonly thresholds: Readonly<Partial<Record<Threshold, number>>>
-  /** Rules that peers of earlier releases may break. Set by switches. */
+  /** The rules that peers on earlier releases may violate. Set by switches. */
   readonly excusedInReleases?: readonly Rule[]
 }
 
@@ -35,22 +35,22 @@ export const features = ['keys', 'beliefs', 'events', 'calls', 'maps', 'presence
 
 export type Feature = (typeof features)[number]
 
-/** Options of the peers, and how many times longer than by default they may take to notice something. */
+/** Timing options for the peers. `slowness` multiplies the time limits that apply with the default options. */
 export const timingPresets = {
   local: { options: { preset: 'local' }, slowness: 1 },
   lan: { options: {}, slowness: 1 },
   wan: { options: { preset: 'wan' }, slowness: 3 },
-  // few enough heartbeats to simulate each of 60 days
+  // Heartbeats are infrequent enough to simulate every one for 60 days.
   slow: { options: { heartbeatIntervalMS: 60_000, gossipIntervalMS: 120_000 }, slowness: 120 },
 } as const
 
-/** The `timeoutMS` of each stop, times the slowness. */
+/** The `timeoutMS` option for each `stop()` call, before it is multiplied by `slowness`. */
 export const stopTimeoutMs = 10_000
-/** The time in which peers that reach each other agree, times the slowness. */
+/** Peers that can reach each other must agree within this time, multiplied by `slowness`. */
 export const agreementMs = 15_000
 /** The smallest MTU that peers must work with. */
 export const minMtu = 1_280
-/** Failed dials are counted over this time, at every pace. */
+/** The window in which failed connection attempts are counted, regardless of `slowness`. */
 export const dialWindowMs = 10_000
 
 /** The options that can differ between the peers of a cluster. */
@@ -58,7 +58,7 @@ export interface Limits {
   readonly maxKeyBytes: number
   readonly maxValueBytes: number
   readonly maxStateBytes: number
-  /** Earlier releases do not have it. */
+  /** Earlier releases don't have this option. */
   readonly maxSharedBytes?: number
   readonly maxEventBytes: number
   readonly maxPeers: number
@@ -74,76 +74,89 @@ export const defaultLimits: Omit<Limits, 'maxSharedBytes'> = {
   forgetAfterMS: 900_000,
 }
 
-/** What the operator does. A step for a machine in the wrong state does nothing. */
+/** An action that the operator performs. A step has no effect if its machine is in the wrong state. */
 export type Step =
   | StartStep
-  /** `drain` stops the dispatcher first. `vanish` takes the host down too, so that no connection is closed. */
+  /**
+   * Ends a process. `drain` stops the dispatcher first, and `vanish` also takes down the host, so no connection is
+   * closed.
+   */
   | { readonly op: 'end'; readonly machine: number; readonly how: 'stop' | 'drain' | 'kill' | 'vanish' }
-  /** `stop()`, and after `ms` `start()` on the same object. */
+  /** Calls `stop()`, waits for `ms`, and then calls `start()` on the same object. */
   | { readonly op: 'cycle'; readonly machine: number; readonly ms: number }
   | { readonly op: 'run'; readonly machine: number; readonly command: Command }
   | { readonly op: 'wait'; readonly ms: number }
-  /** Waits for `joined()` of all processes. */
+  /** Waits until `joined()` has resolved in all processes. */
   | { readonly op: 'ready' }
-  /** Ends all faults, waits until the cluster is quiet, and reads every process. */
+  /** Removes all faults, waits until the cluster stops changing, and reads every process's state. */
   | { readonly op: 'settle' }
-  /** Reads every process, and ends no fault. */
+  /** Reads every process's state, without removing any faults. */
   | { readonly op: 'inspect' }
-  /** Ends all paced writes, and polls the processes until their copies are current or overdue. Ends no fault. */
+  /**
+   * Stops all paced writes, and polls the processes until they catch up or run out of time. Doesn't remove any faults.
+   */
   | { readonly op: 'catchUp' }
-  /** Processes on `count` machines, from `first` on, join through `seed` and stop, one after the other. */
+  /**
+   * Runs a short-lived process on each of `count` machines in turn, starting at `first`. Each joins through `seed` and
+   * stops.
+   */
   | { readonly op: 'visit'; readonly first: number; readonly count: number; readonly seed: number }
   | { readonly op: 'stall'; readonly machine: number; readonly ms: number }
-  /** All machines sleep, which costs no CPU time however long it lasts. */
+  /** Suspends all machines, which costs no CPU time regardless of the duration. */
   | { readonly op: 'suspend'; readonly ms: number }
   | NetworkStep
 
 export interface StartStep {
   readonly op: 'start'
   readonly machine: number
-  /** Machines, or one host name that stands for all machines with a process. */
+  /** The seed machines, or `'name'` for a single hostname that resolves to all machines with a running process. */
   readonly seeds: readonly number[] | 'name'
   readonly profile: number
-  /** Whether the program has handlers for keys and maps. Without them the peer takes other paths. */
+  /** Whether the program registers handlers for keys and maps. Without them, the peer uses different code paths. */
   readonly listens: boolean
-  /** Index of an earlier release, for runs beside some. */
+  /** The index of the earlier release to run, in a mixed-release cluster. */
   readonly release?: number
-  /** The peer's option. It is never passed to an earlier release. */
+  /** The peer's `counterHandoff` option, which is never passed to an earlier release. */
   readonly counterHandoff?: boolean
 }
 
-/** Faults that only a simulation has. */
+/** Faults that can only be injected in a simulation. */
 export type NetworkStep =
-  /** With `reject`, each side rejects the dials of the other, as if it had another key. */
+  /**
+   * Splits the network. With `reject`, each side rejects the other's connections, as if it had a different network key.
+   */
   | { readonly op: 'partition' | 'reject'; readonly machines: readonly number[] }
-  /** Look-ups of the seed name fail. */
+  /** DNS lookups for the seed hostname fail. */
   | { readonly op: 'lookups' }
   | { readonly op: 'link'; readonly from: number; readonly to: number; readonly changes: Partial<Conditions> }
   | { readonly op: 'clog'; readonly from: number; readonly to: number; readonly ms: number }
   | { readonly op: 'weather'; readonly changes: Partial<Conditions> }
-  /** The machine receives nothing, and can still send. */
+  /** The machine can still send, but receives nothing. */
   | { readonly op: 'deafen'; readonly machine: number }
-  /** All links get an MTU of `mtuMin` or more, except for what the `spared` machines send. That excuses no rule. */
+  /**
+   * Limits all links to `mtu`, which is at least `minMtu`, except for traffic from `spared` machines. No rule is
+   * excused.
+   */
   | { readonly op: 'narrow'; readonly mtu: number; readonly spared?: readonly number[] }
-  /** Each of the machines gets a narrow link. That excuses only delays. */
+  /** Limits the bandwidth of these machines, which excuses only delays. */
   | { readonly op: 'throttle'; readonly machines: readonly number[]; readonly bandwidth: Bandwidth }
   | { readonly op: 'heal' }
   | { readonly op: 'skew'; readonly machine: number; readonly ms: number }
 
-/** Where a key is: among the peer's own, in a shared map, or among those that all peers believe. */
+/** Where a key is stored: in the peer's own keys, in a shared map, or in the keys that all peers `believe`. */
 export type KeyScope = 'keys' | 'maps' | 'beliefs'
 
-/** What a program does. With a `count`, it repeats that until the first refusal, and numbers the keys. */
+/** An operation that a program performs. With `count`, it is repeated with numbered keys, until a write throws. */
 export type Command =
   | (WriteOptions & { readonly op: 'set'; readonly space: KeyScope; readonly key: string; readonly ttlMs?: number })
-  /** `setDefault` of a map. A release without it does nothing. */
+  /** Calls `setDefault` on a map. Has no effect on a release that lacks this method. */
   | (WriteOptions & { readonly op: 'default'; readonly space: 'maps'; readonly key: string })
   | {
       readonly op: 'delete'
       readonly space: KeyScope
       readonly key: string
       readonly count: number
-      /** Leaves out keys that this process cannot read. */
+      /** Whether to skip keys for which this process has no value. */
       readonly ifPresent?: boolean
     }
   | (WriteOptions & {
@@ -156,7 +169,7 @@ export type Command =
   | { readonly op: 'track'; readonly name: string; readonly count: number }
   | { readonly op: 'untrack'; readonly count: number }
   | { readonly op: 'add'; readonly amount: number }
-  /** Runs a command inside the next handler of a kind. */
+  /** Runs `command` inside the next handler of the given kind. */
   | { readonly op: 'react'; readonly on: HandlerKind; readonly command: Command }
   | { readonly op: 'throw' }
   | { readonly op: 'stop' }
@@ -168,11 +181,11 @@ interface WriteOptions extends Payload {
   readonly pace?: WriteRate
 }
 
-/** A steady load in place of a burst: one write in each interval, to so many keys in turn. */
+/** Writes at a steady rate instead of in a burst: one write every `everyMs`, cycling through `keys` keys. */
 export interface WriteRate {
   readonly everyMs: number
   readonly keys: number
-  /** The distance from one key to the next; default 1. */
+  /** How far the key index advances with each write. Defaults to 1. */
   readonly stride?: number
 }
 

@@ -2,17 +2,17 @@ import { checks } from '../../lib/common/pure/checks.js'
 import { crossings, thresholds, type Threshold } from '../../lib/common/pure/thresholds.js'
 import type { World } from './plan.js'
 
-/** Names of the peers that have warned that their writes reached no peer. */
+/** The names of the peers that have warned that their writes didn't reach any other peer. */
 const warnedPeers = new Set<string>()
 
-/** Sets what is global to the process. Returns a function that undoes it. */
+/** Applies a run's process-wide settings, and returns a function that restores the previous ones. */
 export function applyGlobalSettings(world: Pick<World, 'thresholds'>, onCrash: (error: unknown) => void): () => void {
   const before = { thresholds: { ...thresholds }, checks: { ...checks } }
   Object.assign(thresholds, world.thresholds)
   takeThresholdCounts()
   checks.isOn = true
   process.on('uncaughtException', onCrash)
-  // Peers warn of what the plans do on purpose.
+  // Silence the warnings, because plans trigger them on purpose.
   const printers = process.listeners('warning')
   process.removeAllListeners('warning')
   process.on('warning', recordWarning)
@@ -31,14 +31,14 @@ function recordWarning({ message }: Error): void {
   if (name !== undefined) warnedPeers.add(name)
 }
 
-/** Whether a peer has warned since the last call that its writes reached no peer. */
+/** Whether a peer has warned, since the previous call, that its writes didn't reach any other peer. */
 export async function hasWarnedOfWrites(name: string): Promise<boolean> {
-  // Node.js emits a warning in the next tick
+  // Node.js emits warnings on the next tick.
   await new Promise((resolve) => process.nextTick(resolve))
   return warnedPeers.delete(name)
 }
 
-/** How often each threshold was crossed since the last call. */
+/** Returns how often each threshold was crossed since the previous call. */
 export function takeThresholdCounts(): Record<Threshold, number> {
   const counts = { ...crossings }
   for (const name of Object.keys(crossings)) crossings[name as Threshold] = 0

@@ -27,9 +27,9 @@ import {
 import { beliefPrefix, readView, viewChecksum } from './view.js'
 import { WriterIdWatcher } from './writer-ids.js'
 
-/** What a process is started with. */
+/** The settings that a process is started with. */
 export interface ProcessSetup extends ReleaseCapabilities {
-  /** Number of the process in its run, from 1. */
+  /** The number of the process within its run, starting at 1. */
   readonly number: number
   readonly world: World
   readonly limits: Limits
@@ -38,19 +38,19 @@ export interface ProcessSetup extends ReleaseCapabilities {
   readonly seeds: readonly string[]
 }
 
-/** What differs between a simulated and a real process. */
+/** Abstracts the differences between a simulated process and a real one. */
 export interface ProcessEnvironment {
   readonly release: Pick<Release, 'Telepathine' | 'Dispatcher'>
   readonly port: number
   readonly options: TelepathineOptions
   wall(): number
   after(ms: number, run: () => void): void
-  /** Keeps the process from running anything else, as a long computation does. */
+  /** Blocks the event loop, as a long computation would. */
   block(ms: number): void
   report(data: FactData): void
 }
 
-/** A command of the plan, or one that the operator needs for its own steps. */
+/** A command from the plan, or one that the operator uses to implement its own steps. */
 export type OperatorCommand =
   | Command
   | { readonly op: 'start' | 'drain' | 'disarm' | 'view' | 'inspect' | 'poll' | 'sum' }
@@ -59,10 +59,13 @@ export type OperatorCommand =
 
 const maxRetainedValues = 2_000
 
-/** What a handler throws on purpose. */
+/** An error that a handler throws on purpose. */
 class IntentionalError extends Error {}
 
-/** A user's program. It acts only through the public API, carries out orders, and reports all that it does and sees. */
+/**
+ * A simulated application. It executes commands through the public API only, and reports everything it does and
+ * observes.
+ */
 export class SearchProgram {
   readonly #setup: ProcessSetup
   readonly #env: ProcessEnvironment
@@ -71,9 +74,9 @@ export class SearchProgram {
   readonly #calls: CallProgram | undefined
   readonly #writerIds: WriterIdWatcher | undefined
   #lastId: number
-  /** Rises with each stop, which ends the loops that wait for `drain`. */
+  /** Incremented by each shutdown, which cancels any loops that are waiting for `drain`. */
   #stops = 0
-  /** Rises with each order `disarm`, which ends the paced writes. */
+  /** Incremented by each `disarm` command, which cancels any paced writes. */
   #disarms = 0
   #isRunning = false
   readonly #reactions = new Map<HandlerKind, Command>()
@@ -191,7 +194,7 @@ export class SearchProgram {
     this.#env.report({ is: 'stopped', view: this.#view() })
   }
 
-  // ---- handlers
+  // ---- Handlers
 
   #watchPeers(): void {
     const peer = this.#peer
@@ -261,21 +264,21 @@ export class SearchProgram {
     const command = this.#reactions.get(handler)
     if (command === undefined) return
     this.#reactions.delete(handler)
-    // the error of a service goes to its caller, not to `error`
+    // An error in a service is sent to its caller instead of being emitted as `error`.
     if (handler === 'serve' && command.op === 'throw') throw new IntentionalError('failed on purpose')
     this.execute(command)
   }
 
-  /** Holds on to a value, to see later whether the peer has changed it. Returns its number. */
+  /** Retains a value, to check later that the peer hasn't modified it. Returns the value's ID. */
   #retain(value: unknown): number {
     const id = idOf(value)
     if (typeof value === 'object' && this.#retained.length < maxRetainedValues) this.#retained.push([value, id])
     return id
   }
 
-  // ---- commands
+  // ---- Commands
 
-  /** Repeats a write until it is refused. `write` returns false as `set` does. */
+  /** Repeats a write `count` times, or until it throws. Like `set`, `write` returns false to signal backpressure. */
   #repeat(order: RepeatableCommand, write: (key: string) => boolean, first = 0): void {
     const { op, key = '', count = 1, heedsDrain = false, shape = 'number', size = 0, pace } = order
     const { report } = this.#env
@@ -332,7 +335,7 @@ export class SearchProgram {
   #delete({ space, ifPresent }: Extract<Command, { op: 'delete' }>, key: string): boolean {
     const { store, name } = this.#resolveStore(space, key)
     const over = readId(store.get(name))
-    // only a map promises something for the deletion of a key that has not arrived
+    // Only maps define what happens if you delete a key that hasn't arrived yet.
     if (over === undefined && (ifPresent === true || space !== 'maps')) return true
     store.delete(name)
     this.#env.report({ is: 'deleted', space, key, over })

@@ -1,4 +1,4 @@
-/** One process of `real-stage.ts`. */
+/** The child process that `real-stage.ts` forks for each peer. */
 import { inspect } from 'node:util'
 import { present } from '../../simulation/release.js'
 import type { FactData } from './facts.js'

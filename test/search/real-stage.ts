@@ -7,7 +7,7 @@ import type { Fact } from './facts.js'
 import type { OperatorCommand, ProcessSetup } from './program.js'
 import type { Stage } from './stage.js'
 
-/** The first message to a process. Orders follow. */
+/** The first message that is sent to a child process. All later messages are commands. */
 export interface LaunchMessage {
   readonly setup: ProcessSetup
   readonly address: string
@@ -16,12 +16,12 @@ export interface LaunchMessage {
 
 const pollIntervalMs = 5
 
-/** Milliseconds on a clock that all processes of this computer share. */
+/** Returns the time in milliseconds, on a clock that all processes on this computer share. */
 export function sharedTime(): number {
   return Number(process.hrtime.bigint() / 1_000n) / 1_000
 }
 
-/** A port that was free a moment ago. */
+/** Returns a port that was free a moment ago. */
 export async function freePort(): Promise<number> {
   const server = createServer().listen(0, '127.0.0.1')
   await once(server, 'listening')
@@ -30,13 +30,13 @@ export async function freePort(): Promise<number> {
   return port
 }
 
-/** Processes with real sockets. Each machine is an address of the loopback network, as Linux has them. */
+/** Runs peers as processes with real sockets. Each machine has its own loopback address, which requires Linux. */
 export class RealStage implements Stage {
   readonly hasExactTiming = false
   readonly #port: number
   readonly #record: (fact: Fact) => void
   readonly #children = new Map<number, ChildProcess>()
-  /** By machine: resolves when its last process has ended, and all of its facts have arrived. */
+  /** For each machine, a promise that resolves once its latest process has exited and all of its facts have arrived. */
   readonly #exits = new Map<number, Promise<unknown>>()
   readonly #stalledUntil = new Map<ChildProcess, number>()
 
@@ -62,7 +62,7 @@ export class RealStage implements Stage {
     return `${hostOf(machine)}:${this.#port}`
   }
 
-  /** No name server knows these machines, so a peer gets the list of their addresses. */
+  /** These machines aren't in DNS, so a peer gets the list of their addresses instead of a hostname. */
   setDNSRecords(machines: readonly number[]): readonly string[] {
     return machines.map((machine) => this.addressOf(machine))
   }
@@ -83,7 +83,7 @@ export class RealStage implements Stage {
   }
 
   send(machine: number, order: OperatorCommand): void {
-    // an order to a process that has crashed is lost, and the crash is reported
+    // Ignore send errors, because a crashed process is reported when it exits.
     this.#children.get(machine)?.send(order, () => {})
   }
 
@@ -99,7 +99,7 @@ export class RealStage implements Stage {
     this.#stalledUntil.set(child, Math.max(this.#stalledUntil.get(child) ?? 0, this.now() + ms))
   }
 
-  /** The loopback network has no faults. Plans for it have no such steps. */
+  /** Does nothing, because plans for real processes contain no network faults. */
   applyNetworkStep(): void {}
 
   async close(): Promise<void> {

@@ -1,9 +1,9 @@
 import type { OpenOptions, TransportHandlers } from '../../lib/net/transport.js'
 import { VirtualTransport } from '../../simulation/world/transport.js'
 
-/** Sockets whose dials another peer can reject, as one with another key does. */
+/** A transport whose connections can be rejected by the remote peer, as if that peer had a different network key. */
 export class RejectableTransport extends VirtualTransport {
-  /** If the peer at an address rejects a dial, this calls `reject` a moment later, and returns true. */
+  /** If the peer at `address` rejects the connection, this hook returns true and calls `reject` a moment later. */
   tryReject: (address: string, reject: () => void) => boolean = () => false
   #handlers: TransportHandlers | undefined
 

@@ -1,15 +1,18 @@
-/** The means by which a switch takes its trigger out of a plan. */
+/** Transforms a plan, so that a switch can remove the trigger for a bug. */
 import type { Rule } from './model/rules.js'
 import type { Command, defaultLimits, Feature, Limits, Plan, StartStep, Step } from './plan.js'
 
 export type PlanRewrite = (plan: Plan) => Plan
 
-/** Keeps a known fault out of runs: a rewrite, or the rule to leave out if no plan can avoid the trigger. */
+/** Avoids a known bug: either a rewrite of the plan or, if no plan can avoid the trigger, a rule to skip. */
 export type Switch = PlanRewrite | Rule
 
 export const settle: Step = { op: 'settle' }
 
-/** Replaces each step. `round` has the new steps from the last `settle` on, or all before the first. */
+/**
+ * Creates a rewrite that replaces each step. `round` contains the steps that were output since the last `settle` step,
+ * including that step, or since the start if there is none.
+ */
 export function steps(
   replace: (step: Step, round: readonly Step[], plan: Plan) => Step | readonly Step[],
 ): PlanRewrite {
@@ -28,7 +31,7 @@ export function steps(
   }
 }
 
-/** Replaces each command, also inside handlers. Undefined leaves it out. */
+/** Creates a rewrite that replaces each command, including those inside handlers. Return undefined to remove one. */
 export function commands(replace: (command: Command, plan: Plan) => Command | undefined): PlanRewrite {
   return steps((step, _, plan) => {
     if (step.op !== 'run') return step
@@ -38,7 +41,7 @@ export function commands(replace: (command: Command, plan: Plan) => Command | un
   })
 }
 
-/** Changes some limits in all profiles. */
+/** Creates a rewrite that changes some limits in all profiles. */
 export function limits(change: (limits: Limits, plan: Plan) => Partial<Limits>): PlanRewrite {
   return (plan) => {
     const profiles = plan.world.profiles.map((profile) => ({ ...profile, ...change(profile, plan) }))
@@ -46,7 +49,7 @@ export function limits(change: (limits: Limits, plan: Plan) => Partial<Limits>):
   }
 }
 
-/** Lets peers of earlier releases break a rule. The other peers of the cluster must still keep it. */
+/** Allows peers on earlier releases to violate a rule. The other peers in the cluster must still satisfy it. */
 export function excuseInPastReleases(rule: Rule): PlanRewrite {
   return (plan) => {
     const excusedInReleases = [...(plan.world.excusedInReleases ?? []), rule]
@@ -54,22 +57,22 @@ export function excuseInPastReleases(rule: Rule): PlanRewrite {
   }
 }
 
-/** Rewrites only the plans that fit. */
+/** Applies `rewrites` only to plans that match `predicate`. */
 export function when(predicate: (plan: Plan) => boolean, ...rewrites: readonly PlanRewrite[]): PlanRewrite {
   return (plan) => (predicate(plan) ? rewrites.reduce((result, rewrite) => rewrite(result), plan) : plan)
 }
 
-/** Whether a plan has one of these features. */
+/** Returns a predicate for plans that use any of these features. */
 export function usesFeature(...features: readonly Feature[]): (plan: Plan) => boolean {
   return ({ world }) => features.some((feature) => world.features.includes(feature))
 }
 
-/** Whether a plan has such a command. */
+/** Returns a predicate for plans that contain a matching command. */
 export function hasCommand(predicate: (command: Command) => boolean): (plan: Plan) => boolean {
   return (plan) => commandsIn(plan.steps).some(predicate)
 }
 
-/** The commands among some steps, also those inside handlers. */
+/** Returns the commands in these steps, including those inside handlers. */
 export function commandsIn(some: readonly Step[]): Command[] {
   return some.flatMap((step) => (step.op === 'run' ? unwrapCommand(step.command) : []))
 }
@@ -78,7 +81,7 @@ function unwrapCommand(command: Command): Command {
   return command.op === 'react' ? command.command : command
 }
 
-/** The starts of the processes that no later step ends. A process can also stop in a handler. */
+/** Returns the `start` steps of the processes that no later step ends. These processes may still stop in a handler. */
 export function runningAfter(some: readonly Step[]): StartStep[] {
   const running = new Map<number, StartStep>()
   for (const step of some) {
@@ -88,20 +91,20 @@ export function runningAfter(some: readonly Step[]): StartStep[] {
   return [...running.values()]
 }
 
-/** The number of machines that some steps use, which is also the first unused one. */
+/** Returns the number of machines that these steps use, which is also the index of the first unused machine. */
 export function countMachines(some: readonly Step[]): number {
   return Math.max(
     ...some.map((step) => (step.op === 'visit' ? step.first + step.count : step.op === 'start' ? step.machine + 1 : 0)),
   )
 }
 
-/** The lowest and highest value of a limit. */
+/** Returns the lowest and highest values of a limit across the plan's profiles. */
 export function limitRange({ world }: Plan, limit: keyof typeof defaultLimits): [min: number, max: number] {
   const values = world.profiles.map((profile) => profile[limit])
   return [Math.min(...values), Math.max(...values)]
 }
 
-/** The most processes that run at one time. */
+/** Returns the highest number of processes that run at the same time. */
 export function peakProcessCount(some: readonly Step[]): number {
   const running = new Set<number>()
   let max = 0

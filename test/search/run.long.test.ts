@@ -3,10 +3,13 @@ import { rules, type Rule } from './model/rules.js'
 import { knownIssues } from './known-issues.js'
 import { search } from './fixtures/search.js'
 
-/** How often the fixed seeds must check a rule. Those that are listed count only rare errors, reports and waits. */
+/**
+ * Minimum number of times that the fixed seeds must check each rule. The rules in `rareChecksMin` need fewer, because
+ * they only apply to rare errors, reports and waits.
+ */
 const minChecks = 20
 const minRareChecks: Partial<Record<Rule, number>> = { crash: 1, rejection: 1, refusal: 5, patience: 5, rejected: 3 }
-/** Few seeds reach these rules, so stored plans do. */
+/** Stored plans for the rules that few seeds reach. */
 const plans: Partial<Record<Rule, string>> = {
   omission: 'fixtures/omissions',
   concurrentJoin: 'kept/concurrent-join-hears-old-events',
@@ -24,7 +27,7 @@ t.test('fixed seeds break no rule, and the report counts what they hit', async (
     const planned = plan === undefined ? undefined : await search(t, '--plan', `test/search/${plan}.json`)
     if (planned !== undefined) t.equal(planned.code, 0, planned.output)
     const report = planned?.output ?? output
-    // a rule that an open fault switches off must still be reached
+    // A rule that is disabled because of a known issue must still be reached.
     const group = Object.values(knownIssues).includes(rule) ? 'excused' : 'checks'
     const count = Number(new RegExp(`^${group}: .*\\b${rule} (\\d+)`, 'm').exec(report)?.[1] ?? 0)
     const least = group === 'excused' ? 1 : (minRareChecks[rule] ?? minChecks)

@@ -23,7 +23,7 @@ const plan: Plan = {
 
 const { unchecked } = applySwitches(plan, switchesFor(false))
 
-/** These sources, with another `set`. */
+/** Returns run options that use the current library with a modified `set`. */
 function withSet(set: (peer: InstanceType<Release['Telepathine']>, key: string, write: () => boolean) => boolean) {
   class Faulty extends present.Telepathine {
     override set(key: string, value: unknown): boolean {

@@ -14,23 +14,25 @@ import { Tally } from './tally.js'
 const maxRealRounds = 5
 
 export interface RunOptions {
-  /** Earlier releases, for the steps that name one. */
+  /** The earlier releases that `start` steps can refer to. */
   readonly releases?: readonly Release[]
   /** Whether each peer is a real process. */
   readonly isReal?: boolean
-  /** Rules that are left out. */
+  /** The rules to skip. */
   readonly unchecked?: readonly Rule[]
   /** Called with each fact. */
   readonly trace?: ((fact: Fact) => void) | undefined
 }
 
 export interface SearchOutcome {
-  /** Those of the first round that had any: what follows a fault is no longer of interest. */
+  /**
+   * The findings from the first round that had any. The run stops there, because later results would be meaningless.
+   */
   readonly findings: readonly Finding[]
   readonly tally: Tally
 }
 
-/** Carries out a plan and lets the cluster settle. One process can run one plan at a time. */
+/** Runs a plan, and lets the cluster settle. A process can only run one plan at a time. */
 export async function run({ world, steps }: Plan, options: RunOptions = {}): Promise<SearchOutcome> {
   const { releases = [], isReal = false, unchecked = [], trace } = options
   const tally = new Tally()
@@ -48,7 +50,7 @@ export async function run({ world, steps }: Plan, options: RunOptions = {}): Pro
   })
   const model = new SearchModel(world, stage.hasExactTiming, unchecked)
   const checkFacts = (): void => {
-    // facts of real processes arrive in any order
+    // Facts from real processes can arrive out of order.
     for (const fact of facts.sort((a, b) => a.at - b.at)) {
       trace?.(fact)
       tally.addFact(fact)
@@ -91,7 +93,7 @@ function detectCapabilities(world: World, release: Release): ReleaseCapabilities
   const isReleased = release.Telepathine !== present.Telepathine
   const age = { isReleased, isEarlyRelease: isEarlyRelease(release), lacksPulls: lacksPulls(release) }
   if ('joined' in release.Telepathine.prototype) return { ...age, isFirstRelease: false, features: world.features }
-  // It has no shared data, and does not pass on the deletion of a believed key.
+  // Release 1.0.0 has no shared data, and doesn't propagate the deletion of a `believe` key.
   const features = world.features.filter((name) => /keys|events|calls/.test(name))
   return { ...age, isFirstRelease: true, features }
 }

@@ -2,9 +2,10 @@ import { defaultCallLimits } from './calls/plan.js'
 import { defaultLimits, type Command, type Plan, type Step, type World } from './plan.js'
 
 /**
- * Searches for a smaller plan that still fails: fewer steps, smaller ones, and a world nearer to the defaults.
+ * Searches for a smaller plan that still fails, with fewer steps, smaller steps, and a configuration closer to the
+ * defaults.
  *
- * @param fails whether a plan has the fault in question
+ * @param fails returns whether a plan still reproduces the bug
  */
 export async function shrink(failing: Plan, fails: (plan: Plan) => Promise<boolean>): Promise<Plan> {
   let best = failing
@@ -28,7 +29,7 @@ export async function shrink(failing: Plan, fails: (plan: Plan) => Promise<boole
   return best
 }
 
-/** Leaves out runs of steps, ever shorter ones, for as long as the plan still fails. */
+/** Removes progressively shorter sequences of steps, as long as the plan still fails. */
 export async function withFewerSteps<P extends { readonly steps: readonly unknown[] }>(
   failing: P,
   fails: (plan: P) => Promise<boolean>,

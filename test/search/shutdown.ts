@@ -1,14 +1,14 @@
-/** The stops of a process with a dispatcher, of which two may overlap. */
+/** Shuts down a process that has a dispatcher, using one `stop()` call or two overlapping ones. */
 import type { Clock } from '../../lib/common/time/clock.js'
 import type { Telepathine } from '../../lib/index.js'
 import type { Dispatcher } from '../../lib/work/index.js'
 
-/** One call of the peer if it has `drainMS`, and else one of the dispatcher. */
+/** Calls the peer's `stop()` if `drainMS` is set, and otherwise the dispatcher's. */
 export interface StopStep {
   readonly op: 'stop'
   readonly grace: number
   readonly drainMS?: number | undefined
-  /** The other of the two stops too, if the first call is still under way after this time. */
+  /** Also stops the other of the two (peer or dispatcher), if the first call is still in progress after `afterMs`. */
   readonly second?: { readonly afterMs: number; readonly grace?: number } | undefined
 }
 
@@ -23,9 +23,10 @@ const secondStopVariants: readonly StopStep['second'][] = [
 ]
 
 /**
- * Varies a stop by its place in the plan. Two of three begin at the peer, and five of seven overlap with a second.
+ * Varies a `stop` step based on its index in the plan. Two in three stop the peer first, and five in seven add an
+ * overlapping call.
  *
- * @param mayShorten whether the second may end the grace early
+ * @param mayShorten whether the second call may end the grace period early
  */
 export function varyStop<S extends StopStep>(stop: S, index: number, mayShorten = true): S {
   const drainMS = [undefined, 0, 100][index % 3]
@@ -34,16 +35,16 @@ export function varyStop<S extends StopStep>(stop: S, index: number, mayShorten 
   return { ...stop, ...(drainMS !== undefined && { drainMS }), ...(hasSecond && { second }) }
 }
 
-/** A process that stops. */
+/** The process to shut down. */
 export interface StoppingProcess {
   readonly peer: Telepathine
   readonly work: Dispatcher
   readonly clock: Pick<Clock, 'after'>
-  /** A stop is called. It takes work for `drainMs`, and aborts the work `graceMs` after that. */
+  /** Called for each `stop()` call. The process accepts work for `drainMs`, and aborts it `graceMs` after that. */
   called(drainMs: number, graceMs: number): void
 }
 
-/** Resolves when both calls have ended. */
+/** Performs a `stop` step, and resolves when both `stop()` calls have finished. */
 export async function runStop({ grace, drainMS, second }: StopStep, process: StoppingProcess): Promise<void> {
   const { peer, work, clock } = process
   let joined: Promise<void> | undefined

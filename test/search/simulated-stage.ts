@@ -12,12 +12,12 @@ import { SearchProgram, type OperatorCommand, type ProcessSetup } from './progra
 import type { Stage } from './stage.js'
 
 const host = 'peers.test'
-/** Time for a handshake that fails. */
+/** How long a rejected handshake takes. */
 const rejectDelayMs = 20
-/** So many events at one instant mean that time no longer advances. */
+/** If this many events occur at one instant, the simulation is stuck in a loop. */
 const maxEventsPerInstant = 2_000_000
 
-/** Machines on virtual time and a virtual network. */
+/** Runs peers on simulated machines, with virtual time and a virtual network. */
 export class SimulatedStage implements Stage {
   readonly hasExactTiming = true
   readonly #world: World
@@ -30,10 +30,10 @@ export class SimulatedStage implements Stage {
   readonly #programs = new Map<number, SearchProgram>()
   /** Whether code has run since promises last had a chance to settle. */
   #hasRun = false
-  /** The machines that the host name stands for, unless look-ups fail. */
+  /** The machines that the seed hostname resolves to, unless lookups are failing. */
   #published: readonly number[] = []
   #doLookupsFail = false
-  /** Whether the sides of the partition reject each other. */
+  /** Whether the two sides of the partition reject each other's connections. */
   #isRejecting = false
 
   constructor(world: World, releases: readonly Release[], record: (fact: Fact) => void) {
@@ -105,7 +105,7 @@ export class SimulatedStage implements Stage {
           if (machine.epoch === epoch) machine.pause(ms)
         },
         report: (data) => {
-          // promises of a killed process still settle
+          // A killed process's promises still settle, so ignore their reports.
           if (machine.epoch === epoch) this.#record({ at: this.now(), by: setup.number, ...data })
         },
       }),

@@ -3,12 +3,12 @@ import { CommandGenerator } from './commands.js'
 import { timingPresets, type Command, type StartStep, type Step, type World } from './plan.js'
 
 const dayMs = 86_400_000
-/** After so many further starts, a run gets no more moves. */
+/** Once a run has started this many additional processes, no more actions are added. */
 const maxRestarts = 12
 
 /**
- * `huge`: the real thresholds, and millions of entries. `long`: 60 days with every heartbeat. `real`: what processes of
- * this computer can do in a minute or two.
+ * The size of a run. `huge` uses the real thresholds and millions of entries. `long` simulates every heartbeat for 60
+ * days. `real` is limited to what real processes can do in a minute or two.
  */
 export type RunSize = 'usual' | 'huge' | 'long' | 'real'
 
@@ -19,24 +19,27 @@ interface GeneratorOptions {
   readonly releases: number
 }
 
-/** Draws the steps of a plan: rounds of what operators, networks and programs do. */
+/** Generates the steps of a plan, as rounds of operator actions, network faults and application commands. */
 export class StepGenerator {
   readonly #options: GeneratorOptions
   readonly #random: Random
   readonly #commands: CommandGenerator
   readonly #steps: Step[] = []
-  /** Machines that should have a process, the oldest first. */
+  /** The machines that should have a running process, oldest first. */
   #up: number[] = []
   #machines = 0
   #starts = 0
   #latest = 0
-  /** How processes find each other: by one name, the first three addresses, the first alone, or any one process. */
+  /**
+   * How processes find each other: through a hostname, the first three addresses, only the first address, or any one
+   * process.
+   */
   readonly #seeding: 'name' | 'list' | 'first' | 'one'
   readonly #exitKinds: readonly Extract<Step, { op: 'end' }>['how'][]
   readonly #listeningShare: number
-  /** Pauses between two commands. */
+  /** The possible delays between two commands. */
   readonly #gapsMs: readonly number[]
-  /** Milliseconds of heartbeats that the run can still afford. */
+  /** How much more virtual time the run can afford, given that simulating heartbeats costs CPU time. */
   #timeBudgetMs: number
 
   constructor(options: GeneratorOptions, random: Random) {
@@ -62,7 +65,8 @@ export class StepGenerator {
     let agesAt: number | undefined
     for (let round = 0; round < rounds; round++) {
       this.#addCommands(this.#oneOf(0, 2, 8))
-      // Each peer dials a missing seed every second at any pace, which is five million times in 60 days.
+      // Only simulate the 60 days while no seed is missing. With any timing preset, each peer retries a missing seed
+      // every second, which would be five million attempts.
       if (round <= oldAge && (round === 0 || this.#haveAllSeeds())) agesAt = this.#steps.length
       for (let left = this.#oneOf(0, 1, 1, 2, 5); left > 0 && this.#starts < peers + maxRestarts; left--) {
         pick(this.#random, actions)?.()
@@ -75,7 +79,7 @@ export class StepGenerator {
     return this.#steps
   }
 
-  /** Whether the seeds of all running processes run too. */
+  /** Whether every running process's seeds are also running. */
   #haveAllSeeds(): boolean {
     const starts = this.#steps.filter((step) => step.op === 'start')
     return this.#up.every((machine) => {
@@ -122,7 +126,7 @@ export class StepGenerator {
     ]
   }
 
-  // ---- operators
+  // ---- Operator actions
 
   #startAll(): void {
     const machines = Array.from({ length: this.#options.peers }, (_, machine) => machine)
@@ -140,7 +144,10 @@ export class StepGenerator {
     this.#startAll()
   }
 
-  /** Restarts the first machines, one or several together. At times the others follow as soon as those have joined. */
+  /**
+   * Restarts one or more of the first machines together. Sometimes, other machines are restarted as soon as those have
+   * joined.
+   */
   #restartSeeds(): void {
     const count = this.#seeding === 'list' ? this.#oneOf(1, 3, 3) : this.#oneOf(1, 1, 2)
     const seeds = this.#up.filter((machine) => machine < count)
@@ -157,7 +164,7 @@ export class StepGenerator {
     if (randomChance(this.#random, 0.6)) for (const machine of others.slice(0, 4)) this.#replace(machine, 0, true)
   }
 
-  /** A process writes and stops while the cluster is down. */
+  /** Runs a process that writes and stops while the rest of the cluster is down. */
   #runScriptAlone(): void {
     const [machine, seed] = [this.#machines++, this.#up[0]]
     for (const each of this.#up) this.#end(each)
@@ -169,7 +176,7 @@ export class StepGenerator {
     this.#startAll()
   }
 
-  /** A process starts while its look-ups fail, or while the others reject it. */
+  /** Starts a process while its DNS lookups fail, or while the other peers reject it. */
   #startWithFailingJoin(): void {
     const machine = this.#machines++
     const failsToLookUp = this.#seeding === 'name' && randomChance(this.#random, 0.7)
@@ -179,7 +186,7 @@ export class StepGenerator {
     this.#add({ op: 'heal' })
   }
 
-  /** Replaces every process, in any order and at any speed. */
+  /** Performs a rolling deploy of up to eight processes, in any order and at any speed. */
   #deploy(): void {
     const machines = randomChance(this.#random, 0.5) ? [...this.#up] : shuffle(this.#random, [...this.#up])
     const inPlace = randomChance(this.#random, 0.5)
@@ -201,7 +208,9 @@ export class StepGenerator {
     if (!inPlace) this.#end(machine)
   }
 
-  /** Adds processes. With one seed each, a process joins through the one before it, which may still be joining. */
+  /**
+   * Adds processes. If each has a single seed, it joins through the previous one, which may itself still be joining.
+   */
   #grow(): void {
     for (let left = this.#oneOf(1, 2, 3); left > 0 && this.#up.length < this.#options.peers + 3; left--) {
       this.#start(this.#machines++, this.#up.at(-1))
@@ -223,7 +232,10 @@ export class StepGenerator {
     this.#start(randomChance(this.#random, 0.3) ? machine : this.#machines++)
   }
 
-  /** One process sleeps or is cut off for longer than some retention time, while the others go on and change. */
+  /**
+   * Stalls or partitions one process, often for longer than a retention period, while the rest of the cluster keeps
+   * changing.
+   */
   #isolateProcess(): void {
     const machine = pick(this.#random, this.#up) ?? 0
     const ms = this.#takeFromBudget(this.#oneOf(4_000, this.#pastRetentionMs(), 3 * this.#pastRetentionMs()))
@@ -256,7 +268,7 @@ export class StepGenerator {
       profile: this.#random.below(world.profiles.length),
       listens: randomChance(this.#random, this.#listeningShare),
     }
-    // drawn in any case, so that a seed has the same steps with and without releases
+    // This number is always generated, so that a seed produces the same steps with and without earlier releases.
     const release = this.#random.below(2 * Math.max(1, releases))
     this.#starts++
     this.#add(release < releases ? { ...step, release } : step)
@@ -273,7 +285,7 @@ export class StepGenerator {
     this.#add({ op: 'suspend', ms: this.#random.below(60 * dayMs) }, { op: 'settle' })
   }
 
-  // ---- networks
+  // ---- Network faults
 
   #breakNetwork(): void {
     const [from, to] = [this.#pickMachine(), this.#pickMachine()]
@@ -293,7 +305,7 @@ export class StepGenerator {
     if (randomChance(this.#random, 0.5)) this.#add({ op: 'heal' })
   }
 
-  // ---- programs
+  // ---- Application commands
 
   #addCommands(count: number): void {
     for (let i = 0; i < count; i++) {
@@ -314,7 +326,7 @@ export class StepGenerator {
     }
   }
 
-  /** Writes millions of entries, and lets a newcomer fetch them. */
+  /** Writes millions of entries, and then starts a peer that has to fetch them. */
   #writeMillions(): Step[] {
     const writing = { shape: 'number', size: 0, heedsDrain: true } as const
     const [first = 0, second = 0] = this.#up
@@ -337,9 +349,9 @@ export class StepGenerator {
     this.#add({ op: 'run', machine, command })
   }
 
-  // ---- drawing
+  // ---- Helpers
 
-  /** A little longer than one of the retention times. */
+  /** Returns a duration that is slightly longer than one of the retention periods. */
   #pastRetentionMs(): number {
     const { profiles, deletionMS } = this.#options.world
     return 1.1 * this.#oneOf(this.#oneOf(...profiles).forgetAfterMS, Math.min(deletionMS, 600_000), 60_000)
@@ -359,13 +371,16 @@ export class StepGenerator {
     this.#steps.push(...steps)
   }
 
-  /** A fault finds most on the machine that has just done something. */
+  /**
+   * Picks a running machine, favoring the last one picked, because faults find more bugs on a machine that was just
+   * active.
+   */
   #pickMachine(): number {
     const isSame = this.#up.includes(this.#latest) && randomChance(this.#random, 0.5)
     return (this.#latest = isSame ? this.#latest : (pick(this.#random, this.#up) ?? 0))
   }
 
-  /** One or more of the items. */
+  /** Returns one or more of the items, at random. */
   #pickSome<T>(items: T[]): T[] {
     return shuffle(this.#random, items).slice(0, 1 + this.#random.below(this.#oneOf(3, items.length)))
   }

@@ -12,17 +12,17 @@ import {
 import { commandsIn, limitRange, runningAfter, settle } from './rewrite.js'
 import { maxEncodedBytes } from './values.js'
 
-/** From about here on, the largest datagram of any release fits. */
+/** At about this MTU and above, the largest datagram of any release fits. */
 const maxMtu = 1_420
-/** A sick peer, and two healthy ones that can keep or lose each other. */
+/** A round needs one degraded peer and two healthy ones, to check that the healthy peers still see each other. */
 const minPeers = 3
-/** Larger clusters take too much CPU time for the waits, and each visitor copies all data. */
+/** In larger clusters the waits take too much CPU time, and each short-lived peer has to copy all the data. */
 const maxPeers = 30
 const visitLimits = { maxPeers: 6, maxBytes: 50_000 }
 
 /**
- * Draws the last rounds of a plan. Each has one fault that lasts, on a settled cluster. Programs write during it, and
- * are read before it ends.
+ * Generates final rounds that each inject one sustained fault into a settled cluster. While the fault is active, the
+ * programs write data and their state is inspected.
  */
 export class SustainedFaultGenerator {
   readonly #basePlan: Plan
@@ -46,7 +46,7 @@ export class SustainedFaultGenerator {
     if (length === 0 || length > maxPeers) return []
     const hasVisitors = this.#canAffordVisitors() && randomChance(this.#random, 0.6)
     const [deafen, narrow, endSeed] = [() => this.#deafen(), () => this.#lowerMTU(), () => this.#endSeed()]
-    // The visitors are soon forgotten, so the faults that meet large digests come first.
+    // Short-lived peers are soon forgotten, so start with the faults that interact with large digests.
     const faults = hasVisitors ? [endSeed, narrow, deafen] : shuffle(this.#random, [deafen, narrow, endSeed])
     for (const startFault of faults.slice(0, this.#oneOf(1, 2, 3))) {
       while (this.#running().length < minPeers) this.#add(this.#joinStep(), { op: 'ready' })
@@ -59,7 +59,7 @@ export class SustainedFaultGenerator {
     return this.#steps
   }
 
-  // ---- faults
+  // ---- Faults
 
   #deafen(): void {
     this.#add({ op: 'deafen', machine: this.#randomPeer().machine })
@@ -70,7 +70,7 @@ export class SustainedFaultGenerator {
     this.#add({ op: 'narrow', mtu: this.#oneOf(minMtu, minMtu, this.#between(minMtu, maxMtu)) })
   }
 
-  /** If the seeds are a name, or are down already, any process ends. */
+  /** Terminates a seed peer, or any process if the seeds are a hostname or are already down. */
   #endSeed(): void {
     const running = this.#running()
     const isSeed = ({ machine }: StartStep): boolean =>
@@ -79,7 +79,7 @@ export class SustainedFaultGenerator {
     this.#add({ op: 'end', machine, how: this.#oneOf('stop', 'kill', 'vanish') })
   }
 
-  /** Leaves so many former members that a digest of all logs nearly fills a datagram, or outgrows it. */
+  /** Makes so many peers join and leave that a digest of all logs nearly fills a datagram, or no longer fits. */
   #visit(): void {
     const count = this.#between(140, 200)
     this.#add({ op: 'visit', first: this.#machines, count, seed: this.#randomPeer().machine })
@@ -90,7 +90,7 @@ export class SustainedFaultGenerator {
     const sizes = commandsIn(this.#basePlan.steps).map((command) =>
       'count' in command ? command.count * (100 + ('shape' in command ? maxEncodedBytes(command) : 0)) : 0,
     )
-    // the log of a former member is listed for half of this time
+    // A departed peer's log appears in digests for half of this time.
     const [forgetMs] = limitRange(this.#basePlan, 'forgetAfterMS')
     const isSmall =
       this.#running().length <= visitLimits.maxPeers && sizes.reduce((a, b) => a + b, 0) <= visitLimits.maxBytes
@@ -102,9 +102,9 @@ export class SustainedFaultGenerator {
     return { ...model, machine: this.#machines++, seeds: model.seeds === 'name' ? 'name' : [model.machine] }
   }
 
-  // ---- programs
+  // ---- Workload
 
-  /** Each writer is quiet before and after its write. A further write could free a batch that is stuck. */
+  /** Each writer is idle before and after its write, because another write could dislodge a stuck batch. */
   #writeAndInspect(): void {
     const { slowness } = timingPresets[this.#world.pace]
     this.#add({ op: 'wait', ms: this.#oneOf(1, 1_000, 4_000) * slowness })
@@ -115,7 +115,7 @@ export class SustainedFaultGenerator {
     this.#add({ op: 'wait', ms: agreementMs * slowness }, { op: 'inspect' })
   }
 
-  /** Most batches nearly fill a datagram. */
+  /** Generates a batch of writes, which usually almost fills a datagram. */
   #command(feature: 'keys' | 'maps' | 'events', slowness: number): Command {
     const count = this.#oneOf(1, 1, 1, 2, 5)
     const bytes = randomChance(this.#random, 0.7) ? this.#between(1_100, 1_400) : 2 ** (4 + 12 * this.#random.unit())
@@ -124,7 +124,7 @@ export class SustainedFaultGenerator {
     return { op: 'say', ...writing, durationMS: 2 * agreementMs * slowness, newcomers: true, buffer: false }
   }
 
-  // ---- drawing
+  // ---- Helpers
 
   #running(): StartStep[] {
     return runningAfter([...this.#basePlan.steps, ...this.#steps])

@@ -19,32 +19,34 @@ export function isEarlyRelease({ Telepathine }: Release): boolean {
   return !('isComplete' in Telepathine.prototype)
 }
 
-/** Whether a release is 1.2.0 or earlier, and so has the `releasedFaults`. */
+/** Whether a release is 1.2.0 or earlier, and so has the bugs in `bugsThroughV12`. */
 export function hasBugsThroughV12({ Telepathine }: Release): boolean {
   return !('isFounder' in Telepathine.prototype)
 }
 
-/** Whether a release is 1.5.0 or earlier, and so has the `recentFaults`. */
+/** Whether a release is 1.5.0 or earlier, and so has the bugs in `bugsThroughV15`. */
 export function hasBugsThroughV15({ Gossip }: Release): boolean {
   return !('flushAtExit' in Gossip.prototype)
 }
 
-/** Whether a release is 1.6.0 or earlier, and so repeats its transfers on low-bandwidth links. */
+/** Whether a release is 1.6.0 or earlier, and so sends duplicate transfers on low-bandwidth links. */
 export function lacksPulls({ defaultConfig }: Release): boolean {
   return defaultConfig.capabilities?.additions.has('pulls') !== true
 }
 
-/** Whether a release is 1.7.0 or earlier, and so has the `silentGaps`. */
+/** Whether a release is 1.7.0 or earlier, and so has the bugs in `silentGapBugs`. */
 export function hasSilentGaps({ Telepathine }: Release): boolean {
   return !('flushShared' in Telepathine.prototype)
 }
 
-/** Whether a release is 1.8.0 or earlier, and so has the `discoveryFaults`. No part of the API shows that. */
+/**
+ * Whether a release is 1.8.0 or earlier, and so has the bugs in `discoveryBugs`. This can't be detected from its API.
+ */
 export function hasDiscoveryBugs({ version = '' }: Release): boolean {
   return /^1\.[0-8]\./.test(version)
 }
 
-/** The names of the faults that a run must avoid. */
+/** Returns the names of the switches for the bugs that a run must avoid. */
 export function switchesFor(
   includeThroughV15: boolean,
   includeThroughV12 = includeThroughV15,
@@ -62,7 +64,7 @@ export function switchesFor(
   })
 }
 
-/** The plan without the triggers of these faults, and the rules that cannot be checked. */
+/** Returns the plan with these bugs' triggers removed, and the rules that can't be checked. */
 export function applySwitches(plan: Plan, names: readonly string[]): { plan: Plan; unchecked: Rule[] } {
   const chosen = names.map((name) => switches[name] as Switch)
   return {

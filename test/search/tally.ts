@@ -6,7 +6,7 @@ const groups = ['steps', 'faults', 'thresholds', 'checks', 'excused', 'writerIds
 
 type Group = (typeof groups)[number]
 
-/** How often runs hit each step, fault, threshold and rule. A zero shows what they did not test. */
+/** Counts how often runs exercised each step, fault, threshold and rule. A count of zero reveals a gap in coverage. */
 export class Tally {
   readonly #counts: Record<Group, Record<string, number>> = {
     steps: {},
@@ -27,7 +27,7 @@ export class Tally {
     this.#add('steps', step.op === 'end' ? step.how : (command?.op ?? step.op) + space)
   }
 
-  /** Counts what the programs noticed of faults and limits. */
+  /** Counts the faults and limits that the programs observed. */
   addFact(fact: Fact): void {
     if (fact.is === 'crossed') this.addAll('thresholds', fact.counts)
     else if (fact.is === 'refused') this.#add('faults', `${fact.op}:${fact.code}`)
@@ -37,7 +37,7 @@ export class Tally {
     else if (/^(held|missed|threw|peer:forgotten|peer:rejected)$/.test(fact.is)) this.#add('faults', fact.is)
   }
 
-  /** Counts the IDs that were created, the handoffs, and the additions under an ID from another process. */
+  /** Counts created IDs, handoffs, and increments made under an ID that was inherited from another process. */
   addWriterIdEvent(event: WriterIdEvent): void {
     if (event.is === 'id:created') this.#add('writerIds', 'created')
     else if (event.is === 'id:received') this.#add('writerIds', 'received')
@@ -52,7 +52,7 @@ export class Tally {
     for (const group of groups) this.addAll(group, other.#counts[group])
   }
 
-  /** One line for each group. */
+  /** Returns one line per group. */
   toString(): string {
     return groups
       .filter((group) => Object.keys(this.#counts[group]).length > 0)

@@ -1,6 +1,6 @@
 import type { Threshold } from '../../lib/common/pure/thresholds.js'
 
-/** Small values of the thresholds that only matter with `persistShared`. */
+/** Lowered values for the thresholds that only matter with `persistShared`. */
 export const loweredPersistenceThresholds = {
   persistFrameBytes: [1, 100, 4_096],
   persistChunkBytes: [1, 64, 4_096],
@@ -8,7 +8,10 @@ export const loweredPersistenceThresholds = {
   minUnsavedKeys: [1, 4, 16],
 } satisfies Partial<Record<Threshold, readonly number[]>>
 
-/** Values of the inner thresholds that short runs cross. Peers must keep all guarantees with any mix of them. */
+/**
+ * Values for the internal thresholds that are low enough for short runs to cross. All guarantees must hold with any
+ * combination of them.
+ */
 export const loweredThresholds: Record<
   Exclude<Threshold, keyof typeof loweredPersistenceThresholds>,
   readonly number[]
@@ -38,11 +41,11 @@ export const loweredThresholds: Record<
   maxRecentChanges: [1, 4],
   maxHeartbeatLogs: [1, 2],
   maxSummaries: [1, 4],
-  // A newcomer has one exchange with each seed in progress.
+  // A joining peer has an exchange in progress with each of its seeds.
   maxExchanges: [16, 32],
   maxUnknownPeers: [1, 2],
   maxDeadProbes: [1, 2],
-  // Beyond this bound old state can return by design, so it stays above what one fault affects.
+  // Beyond this limit, old state can reappear by design, so it must exceed the number of peers that one fault affects.
   maxForgottenMembers: [16, 64],
   maxOmissions: [1, 16],
   maxQueriedPeers: [1, 3],

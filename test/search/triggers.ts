@@ -1,4 +1,4 @@
-/** What the switches of several faults look for in a plan, and how they change it. */
+/** Plan predicates and rewrites that are shared by several switches. */
 import { defaultLimits, type Command, type Plan, type Step } from './plan.js'
 import { commands, limits, settle, steps, type PlanRewrite } from './rewrite.js'
 import { maxEncodedBytes } from './values.js'

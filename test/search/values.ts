@@ -1,6 +1,6 @@
 /**
- * Values that carry their own number and size. So a reader can tell which write it sees, and whether it is intact,
- * without asking the writer.
+ * Test values embed their own ID and size, so a reader can tell which write it sees and whether it is intact, without
+ * asking the writer.
  */
 
 export const flatShapes = ['number', 'text', 'umlauts', 'bytes', 'record'] as const
@@ -8,13 +8,13 @@ export const nestedShapes = ['objects', 'arrays', 'maps', 'sets'] as const
 
 export interface Payload {
   readonly shape: (typeof flatShapes)[number] | (typeof nestedShapes)[number]
-  /** Bytes, or the depth of a nested shape. */
+  /** The size in bytes, or the depth of a nested shape. */
   readonly size: number
 }
 
-/** Each process numbers its values from its own number times this. */
+/** A process's value IDs start at its process number multiplied by this. */
 export const idsPerProcess = 100_000_000
-/** The number of a value that no program made. */
+/** The ID that is reported for a value that no program created. */
 export const corruptId = -1
 
 const headBytes = 12
@@ -39,7 +39,7 @@ export function createValue(id: number, { shape, size }: Payload): unknown {
   }
 }
 
-/** The number of a value, or {@link damaged}. */
+/** Returns a value's ID, or {@link corruptId} if the value isn't intact. */
 export function idOf(value: unknown): number {
   if (typeof value === 'number') return value
   if (typeof value === 'string') {
@@ -59,13 +59,13 @@ export function idOf(value: unknown): number {
   return at instanceof Date && at.getTime() === idOf(body) ? at.getTime() : corruptId
 }
 
-/** Overwrites a value, as a program does that uses its buffers again. */
+/** Zeroes a value's buffers, like a program that reuses them. */
 export function overwriteBuffers(value: unknown): void {
   if (Buffer.isBuffer(value)) value.fill(0)
   else if (typeof value === 'object' && value !== null && 'body' in value) overwriteBuffers(value.body)
 }
 
-/** An upper bound of the encoded size. */
+/** Returns an upper bound on the encoded size. */
 export function maxEncodedBytes({ shape, size }: Payload): number {
   if (shape === 'number') return 9
   return shape in wrappers ? 16 * size + 9 : size + 64

@@ -4,10 +4,12 @@ import type { PeerSnapshot } from './facts.js'
 import type { Feature } from './plan.js'
 import { idOf, idsPerProcess } from './values.js'
 
-/** What the keys begin with that all peers believe. */
+/** The prefix of the keys that all peers `believe`. */
 export const beliefPrefix = 'believed:'
 
-/** Reads all that a peer holds. `kept` has values from handlers, with the numbers that they had then. */
+/**
+ * Reads all of a peer's data. `retained` lists values that handlers received, with the IDs that they had at the time.
+ */
 export function readView(
   peer: Telepathine,
   sharedMaps: readonly SharedMap[],
@@ -39,7 +41,7 @@ export function readView(
   }
 }
 
-/** A number that changes with the view. */
+/** Returns a number that changes when the view does. */
 export function viewChecksum({ live, keys, beliefs, maps, presence, counter }: PeerSnapshot): number {
   let sum = live.length + presence.length + counter
   for (const ids of [...keys.values(), beliefs, maps]) for (const id of ids.values()) sum += (id % idsPerProcess) + 1

@@ -4,7 +4,7 @@ import { shareAt } from '../../lib/maps/counter-totals.js'
 import { getPeerPort } from '../../lib/peer/port.js'
 import type { Telepathine } from '../../lib/telepathine.js'
 
-/** A change to the writer IDs of a process. `share` is the ID's part of the counter `total` in that process. */
+/** A change to a process's writer IDs. `share` is that ID's subtotal in the process's copy of the `total` counter. */
 export type WriterIdEvent =
   | { readonly is: 'id:created' | 'id:released'; readonly id: string }
   | { readonly is: 'id:received'; readonly id: string; readonly share: number }
@@ -14,7 +14,7 @@ export function isWriterIdEvent(event: { readonly is: string }): event is Writer
   return event.is.startsWith('id:')
 }
 
-/** Reports the writer IDs of a peer, which the public API doesn't show. Earlier releases don't have them. */
+/** Reports a peer's writer IDs, which the public API doesn't expose. Earlier releases don't have them. */
 export class WriterIdWatcher {
   readonly #gossip: Gossip
   readonly #report: (event: WriterIdEvent) => void
@@ -25,7 +25,7 @@ export class WriterIdWatcher {
     this.#gossip = (getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry).tables.peer.gossip
     this.#report = report
     const ids = this.#gossip.writerIds
-    // Polling would miss an ID that a peer receives and forwards in one turn, so every method is wrapped.
+    // Wrap every method, because polling would miss an ID that is received and forwarded in one event loop iteration.
     for (const [name, { value }] of Object.entries(Object.getOwnPropertyDescriptors(Object.getPrototypeOf(ids)))) {
       if (name === 'constructor' || typeof value !== 'function') continue
       const watched = (...args: unknown[]): unknown => {
@@ -37,7 +37,7 @@ export class WriterIdWatcher {
     }
   }
 
-  /** Call this after each addition to the counter `total`. */
+  /** Call this after each increment of the `total` counter. */
   recordIncrement(amount: number): void {
     const id = this.#gossip.writerIds.use()
     this.#report({ is: 'id:used', id, amount, isInherited: !this.#created.has(id) })

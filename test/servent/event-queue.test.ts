@@ -4,7 +4,7 @@ import { TimerCoalescer } from '../../lib/common/time/timer-coalescer.js'
 import { StallDetector } from '../../lib/common/time/stall-detector.js'
 import { EventQueue } from '../../lib/servent/event-queue.js'
 
-/** A queue whose batches the test confirms one by one. */
+/** Creates a queue whose batches the test acknowledges one at a time. */
 function harness() {
   const batches: number[][] = []
   const errors: unknown[] = []

@@ -3,13 +3,13 @@ import { MethodError, type Peer, Servent } from '../../lib/servent/index.js'
 import { Dispatcher } from '../../lib/work/index.js'
 import { Nodes } from './fixtures/nodes.js'
 
-/** Returns a node, and another one as its peer. */
+/** Creates two nodes, and returns them with the first node's `Peer` object for the second. */
 async function pair(): Promise<{ nodes: Nodes; peer: Peer }> {
   const nodes = await Nodes.of(2)
   return { nodes, peer: nodes.servent(0).peers[nodes.servent(1).id] as Peer }
 }
 
-/** Collects the arguments of a callback. */
+/** Returns a list and a callback that appends its arguments to the list. */
 function collect(): [list: unknown[][], callback: (...values: unknown[]) => void] {
   const list: unknown[][] = []
   return [list, (...values) => void list.push(values)]

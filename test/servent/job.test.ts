@@ -3,7 +3,7 @@ import t from 'tap'
 import { type Job, Servent, type WorkerCallback } from '../../lib/servent/index.js'
 import { warningsOf } from '../fixtures/warnings.js'
 
-/** Collects the events of a job until shortly after its end. */
+/** Collects a job's events until shortly after it ends. */
 async function toEnd<A extends readonly unknown[]>(job: Job<A>): Promise<unknown[]> {
   const events: unknown[] = []
   job.on('start', () => events.push('start'))

@@ -12,7 +12,7 @@ function servent(t: Test): Servent {
   return made
 }
 
-/** Starts two connected servents with the worker `echo`, and returns the port of one. */
+/** Starts two connected servents with an `echo` worker, and returns the first one's port. */
 async function pair(t: Test): Promise<number> {
   const [first, second] = [servent(t).listen(), servent(t)]
   for (const each of [first, second]) each.createWorker('echo', echo)

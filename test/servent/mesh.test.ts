@@ -2,7 +2,7 @@ import t from 'tap'
 import { type Peer, Servent, type UndeliveredError, type WorkerCallback } from '../../lib/servent/index.js'
 import { Nodes } from './fixtures/nodes.js'
 
-/** Records the first argument of the event `n`. */
+/** Records the first argument of each `n` event. */
 function heardBy(servent: Servent): unknown[] {
   const heard: unknown[] = []
   servent.on('n', (_, n) => heard.push(n))
@@ -16,7 +16,7 @@ function reportedBy(servent: Servent): unknown[] {
   return reported
 }
 
-/** Too large for two to share a batch. */
+/** Large enough that two such events can't share a batch. */
 const large = Buffer.alloc(600_000)
 
 t.test('close delivers the events that were emitted before, also if listen follows at once', async (t) => {

@@ -1,4 +1,4 @@
-/** Servents in processes of their own. `SEED` and `ROUNDS` choose another random run. */
+/** Tests servents in separate processes. Set `SEED` and `ROUNDS` to vary the randomized run. */
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
@@ -15,13 +15,13 @@ t.setTimeout(fileMs)
 
 const idOf = (node: Program): string => node.logged('id')[0]?.[0] ?? ''
 
-/** The numbers of the events that a node has logged with this word and that other node. */
+/** Returns the event numbers from the lines that `node` logged with `word` and the ID of `other`. */
 function events(node: Program, word: string, other: Program): number[] {
   const id = idOf(other)
   return node.logged(word).flatMap(([peer, n]) => (peer === id ? [Number(n)] : []))
 }
 
-/** Starts a node that connects to the others, and waits until all know it and its first job has ended. */
+/** Starts a node that connects to the others, and waits until they all know it and its first job has ended. */
 async function start(port: number, others: ReadonlyMap<number, Program>, folder = present): Promise<Program> {
   const node = run(folder, ...[port, ...others.keys()].slice(0, 2).map(String))
   await node.logs('end 1 ')
@@ -78,7 +78,7 @@ void t.test(
         if (accepted.length === 0) continue
         const heard = events(receiver, 'heard', sender)
         const known = new Set([...heard, ...events(sender, 'undelivered', receiver)])
-        // A killed sender cannot report the events that it had not passed on.
+        // A killed sender can't report the events that it hadn't sent yet.
         const last = killed.has(sender) ? Math.max(-1, ...known) : Infinity
         const what = `node ${i} to ${j}: ${heard.length} of ${accepted.length} heard`
         t.strictSame(

@@ -8,7 +8,7 @@ import { Simulation } from '../../simulation/index.js'
 import { Nodes } from './fixtures/nodes.js'
 import { long } from '../fixtures/long.js'
 
-/** Returns its parameter. */
+/** A worker function that responds with its parameter. */
 const echo = (value: unknown, callback: WorkerCallback): void => callback(null, value)
 const never = (): void => undefined
 

@@ -127,7 +127,7 @@ t.test('text output has figures and a chart, and an SVG file is optional', async
 })
 
 t.test('a failed run prints the command that repeats it', async (t) => {
-  // a latency of a minute and full loss: the peers never meet
+  // With a minute of latency and 100% packet loss, the peers never connect.
   const printed = await simulate('converge', { peers: 3, loss: 1, times: 1, latencyMs: [60_000, 60_000] })
   t.notOk(printed.isWell)
   t.equal(result(printed)['converged'], false)

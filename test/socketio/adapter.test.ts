@@ -25,7 +25,7 @@ t.test('the options with which other adapters separate applications do so here',
 })
 
 t.test('between two servers', async (t) => {
-  // a request waits one second for servers that are not known yet
+  // A request waits up to one second for servers that haven't been discovered yet.
   stoppableTime(t)
   const members = await cluster(t, 2)
   const [a, b] = members as [Member, Member]

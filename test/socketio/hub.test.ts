@@ -7,13 +7,13 @@ import { Simulation, type SimulationOptions } from '../../simulation/index.js'
 import { warningsOf } from '../fixtures/warnings.js'
 import { long } from '../fixtures/long.js'
 
-/** A server that keeps what it gets. */
+/** A fake server that records the messages it receives. */
 class Listener implements LocalServer {
   readonly uid: string
   readonly group: string
   readonly hub: AdapterHub
   readonly gone: string[] = []
-  /** What each other server sent. */
+  /** Received messages, by sender. */
   readonly received = new Map<string, unknown[]>()
   #sent = 0
 
@@ -107,7 +107,7 @@ t.test('a new server and a restarted peer get nothing old', async (t) => {
 })
 
 t.test('after a long separation servers know each other again, without what is too old', async (t) => {
-  // one side forgets the other, which only stood still
+  // One peer forgets the other, which was only paused.
   const [sim, [a, b]] = await setup(2, { options: { forgetAfterMS: 20_000 } })
   sim.pause(1, 60_000)
   a!.publish(3)

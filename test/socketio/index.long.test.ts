@@ -39,7 +39,7 @@ t.test('a server that stood still misses nothing, and one that was killed is not
   )
 
   script.child.kill('SIGKILL')
-  // this rejects if it waits for the killed server
+  // This call would reject if it waited for the killed server.
   t.equal((await server.fetchSockets()).length, 2)
 })
 

@@ -247,13 +247,14 @@ t.test('a client recovers at any server, with the packets that it missed', async
   b!.to('blue').emit('news', 'to others')
   b!.except('red').emit('news', 'to others')
   b!.volatile.emit('news', 'volatile')
-  // a packet that reaches the server after the client has returned is not a missed one
+  // Waits for the packets to arrive, because one that reaches the server after the client reconnects isn't a missed
+  // packet.
   const [markers] = heard([members[2]!.client], 'marker')
   for (const server of [a!, b!]) server.to(members[2]!.socket.id).emit('marker')
   await until(() => markers!.length === 2)
 
   const moved = once(c!, 'connection') as Promise<[Socket]>
-  // the client returns to another server, as behind a balancer
+  // The client reconnects to a different server, as it might behind a load balancer.
   Object.assign(client.io, { uri: members[2]!.url })
   client.io.reconnection(true)
   client.connect()
@@ -337,7 +338,7 @@ t.test('errors in callbacks and data that cannot be sent are warnings', async (t
   a.serverSideEmit('hello', circular)
   socket.data = circular
   client.io.reconnection(false)
-  // the server gives the session to a successor
+  // Closing makes the server hand off the session to another server.
   await a.close()
   await until(() => warnings.length === 4)
   t.match(warnings, [/by a handler/, /by a callback/, /circular/, /circular/])
@@ -347,7 +348,7 @@ t.test('a packet that one client is to acknowledge goes to no other server', asy
   const recovery = { maxDisconnectionDuration: 60_000 }
   const members = await cluster(t, 2, { server: { connectionStateRecovery: recovery } })
   const [a, b] = members as [Member, Member]
-  // as if the client had moved
+  // Simulates the client having moved to the other server.
   await b.socket.join(a.socket.id)
   const calls = heard([b.client], 'ask')
   a.client.on('ask', (answer) => answer('yes'))

@@ -7,7 +7,7 @@ t.test('a message in countless empty parts is refused, and the next one arrives'
   const messages: Buffer[] = []
   const inbox = new MessageAssembler(maxMessageBytes, (message) => void messages.push(message))
   const count = 10_000
-  // heads without content: the first begins the stream, the last ends the message
+  // Part headers without content. The first starts the stream, and the last ends the message.
   const heads = Buffer.alloc(4 * count)
   heads.writeUInt32BE(0x4000_0000)
   heads.writeUInt32BE(0x8000_0000, heads.length - 4)

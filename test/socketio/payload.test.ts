@@ -4,7 +4,7 @@ import { partHeaderBytes } from '../../lib/socketio/frame.js'
 import { decodeMessage, encodeMessage } from '../../lib/socketio/message.js'
 import { fromPayload, type Payload, toPayload } from '../../lib/socketio/payload.js'
 
-/** The arguments at another server. */
+/** Encodes and decodes the arguments, and returns them as another server would receive them. */
 function sent(data: unknown[], isJSON = true): readonly unknown[] {
   const [payload] = decodeMessage(encodeMessage([toPayload(data, {}, isJSON)]).subarray(partHeaderBytes))!
   return fromPayload(payload as Payload)

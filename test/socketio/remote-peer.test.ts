@@ -4,7 +4,10 @@ import { frameHeaderBytes, readHeader, readParts, splitIntoParts, writeHeader } 
 import { encodeMessage, HubMessageKind, maxMessageBytes } from '../../lib/socketio/message.js'
 import { RemotePeer } from '../../lib/socketio/remote-peer.js'
 
-/** A peer with a connection that takes `roomBytes` at a time, and the numbers of the parts that were sent. */
+/**
+ * Creates a peer whose connection applies backpressure after any frame larger than `roomBytes`, and records the
+ * sequence numbers of the parts sent.
+ */
 function setup(roomBytes = Infinity): { peer: RemotePeer; sent: number[] } {
   const sent: number[] = []
   const port = {
@@ -27,7 +30,7 @@ const acknowledge = (peer: RemotePeer, acknowledged: number): boolean => {
   return receive(peer, acknowledged, 0)
 }
 
-/** The peer gets a frame with these parts. */
+/** Delivers a frame with these parts to the peer. */
 function receive(peer: RemotePeer, acknowledged: number, first: number, ...parts: Buffer[]): boolean {
   const frame = Buffer.concat([writeHeader({ sender: 2, receiver: 1, acknowledged, first }), ...parts])
   peer.acknowledged(readHeader(frame)!, frame)
@@ -80,7 +83,7 @@ t.test('frames that arrive in the wrong order drop no messages, and a peer that 
     splitIntoParts(encodeMessage([HubMessageKind.closed, 's'])),
   ]
   peer.add(splitIntoParts(encodeMessage([HubMessageKind.closed, 's'])))
-  // a new connection is faster than the one that it replaces
+  // Simulates a new connection overtaking the one that it replaces.
   receive(peer, 1, 2, ...second)
   receive(peer, 0, 1, ...start)
   t.ok(peer.isOpen)

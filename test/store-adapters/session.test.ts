@@ -65,7 +65,7 @@ t.test('a slow request does not shorten a lifetime that another one has extended
   t.ok((await leftMs('id')) <= 60_000, 'a request may shorten it on purpose')
 })
 
-/** A stored session on a stopped clock. `costOf` counts the reads and the writes of the engine. */
+/** Stores a session and freezes the clock. `costOf` counts the engine's reads and writes. */
 async function loggedIn(t: Test, maxAge: number | undefined) {
   const clock = sinon.useFakeTimers({ now: Date.now(), toFake: ['Date'] })
   t.teardown(() => clock.restore())

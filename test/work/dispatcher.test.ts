@@ -330,7 +330,7 @@ t.test('a call that never left its peer goes to another worker, idempotent or no
   for (const index of [1, 2]) crew.work(index).serve('work', () => void ran.push(index))
   await crew.sim.run(100)
   crew.sim.crash(1)
-  // before any peer notices
+  // Send the calls before any peer detects the crash.
   const calls = Array.from({ length: 20 }, () => crew.watch(crew.work(0).request('work')))
   for (const call of calls) await crew.settles(call)
   const failed = calls.filter(({ error }) => error !== undefined)
@@ -338,7 +338,7 @@ t.test('a call that never left its peer goes to another worker, idempotent or no
   t.equal(ran.length, 20 - failed.length)
 })
 
-/** Loses the frames that it is given while the connection is dead. */
+/** A transport that drops outgoing frames while `isDead` is set. */
 class ForgottenTransport extends MemoryTransport {
   isDead = false
   #handlers: TransportHandlers | undefined
@@ -352,7 +352,7 @@ class ForgottenTransport extends MemoryTransport {
     return this.isDead ? 0 : super.sendFrame(to, parts)
   }
 
-  /** Another connection takes the place of the dead one. */
+  /** Simulates a new connection replacing the dead one. */
   replace(peer: string): void {
     this.isDead = false
     this.#handlers?.linkUp(peer)
@@ -596,7 +596,7 @@ t.test('a call with probes goes to the least busy of the probed workers', async 
   for (const index of [0, 1]) crew.work(index).serve('a', slow, { concurrency: 1 })
   await crew.sim.run(100)
   const busy = crew.name(0)
-  // another caller keeps it busy, which this caller learns only by a probe
+  // Another caller keeps the worker busy, which this caller can only discover by probing.
   const held = Array.from({ length: 3 }, () => crew.watch(crew.work(2).request('a', 0, { target: busy })))
   await crew.sim.run(5)
   const mine = crew.watch(crew.work(3).request('a', 0, { probe: 2 }))
@@ -938,7 +938,7 @@ t.test('values of every kind arrive unchanged, and too large ones are never sent
   ]
   for (const value of values) {
     const back = await crew.value(crew.work(0).request('echo', value))
-    // tap would format megabytes also for equal values
+    // Use `assert`, because tap would format megabytes of data even when the values are equal.
     assert.deepEqual(back, value)
     t.equal((back as object | undefined)?.constructor, (value as object | undefined)?.constructor)
   }
@@ -1018,7 +1018,7 @@ t.test('two peers call each other over sockets', async (t) => {
   t.match(error, { code: 'ERR_NO_WORKER' })
 })
 
-/** A transport whose process can stand still: meanwhile nothing comes in or goes out. */
+/** A transport that simulates a stalled process by holding back incoming messages and outgoing frames. */
 class StallingTransport extends SocketTransport {
   #waiting: (() => void)[] | undefined
 

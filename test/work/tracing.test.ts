@@ -21,7 +21,9 @@ import { folder } from './fixtures/queued.js'
 
 const traceparent = '00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01'
 
-/** Spans as an application would collect them, until the end of the test. */
+/**
+ * Registers an OpenTelemetry provider for the duration of the test. Returns a function that gets the finished spans.
+ */
 function collected(t: Test): () => Promise<ReadableSpan[]> {
   const exporter = new InMemorySpanExporter()
   const provider = new BasicTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] })
@@ -38,7 +40,7 @@ function collected(t: Test): () => Promise<ReadableSpan[]> {
   }
 }
 
-/** The messages on a tracing channel, until the end of the test. */
+/** Records the events on a tracing channel for the duration of the test. */
 function heard<M>(t: Test, name: string): [event: string, message: M][] {
   const seen: [string, M][] = []
   const tell =

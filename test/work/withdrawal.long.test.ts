@@ -1,7 +1,10 @@
 import t, { type Test } from 'tap'
 import { Script, scriptFile, sourceOf } from '../fixtures/script.js'
 
-/** Timers are global, and the peers lose theirs to a fake. So each case has a process of its own. */
+/**
+ * Runs `steps` in a child process and returns its first line of output. Each case needs its own process because fake
+ * timers are global and would replace the timers of all peers.
+ */
 async function firstLineOf(t: Test, steps: string) {
   const code = `
     import { mock } from 'node:test'

@@ -123,7 +123,7 @@ for (const [name, stop] of Object.entries(stopsAfterWithdrawal)) {
   })
 }
 
-/** Stops a worker with `count` calls in flight, and ends its process as soon as the stop resolves. */
+/** Stops a worker with `count` calls in flight, and kills its process as soon as `stop` resolves. */
 async function stopDuringCalls(stop: Stop, slowDown: (sim: Simulation) => void, count = 100) {
   const cluster = await setUp(2)
   const { sim, peer, work, others } = cluster

@@ -1,14 +1,16 @@
 import dgram from 'node:dgram'
 import net from 'node:net'
 
-/** `connections` includes failed dials. `bytes` are those received, without the headers of IP, TCP and UDP. */
+/**
+ * `connections` includes failed attempts. `bytes` is the number of bytes received, excluding IP, TCP and UDP headers.
+ */
 export type Totals = Record<'connections' | 'bytes' | 'reads' | 'datagrams' | 'timers' | 'cancellations', number>
 
 type Method = (this: unknown, ...values: unknown[]) => unknown
 
-/** Counts the work of all sockets and timers of this process. */
+/** Counts the activity of all sockets and timers in this process. */
 export class ActivityCounter {
-  /** Turns of the event loop since a socket or timer did something. */
+  /** Number of event loop iterations since the last socket or timer activity. */
   idleIterations = 0
   #totals = emptyTotals()
 

@@ -2,17 +2,20 @@ import { once } from 'node:events'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import pg from 'pg'
 
-/** A queue sends its next statement within so many turns of the event loop. */
+/** If a queue has another statement to send, it does so within this many event loop iterations. */
 const idleIterations = 20
 
 /** With these settings, the server sends a notice for each query that it runs within a function. */
 const explainAll = `load 'auto_explain'; set auto_explain.log_min_duration = 0;
   set auto_explain.log_nested_statements = on; set auto_explain.log_level = info`
 
-/** `trips` are round trips to the server, and `statements` the queries within its functions. */
+/**
+ * `trips` is the number of round trips to the server, and `statements` is the number of queries run inside its
+ * functions.
+ */
 export type DatabaseTotals = Record<'trips' | 'statements', number>
 
-/** A database whose pools count their work. */
+/** A database whose connection pools count round trips and statements. */
 export class CountedDatabase {
   readonly #url: string
   #totals: DatabaseTotals = { trips: 0, statements: 0 }
@@ -22,7 +25,10 @@ export class CountedDatabase {
     this.#url = url
   }
 
-  /** A function among the settings keeps the queue in this thread, and so on virtual time. */
+  /**
+   * Creates a pool. Because its options include a function, the queue stays on this thread and therefore uses virtual
+   * time.
+   */
   pool(): pg.Pool {
     const onConnect = async (client: pg.ClientBase): Promise<void> => {
       await client.query(explainAll)
@@ -34,7 +40,7 @@ export class CountedDatabase {
     return pool
   }
 
-  /** Resolves when no statement is under way or about to be sent, however slow the server is. */
+  /** Resolves when no statement is in flight or about to be sent, however slow the server is. */
   async waitUntilIdle(): Promise<void> {
     for (let turns = 0; turns < idleIterations; turns++) {
       await nextTurn()
@@ -45,7 +51,10 @@ export class CountedDatabase {
     }
   }
 
-  /** The medians of several runs. They leave out the run that renews a lease, which ends by the server's real clock. */
+  /**
+   * Returns the median counts of several runs. The median ignores the occasional run that renews a lease, since leases
+   * expire on the server's real clock.
+   */
   async medians(runs: number, run: () => Promise<unknown>): Promise<DatabaseTotals> {
     const all: DatabaseTotals[] = []
     await this.waitUntilIdle()

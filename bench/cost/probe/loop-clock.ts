@@ -2,10 +2,10 @@ import type { ActivityCounter } from './activity.js'
 
 const epochMs = 1_800_000_000_000
 const waitTimeoutMs = 30_000
-/** Loopback has delivered all messages after so many turns without activity. */
+/** After this many event loop iterations without activity, loopback has delivered all messages. */
 const deliveryIterations = 3
 
-/** The part of a timer of Node.js that peers use, and its schedule. */
+/** The subset of the Node.js timer API that peers use, plus the timer's due time and callback. */
 interface VirtualTimer {
   dueAt: number
   fire(): void
@@ -14,12 +14,14 @@ interface VirtualTimer {
   unref(): VirtualTimer
 }
 
-/** Virtual time beside real sockets. It advances with each turn of the event loop, however slow the machine is. */
+/**
+ * A virtual clock for use with real sockets. It advances with each event loop iteration, however slow the machine is.
+ */
 export class LoopClock {
   stepMs = 1
   readonly #activity: ActivityCounter
   readonly #timers = new Set<VirtualTimer>()
-  /** A fraction, as real times are: V8 compiles other code for integers. */
+  /** Starts as a fraction, like real timestamps, because V8 compiles different code for integers. */
   #now = 1_000.5
   #nextDueAt = Infinity
   #skipsIdleTime = false
@@ -28,10 +30,10 @@ export class LoopClock {
     this.#activity = activity
   }
 
-  /** Replaces the global clocks and timers. The time stands still until {@link start}. */
+  /** Replaces the global clocks and timers. Time is frozen until {@link start} is called. */
   install(): void {
     const [monotonic, wall] = [performance.now.bind(performance), Date.now]
-    // The real clocks are still read, so that a reading keeps its cost.
+    // Still read the real clocks, so that the cost of reading them is included.
     performance.now = () => (monotonic(), this.#now)
     Date.now = () => (wall(), epochMs + Math.floor(this.#now))
     const setter =
@@ -65,7 +67,7 @@ export class LoopClock {
     }
   }
 
-  /** Lets time pass, and jumps to the next timer whenever the sockets are quiet. */
+  /** Advances time by `ms`, skipping ahead to the next timer whenever the sockets are idle. */
   async advance(ms: number): Promise<void> {
     this.#skipsIdleTime = true
     await new Promise<void>((resolve) => this.#schedule(resolve, ms, false))
@@ -92,7 +94,7 @@ export class LoopClock {
     return timer.refresh()
   }
 
-  /** Advances the time by one turn, and runs the timers that are due. */
+  /** Advances time by one step, and runs the timers that are due. */
   step(): void {
     const skips = ++this.#activity.idleIterations >= deliveryIterations && this.#skipsIdleTime
     this.#now = skips ? Math.max(this.#now, this.#nextDueAt) : this.#now + this.stepMs

@@ -1,7 +1,9 @@
 /**
- * The measured process, which prints its counts:
+ * The process being measured. It runs one workload and prints its counts:
  *
- *     main.js <workload> <package folder> <first port> <cachegrind's file> [database URL]
+ * ```
+ * main.js <workload> <package directory> <first port> <Cachegrind file> [database URL]
+ * ```
  */
 import crypto from 'node:crypto'
 import { syncBuiltinESMExports } from 'node:module'
@@ -28,7 +30,7 @@ const library = {
   ...(await import(resolveEntryPoint(dir, '.'))),
   ...(await import(resolveEntryPoint(dir, './work'))),
 } as Library
-// Only now, because loading takes a varying number of turns.
+// Start the clock only after loading, which takes a variable number of event loop iterations.
 if (workload.kind !== 'database') time.start()
 const cluster = new WorkloadCluster(dir, library, time, activity, Number(firstPort))
 const counts =
@@ -36,7 +38,7 @@ const counts =
 console.log(JSON.stringify(await counts))
 process.exit()
 
-/** A flag of V8 seeds `Math.random`. */
+/** Makes random bytes and the load average deterministic. `Math.random` is seeded by a V8 flag. */
 function removeRandomness(): void {
   Object.assign(crypto, { randomBytes: (size: number) => Buffer.alloc(size).map(() => Math.random() * 256) })
   os.loadavg = () => [0.5, 0.5, 0.5]

@@ -8,7 +8,10 @@ import type { LoopClock } from './loop-clock.js'
 
 export type Library = typeof Root & typeof Work
 
-/** The peers of a workload. They share this process and use loopback, so a count is the sum over all peers. */
+/**
+ * The peers of a workload. They all run in this process and communicate over loopback, so each count is the total for
+ * all peers.
+ */
 export class WorkloadCluster {
   readonly library: Library
   readonly time: LoopClock
@@ -41,7 +44,7 @@ export class WorkloadCluster {
     return peer
   }
 
-  /** Starts peers together, waits until all peers know each other, and then lets `restMs` pass. */
+  /** Starts `count` peers concurrently, waits until all peers know each other, and then advances time by `settleMs`. */
   async grow(count: number, settleMs: number): Promise<Root.Telepathine[]> {
     const added = await Promise.all(Array.from({ length: count }, () => this.start().joined()))
     await this.time.until(() => this.#peers.every((peer) => peer.livePeers().length === this.#peers.length - 1))

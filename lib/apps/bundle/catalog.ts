@@ -14,45 +14,51 @@ import { parseStatus, parseVersions, statusKeyPrefix, type VersionRef, type Want
 
 const log = createDebug('telepathine:apps')
 
-/** Prefixes of the keys for the versions of a folder that a peer stores, and for those of an app that have run. */
+/**
+ * Key prefixes. `storedKeyPrefix` is for the versions of an app directory that a peer stores, and `ranKeyPrefix` is for
+ * the versions of an app that have run.
+ */
 export const storedKeyPrefix = 'apps:stored:'
 export const ranKeyPrefix = 'apps:ran:'
 
-/** A host on an older release may have a version without advertising it. After this delay, any host may be asked. */
+/** A host on an older release may have a version without advertising it, so after this delay any host may be asked. */
 const askAnyHostAfterMs = 1_000
-/** After this time without a holder, a download fails. */
+/** A download fails if no peer has advertised the version for this long. */
 const missingVersionTimeoutMs = 5_000
-/** Time limit for the manifests of other peers. */
+/** Timeout for fetching manifests from other peers. */
 const manifestTimeoutMs = 3_000
-/** Unsigned versions further than this above the highest signed one are ignored, so no peer can exhaust the range. */
+/**
+ * An unsigned version number is ignored if it exceeds the highest signed one by more than this, so that a peer can't
+ * exhaust the range of version numbers.
+ */
 const maxUnsignedVersionGap = 1_000
 const maxSpareVersions = 10_000
 
-/** The code of an app, ready to be started. */
+/** An app's code, ready to be started. */
 export interface AppCode {
   readonly spec: AppSpec
-  /** Hash of its archive; undefined for an app of the peer's own folder. */
+  /** The archive's hash, or undefined if the app comes from the peer's local apps directory. */
   readonly archive: string | undefined
-  /** Equal for equal code. */
+  /** Identifies the code. If it is unchanged, so is the code. */
   readonly identity: string
 }
 
-/** What the cluster knows of the versions of an app folder. */
+/** Summarizes the versions of an app directory across the cluster. */
 export interface VersionSummary {
-  /** The highest version; 0: none. */
+  /** The highest version number, or 0 if there are no versions. */
   readonly highest: number
-  /** For each app, the last version that ran before the ordered version. */
+  /** For each app, the most recent version that ran before the currently requested one. */
   readonly previous: Readonly<Record<string, SignedManifest>>
 }
 
-/** No live peer has a version. */
+/** Thrown when no live peer has the requested version. */
 export class VersionMissingError extends TelepathineError {
   constructor() {
     super('ERR_NO_WORKER', 'no live peer has this version: deploy it again')
   }
 }
 
-/** Arguments of a {@link Catalog}. */
+/** The dependencies of a {@link VersionCatalog}. */
 export interface VersionCatalogDeps {
   readonly peer: Telepathine
   readonly clock: Clock
@@ -60,14 +66,14 @@ export interface VersionCatalogDeps {
   readonly store: VersionStore
   readonly commands: CommandStore
   readonly distribution: AppDistributor
-  /** Folder of the peer's own apps. */
+  /** The peer's local apps directory. */
   readonly folder: string
 }
 
-/** The versions of apps in the cluster: which peers have them, and which of them have run. */
+/** Tracks the app versions in the cluster: which peers store them, and which of them have run. */
 export class VersionCatalog {
   readonly #deps: VersionCatalogDeps
-  /** Hashes of the versions that are being downloaded as spares, or were refused. */
+  /** Manifest hashes of the versions that are being downloaded as spare copies, or that were rejected. */
   readonly #spareHashes = new Set<string>()
 
   constructor(deps: VersionCatalogDeps) {
@@ -83,12 +89,12 @@ export class VersionCatalog {
     for (const [app, { ran }] of commands.all) if (ran.length > 0) keys.setIfChanged(ranKeyPrefix + app, ran)
   }
 
-  /** Whether this peer stores the version with this manifest. */
+  /** Whether this peer stores the version with the given manifest hash. */
   has(hash: string): boolean {
     return this.#deps.store.find(hash) !== undefined
   }
 
-  /** Records which versions of an app run on this peer and on others. */
+  /** Records which versions of an app are running, on this peer or on others. */
   recordRunningVersions(app: string): void {
     const { keys, store, commands } = this.#deps
     const known = commands.all.get(app)
@@ -101,7 +107,7 @@ export class VersionCatalog {
     }
   }
 
-  /** The versions of an app that have run on any peer, the highest first. */
+  /** Returns the versions of an app that have run on any peer, highest first. */
   ran(app: string): VersionRef[] {
     const own = this.#deps.commands.all.get(app)?.ran ?? []
     const all = [...own, ...this.#remoteValues(ranKeyPrefix + app).flatMap(parseVersions)]
@@ -110,10 +116,10 @@ export class VersionCatalog {
   }
 
   /**
-   * Finds the code that an order names, and downloads it if necessary. Orders are not signed, so only a version that
-   * has run may be older than a stored one.
+   * Finds the code that a start command requests, and downloads it if necessary. Because commands aren't signed, a
+   * version older than a stored one is accepted only if it has run before.
    *
-   * @throws TelepathineError (by rejection) `ERR_DENIED`, {@link VersionMissing}, as `findApp`; the signal's reason
+   * @throws Rejects with `ERR_DENIED`, {@link VersionMissingError}, any error from `findApp`, or the signal's reason.
    */
   async resolveRequested(app: string, { hash }: Want, isProven: boolean, signal: AbortSignal): Promise<AppCode> {
     if (hash === undefined) return this.#resolveLocal(app)
@@ -122,14 +128,20 @@ export class VersionCatalog {
     return this.#resolveStored(app, await this.#download(app, hash, lowest, signal))
   }
 
-  /** Finds the code of a version from {@link Catalog.ran}. Rejects as {@link Catalog.ordered} does. */
+  /**
+   * Finds the code for a version returned by {@link VersionCatalog.ran}. Rejects with the same errors as
+   * {@link VersionCatalog.resolveRequested}.
+   */
   async resolveEarlier(app: string, { hash, version }: VersionRef, signal: AbortSignal): Promise<AppCode> {
     return hash === undefined
       ? this.#resolveLocal(app)
       : this.#resolveStored(app, await this.#download(app, hash, version, signal))
   }
 
-  /** Downloads the ordered version and the last that ran, so that they survive the peers that run the app. */
+  /**
+   * Downloads the requested version and the last version that ran, so that both remain available if the peers that run
+   * the app go away.
+   */
   downloadSpares(app: string, want: Want, signal: AbortSignal, onStored: () => void): void {
     const names = [{ hash: want.hash, version: undefined }, ...this.ran(app).slice(0, 1)]
     for (const { hash, version } of names) {
@@ -143,7 +155,7 @@ export class VersionCatalog {
     }
   }
 
-  /** Downloads the archive of a manifest from the peers that have it in another version. */
+  /** Downloads a manifest's archive from peers that store an identical archive under a different version. */
   async fetchIdenticalArchive(manifest: Manifest, signal: AbortSignal): Promise<void> {
     const identical = (await this.#fetchManifests(manifest.app)).find(
       (each) => each.manifest.sha256 === manifest.sha256,
@@ -152,7 +164,9 @@ export class VersionCatalog {
       await this.#deps.distribution.getArchive(manifest, this.#createSourceFinder(manifest.app, identical.hash), signal)
   }
 
-  /** Asks the other peers, because a peer that joined late may store no version. */
+  /**
+   * Summarizes the versions of an app directory. Queries other peers, because a peer that joined late may have none.
+   */
   async summarizeVersions(folder: string): Promise<VersionSummary> {
     const manifests = await this.#fetchManifests(folder)
     const signed = manifests[0]?.manifest.version ?? 0
@@ -168,7 +182,7 @@ export class VersionCatalog {
     return { highest: Math.max(signed, ...claimed), previous: Object.fromEntries(previous) }
   }
 
-  /** The verified manifests of a folder that live peers have, the highest version first. */
+  /** Returns the verified manifests that live peers have for an app directory, highest version first. */
   async #fetchManifests(folder: string): Promise<StoredVersion[]> {
     const { clock, store, distribution } = this.#deps
     const stored = this.#remoteValues(storedKeyPrefix + folder).flatMap(parseVersions)
@@ -198,7 +212,7 @@ export class VersionCatalog {
     return { spec, archive: manifest.sha256, identity: hash }
   }
 
-  /** @param lowest the lowest acceptable version; undefined: the highest stored one */
+  /** @param lowest the lowest acceptable version, which defaults to the highest stored version */
   async #download(app: string, hash: string, lowest: number | undefined, signal: AbortSignal): Promise<StoredVersion> {
     const { store, distribution } = this.#deps
     const folder = appDirName(app)
@@ -215,7 +229,7 @@ export class VersionCatalog {
     return stored
   }
 
-  /** Returns a function that lists the peers to ask for a version and throws {@link VersionMissing} on timeout. */
+  /** Returns a function that lists the peers to ask for a version and throws {@link VersionMissingError} on timeout. */
   #createSourceFinder(folder: string, hash: string): () => readonly string[] {
     const { clock, distribution } = this.#deps
     let seenAt = clock.now()
@@ -246,7 +260,7 @@ export class VersionCatalog {
       .map(([app, { want }]) => [app, want])
   }
 
-  /** The values of a key on the other live peers. */
+  /** Returns the value of `key` on each of the other live peers. */
   #remoteValues(key: string): unknown[] {
     const { peer } = this.#deps
     return peer.livePeers().map((other) => peer.getRemote(other, key))

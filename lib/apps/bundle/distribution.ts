@@ -14,34 +14,38 @@ const log = createDebug('telepathine:apps')
 /** The service through which app hosts download from each other. Every app host serves it. */
 export const distributionService = 'telepathine.apps'
 
-/** Chunks are large, because each must arrive before the next is sent, which takes long on a busy machine. */
+/**
+ * Chunks are large because each one must arrive before the next is sent, and a round trip is slow on a busy machine.
+ */
 const chunkBytes = 2 << 20
 /**
- * Copies of an archive that a peer sends before it pauses. Each receiver sends as many, so n peers have the archive
- * after log₃ n rounds. The sender decides: receivers on a busy machine would ask the first peer for more copies.
+ * The number of copies of an archive that a peer sends before a cooldown. Each receiver then sends the same number, so
+ * n peers have the archive after log₃ n rounds. The sender enforces the limit, because receivers on a busy machine
+ * would otherwise keep asking the first peer.
  */
 const maxCopiesPerRound = 2
 /**
- * Shortest pause after the last copy; it lasts twice as long as that copy if that is more. In this time the receivers
- * unpack the archive and publish that they have it. Afterwards the peer sends again, for peers that joined late.
+ * Minimum cooldown after sending the last copy. If twice the duration of that transfer is longer, that is used instead.
+ * The cooldown gives the receivers time to unpack and advertise the archive. Afterwards, the peer resumes sending, for
+ * peers that joined late.
  */
 const minCooldownMs = 10_000
 const retryDelayMs = 100
-/** Time limit for the next chunk. */
+/** Timeout for receiving the next chunk. */
 const chunkTimeoutMs = 10_000
 
 type DownloadRequest =
   | { readonly what: 'manifest'; readonly hash: string }
   | { readonly what: 'archive'; readonly sha256: string; readonly from: number }
 
-/** Copies of one archive that were sent since the last pause. */
+/** Counts the copies of one archive that have been sent since the last cooldown. */
 interface UploadRound {
   active: number
   sent: number
   cooldownUntil: number
 }
 
-/** This peer does not send at present. The receiver asks another one, or asks again later. */
+/** Thrown when this peer can't send the requested data right now. The receiver tries another peer, or retries later. */
 class SourceBusyError extends Error {
   readonly code = 'E_LATER'
 }
@@ -52,7 +56,7 @@ export class AppDistributor {
   readonly #store: VersionStore
   readonly #clock: Clock
   readonly #random = systemRandom()
-  /** By the hash of the archive. Bounded by the number of signed versions. */
+  /** Keyed by archive hash. Bounded by the number of signed versions. */
   readonly #uploadRounds = new Map<string, UploadRound>()
   readonly #cooldownMs: number
   #withdraw: Withdraw | undefined
@@ -65,7 +69,7 @@ export class AppDistributor {
     this.#cooldownMs = cooldownMs
   }
 
-  /** Starts to serve other app hosts. */
+  /** Starts serving downloads to other app hosts. */
   open(): void {
     const limits = { concurrency: 64, queue: 256 }
     this.#withdraw ??= this.#work.serve(
@@ -75,22 +79,22 @@ export class AppDistributor {
     )
   }
 
-  /** Stops to serve other app hosts. */
+  /** Stops serving downloads to other app hosts. */
   async close(): Promise<void> {
     await this.#withdraw?.({ grace: 0 })
   }
 
-  /** Names of all peers that host apps, including this one. */
+  /** Returns the names of all peers that host apps, including this one. */
   hosts(): string[] {
     return this.#work.workers(distributionService).map(({ peer }) => peer)
   }
 
   /**
-   * Returns a version. If it is missing, downloads and verifies the manifest, then the archive.
+   * Returns a version. If it isn't stored yet, downloads and verifies its manifest, and then its archive.
    *
-   * @param holders returns the peers that have the version at present
-   * @param lowest as for {@link Store.verify}
-   * @throws TelepathineError (by rejection) `ERR_DENIED` if the version is refused; the signal's reason
+   * @param holders returns the peers that currently have the version
+   * @param lowest see {@link VersionStore.verify}
+   * @throws Rejects with `ERR_DENIED` if the version isn't accepted, or with the signal's reason.
    */
   async get(
     hash: string,
@@ -107,7 +111,7 @@ export class AppDistributor {
     return stored
   }
 
-  /** Downloads an archive if it is missing. Rejects as {@link Distribution.get} does. */
+  /** Downloads an archive unless it is already stored. Rejects with the same errors as {@link AppDistributor.get}. */
   async getArchive(manifest: Manifest, holders: () => readonly string[], signal: AbortSignal): Promise<void> {
     if (await this.#store.has(manifest.sha256)) return
     try {
@@ -119,7 +123,10 @@ export class AppDistributor {
     }
   }
 
-  /** Asks each peer once for a manifest; undefined if none sends it. Rejects as {@link Distribution.get} does. */
+  /**
+   * Asks each peer once for a manifest, and resolves to undefined if none of them sends it. Rejects with the same
+   * errors as {@link AppDistributor.get}.
+   */
   async manifest(
     hash: string,
     peers: readonly string[],
@@ -128,7 +135,7 @@ export class AppDistributor {
   ): Promise<StoredVersion | undefined> {
     for (const peer of shuffle(this.#random, [...peers])) {
       const signed = await this.#request<SignedManifest>(peer, { what: 'manifest', hash }, signal)
-      // a wrong manifest is skipped: its sender must not be able to refuse the right one
+      // Skip a manifest that doesn't match, so that its sender can't get the correct one rejected.
       if (isSignedManifest(signed) && manifestHash(signed) === hash) return this.#store.verify(signed, lowest)
     }
     return undefined
@@ -148,7 +155,7 @@ export class AppDistributor {
     }
   }
 
-  /** Downloads an archive from any peers that have it. Each continues where the one before stopped. */
+  /** Downloads an archive from any peers that have it. Each peer resumes where the previous one left off. */
   async #downloadFromMany(manifest: Manifest, holders: () => readonly string[], signal: AbortSignal): Promise<void> {
     await using receiver = await this.#store.receive(manifest)
     while (receiver.bytes < manifest.bytes) {
@@ -162,8 +169,8 @@ export class AppDistributor {
   }
 
   /**
-   * Downloads the whole archive from one peer at a time. If an archive from several peers fails its checksum, the bad
-   * sender is unknown. This way it is found and skipped.
+   * Downloads the entire archive from one peer at a time. When an archive assembled from several peers fails its
+   * checksum, this is the only way to identify the bad sender and skip it.
    */
   async #downloadFromOne(
     manifest: Manifest,
@@ -189,7 +196,7 @@ export class AppDistributor {
     }
   }
 
-  /** Downloads the whole archive from a peer. Returns false if the peer does not send all of it at present. */
+  /** Downloads the entire archive from one peer. Resolves to false if the peer doesn't send all of it. */
   async #downloadEntireArchive(peer: string, manifest: Manifest, signal: AbortSignal): Promise<boolean> {
     await using receiver = await this.#store.receive(manifest)
     await this.#downloadRemainder(peer, manifest.sha256, receiver, signal)
@@ -198,7 +205,7 @@ export class AppDistributor {
     return isComplete
   }
 
-  /** Downloads from a peer, starting after the bytes that the receiver has. */
+  /** Downloads from a peer, starting after the bytes that have already been received. */
   async #downloadRemainder(peer: string, sha256: string, to: ArchiveReceiver, signal: AbortSignal): Promise<void> {
     const request: DownloadRequest = { what: 'archive', sha256, from: to.bytes }
     const stalled = new AbortController()
@@ -222,7 +229,7 @@ export class AppDistributor {
     }
   }
 
-  /** Bytes of archives sent to other peers. */
+  /** The total number of archive bytes sent to other peers. */
   get sentBytes(): number {
     return this.#sentBytes
   }
@@ -250,7 +257,7 @@ export class AppDistributor {
     let isComplete = false
     try {
       const file = await open(this.#store.archivePath(sha256), 'r')
-      // the handles of Yarn's Plug'n'Play are not disposable
+      // File handles aren't disposable under Yarn Plug'n'Play.
       await using _ = { [Symbol.asyncDispose]: () => file.close() }
       for (let at = from; at < bytes;) {
         const { buffer, bytesRead } = await file.read(Buffer.allocUnsafe(chunkBytes), 0, chunkBytes, at)
@@ -262,7 +269,7 @@ export class AppDistributor {
       isComplete = true
     } finally {
       round.active--
-      // an interrupted copy does not count, because its receiver asks again
+      // An interrupted transfer isn't counted, because its receiver will retry.
       if (!isComplete) round.sent--
       const now = this.#clock.now()
       round.cooldownUntil = now + Math.max(this.#cooldownMs, 2 * (now - startedAt))

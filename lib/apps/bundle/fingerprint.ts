@@ -3,24 +3,24 @@ import { readdir, realpath, stat } from 'node:fs/promises'
 import { dirname, join, sep } from 'node:path'
 import { archiveLimits } from './manifest.js'
 
-/** Names that change while the app stays the same. */
+/** Matches files and directories that can change without affecting the app. */
 const ignoredNames = /^\.(git|telepathine)$|\.log$/
 
 /**
- * Whether one of the files outside a folder may have changed since a time, unix ms. Only packages can be checked: any
- * other file may have been reached through a link that has moved since.
+ * Whether any of `files` outside `dir` may have changed since `time` (Unix ms). Only files in packages can be checked,
+ * because any other file may have been loaded through a symlink that now points elsewhere.
  */
 export async function hasChangedSince(files: readonly string[], dir: string, time: number): Promise<boolean> {
   const outside = [...new Set(files)].filter((file) => !file.startsWith(dir + sep))
   if (outside.some((file) => !file.split(sep).includes('node_modules'))) return true
   const found = await Promise.all(outside.map((file) => stat(file).catch(() => undefined)))
-  // the clock has whole milliseconds, so a fraction would put an earlier change after that time
+  // The clock counts whole milliseconds, so round down, or an earlier change could appear to come after `time`.
   return found.some((entry) => entry === undefined || Math.floor(entry.ctimeMs) > time)
 }
 
 /**
- * A text that changes with any file below a folder, also behind links, and with the place of each package above it.
- * With too many files it always differs.
+ * Returns a hash that changes when any file under `dir` changes (following symlinks), or when a package in an
+ * ancestor's `node_modules` moves. If there are too many files, returns a random value.
  */
 export async function fingerprint(dir: string): Promise<string> {
   const hash = createHash('sha256')
@@ -38,7 +38,7 @@ export async function fingerprint(dir: string): Promise<string> {
       const entry = found[index]
       if (!entry) continue
       const id = `${entry.dev}:${entry.ino}`
-      // rsync keeps the time of modification, but cannot keep the time of the last change
+      // Use ctime, because rsync preserves mtime but can't preserve ctime.
       if (!entry.isDirectory()) hash.update(`${path}\0${id}:${entry.size}:${entry.ctimeNs}\0`)
       else if (!seen.has(id)) dirs.push(path)
       seen.add(id)
@@ -47,7 +47,10 @@ export async function fingerprint(dir: string): Promise<string> {
   return hash.digest('hex')
 }
 
-/** The real paths of the packages above a folder. An update by pnpm moves a link, and leaves the old files alone. */
+/**
+ * Returns the real paths of the packages in the `node_modules` of each ancestor of `dir`. They matter because pnpm
+ * updates a package by repointing a symlink, without touching the old files.
+ */
 async function ancestorPackagePaths(dir: string): Promise<string[]> {
   const parent = dirname(dir)
   if (parent === dir) return []

@@ -1,4 +1,4 @@
-/** Removes the signing key from a finished archive. `deployApp` is synchronous, so this is too. */
+/** Removes the signing key from a packed archive. The code is synchronous because `deployApp` is. */
 import { createHash } from 'node:crypto'
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { gunzipSync, gzipSync } from 'node:zlib'
@@ -7,37 +7,40 @@ import { createKeyScanner } from './secrets.js'
 
 type ArchiveStats = Pick<Manifest, 'sha256' | 'bytes' | 'unpackedBytes' | 'files'>
 
-/** An archive without the key. */
+/** Describes an archive after the key has been removed. */
 export interface KeyRemovalResult {
   readonly stats: ArchiveStats
-  /** Paths of the files that were removed now. */
+  /** The paths of the files that this call removed. */
   readonly paths: readonly string[]
 }
 
-/** Size of a tar's header, and the unit of its contents. */
+/** The size of a tar header, in bytes. File contents are padded to a multiple of it. */
 const tarBlockSize = 512
-/** Identifies the latest archive that was packed without a key, together with that key. */
+/** A hash that identifies the most recent archive that was packed with a key excluded, together with that key. */
 let lastKeyFreeHash: string | undefined
 
-/** Spares an archive the search, because it was packed without the key. */
+/** Records that an archive was packed with the key excluded, so that `removeKey` doesn't need to scan it. */
 export function markKeyFree(sha256: string, privateKey: string): void {
   lastKeyFreeHash = sha256Hex(sha256 + privateKey)
 }
 
-/** Rewrites an archive without the files that contain the key. Undefined if the given figures stay right. */
+/**
+ * Rewrites an archive without the files that contain the key. Returns undefined if the caller's hash and sizes are
+ * still correct.
+ */
 export function removeKey(
   { archive, sha256 }: { readonly archive: string; readonly sha256: string },
   privateKey: string,
 ): KeyRemovalResult | undefined {
   if (lastKeyFreeHash === sha256Hex(sha256 + privateKey) || !existsSync(archive)) return undefined
   const before = readFileSync(archive)
-  // peers refuse anything but gzip
+  // Peers reject anything that isn't gzip, so other formats don't need to be scanned.
   if (before[0] !== 0x1f || before[1] !== 0x8b) return undefined
   const tar = gunzipSync(before)
   const hasKey = createKeyScanner(privateKey)
   const entries = [...readTarEntries(tar)]
   const paths = entries.filter(({ data }) => hasKey(data)).map(({ path }) => path)
-  // an earlier call may have rewritten the archive, while the caller has a copy of the old figures
+  // An earlier call may have rewritten the archive, leaving the caller with an outdated hash and sizes.
   if (paths.length === 0 && !rewrittenHashes.has(sha256)) return undefined
   const kept = entries.filter(({ path }) => !paths.includes(path))
   const after = Buffer.concat([...kept.map(({ raw }) => raw), Buffer.alloc(2 * tarBlockSize)])
@@ -48,10 +51,12 @@ export function removeKey(
   return { stats: { sha256: sha256Hex(packed), bytes: packed.length, unpackedBytes: after.length, files }, paths }
 }
 
-/** The hashes that archives had before their keys were removed. */
+/** The original hashes of the archives that have been rewritten. */
 const rewrittenHashes = new Set<string>()
 
-/** The entries of a tar. `whole` includes the headers, also the extended one of a long path. */
+/**
+ * Yields the entries of a tar file. `raw` includes an entry's headers, including the extended header for a long path.
+ */
 function* readTarEntries(tar: Buffer): Generator<{ path: string; isFile: boolean; data: Buffer; raw: Buffer }> {
   let [start, at] = [0, 0]
   let longPath: string | undefined

@@ -32,20 +32,20 @@ export interface SignedManifest {
   readonly signature: string
 }
 
-/** Largest archive that can be deployed. */
+/** Limits on an archive that can be deployed. */
 export const archiveLimits = { bytes: 512 << 20, unpackedBytes: 2 ** 31, files: 100_000 } as const
 
-/** Longest manifest, in characters. */
+/** Maximum length of a manifest, in characters. */
 export const maxManifestLength = 4_096
 
-/** Signed with each manifest, so that a signature made for another purpose is never valid here. */
+/** Prepended to each manifest before signing, so that a signature made for another purpose is never valid here. */
 const signaturePrefix = 'telepathine app manifest 1\n'
 
 /**
  * Signs a manifest.
  *
- * @param privateKey Ed25519 key in PEM
- * @throws TelepathineError `ERR_OPTION` if it is not an Ed25519 key
+ * @param privateKey a PEM-encoded Ed25519 key
+ * @throws TelepathineError `ERR_OPTION` if the key isn't an Ed25519 key
  */
 export function signManifest(manifest: Manifest, privateKey: string): SignedManifest {
   const key = readKey(privateKey, createPrivateKey)
@@ -53,19 +53,19 @@ export function signManifest(manifest: Manifest, privateKey: string): SignedMani
   return { text, signature: sign(null, Buffer.from(signaturePrefix + text), key).toString('base64') }
 }
 
-/** Hash of a manifest. Peers request a manifest by it. */
+/** Returns a manifest's hash, which peers use to request it. */
 export function manifestHash({ text }: SignedManifest): string {
   return createHash('sha256').update(text).digest('hex')
 }
 
-/** Verifies manifests: their signature, cluster and expiry. */
+/** Verifies a manifest's signature, cluster and expiry time. */
 export class ManifestVerifier {
   readonly #keys: readonly KeyObject[]
   readonly #cluster: string
 
   /**
-   * @param publicKeys Ed25519 keys in PEM; none: every manifest is refused
-   * @throws TelepathineError `ERR_OPTION` if one is not an Ed25519 key
+   * @param publicKeys PEM-encoded Ed25519 keys. If the list is empty, every manifest is rejected.
+   * @throws TelepathineError `ERR_OPTION` if any key isn't an Ed25519 key
    */
   constructor(publicKeys: readonly string[], cluster: string) {
     this.#keys = publicKeys.map((pem) => readKey(pem, createPublicKey))
@@ -73,7 +73,7 @@ export class ManifestVerifier {
   }
 
   /**
-   * Reads an untrusted manifest. Its text is parsed only after the signature has been verified.
+   * Verifies and parses an untrusted manifest. The JSON is parsed only after the signature has been verified.
    *
    * @throws TelepathineError `ERR_DENIED` with the reason
    */
@@ -102,7 +102,7 @@ export class ManifestVerifier {
   }
 }
 
-/** The error for refused code. */
+/** Creates the `ERR_DENIED` error for code that this peer rejects. */
 export function deniedError(reason: string): TelepathineError {
   return new TelepathineError('ERR_DENIED', reason)
 }
@@ -142,7 +142,7 @@ function readKey(pem: string, create: (pem: string) => KeyObject): KeyObject {
     const key = create(normalizePEM(pem))
     if (key.asymmetricKeyType === 'ed25519') return key
   } catch {
-    // the message must not quote the value, which may be a secret
+    // Discard this error, because its message could include the value, which may be a secret.
   }
   const remedy = 'create one with telepathine keygen --deploy'
   throw new TelepathineError('ERR_OPTION', `a deploy key must be an Ed25519 key in PEM: ${remedy}`)

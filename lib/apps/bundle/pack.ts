@@ -53,7 +53,7 @@ export async function packApp(
     const { files, emptyDirs, leftOut } = await stageApp(folder, copy, signal, hasKey)
     const unpacked = new HashingStream()
     const packed = new HashingStream()
-    // times and owners would make equal apps differ
+    // Omit timestamps and owners, so that identical apps produce identical archives.
     const settings = { portable: true, noMtime: true, strict: true, noDirRecurse: true, preservePaths: true }
     const { Pack } = await import('tar')
     const tar = new Pack({ cwd: copy, ...settings })
@@ -81,8 +81,8 @@ export async function packApp(
 }
 
 /**
- * Puts a file with a plain name first, because peers recognise a tar by its first character. There is always one: the
- * worker has the name of the app.
+ * Moves a file with a plain name to the front, because peers recognize a tar file by its first character. Such a file
+ * always exists, since the worker is named after the app.
  */
 function withPlainNameFirst(files: readonly string[]): readonly string[] {
   const first = files.find((path) => /^[\w@.-][ -~]{0,98}$/.test(path))

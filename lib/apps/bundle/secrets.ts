@@ -1,25 +1,34 @@
-/** What a deploy must not ship. */
+/** Detects files that must not be included in a deploy. */
 import { createPrivateKey } from 'node:crypto'
 import { constants, gunzipSync } from 'node:zlib'
 
-/** Names of files and folders that are never deployed: secrets, repositories, leftovers. */
+/**
+ * Matches the names of files and directories that are never deployed: secrets, version control data and local state.
+ */
 export const excludedNamePattern = new RegExp(
   String.raw`^(\.(git|hg|svn|npmrc|yarnrc|yarnrc\.yml|netrc|env|env\..*|ssh|aws|DS_Store|telepathine)` +
     String.raw`|id_(rsa|dsa|ecdsa|ed25519)(\..*)?)$`,
 )
 
-/** Whether the contents of a file have the signing key. */
+/** Returns whether a file's contents include the signing key. */
 export type KeyScanner = (data: Buffer) => boolean
 
-/** The shortest needle has 16 bytes, so one of the words at this distance lies within it. */
+/**
+ * The scan samples one 4-byte word every `stride` bytes. The shortest search pattern is 16 bytes long, so any match
+ * contains a sampled word.
+ */
 const stride = 12
-/** A file in gzip is searched up to this size, and through this number of layers. */
+/**
+ * A gzipped file is scanned up to `maxInflatedBytes` of decompressed data, and through at most `maxGzipDepth` levels of
+ * compression.
+ */
 const maxInflatedBytes = 256 << 20
 const maxGzipDepth = 2
 
 /**
- * Searches for the 32 secret bytes of a key, which each of its formats has: DER, PEM, JWK, OpenSSH. They are found raw,
- * in hex or base64, after one further encoding of that text, and in gzip. Finds nothing for a text that is no key.
+ * Creates a scanner for a key's 32 secret bytes, which appear in all of its formats (DER, PEM, JWK and OpenSSH). It
+ * finds them as raw bytes, as hex or base64, under one additional level of encoding, and inside gzip data. If
+ * `privateKey` isn't a valid key, the scanner never matches.
  */
 export function createKeyScanner(privateKey: string): KeyScanner {
   const words = new Map<number, [needle: Buffer, offset: number][]>()
@@ -42,7 +51,9 @@ export function createKeyScanner(privateKey: string): KeyScanner {
 
 const noMatches: readonly [Buffer, number][] = []
 
-/** A line break can cut an encoded key, but leaves one of its halves whole. */
+/**
+ * Returns both halves of each encoding of the key, because a line break can split the key but leaves one half intact.
+ */
 function searchPatternsFor(privateKey: string): Buffer[] {
   const secret = extractSecret(privateKey)
   if (secret.length === 0) return []
@@ -54,7 +65,7 @@ function searchPatternsFor(privateKey: string): Buffer[] {
     text.split('').join('\0'),
     ...base64Variants(Buffer.from(text)),
   ])
-  // the first line of `openssl pkey -text`
+  // Matches the first line of key bytes that `openssl pkey -text` prints.
   const listed = secret.toString('hex', 0, 15).replaceAll(/..(?!$)/g, '$&:')
   const forms = [secret, ...[...new Set([...nested, listed])].map((text) => Buffer.from(text))]
   return forms.flatMap((form) => [form.subarray(0, form.length >> 1), form.subarray(form.length >> 1)])
@@ -69,7 +80,10 @@ function extractSecret(privateKey: string): Buffer {
   }
 }
 
-/** Base64 encodes three bytes at a time, so bytes within other data have one of three spellings. */
+/**
+ * Base64 encodes three bytes at a time, so bytes embedded in other data have three possible encodings, depending on
+ * their alignment.
+ */
 function base64Variants(bytes: Buffer): string[] {
   return [0, 1, 2].flatMap((start) => {
     const groups = bytes.subarray(start, bytes.length - ((bytes.length - start) % 3))
@@ -77,7 +91,7 @@ function base64Variants(bytes: Buffer): string[] {
   })
 }
 
-/** Empty for data that is damaged or too large. */
+/** Decompresses gzip data. Returns an empty buffer if the data is corrupt or too large. */
 function tryGunzip(data: Buffer): Buffer {
   try {
     return gunzipSync(data, { maxOutputLength: maxInflatedBytes, finishFlush: constants.Z_SYNC_FLUSH })

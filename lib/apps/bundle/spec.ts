@@ -39,18 +39,18 @@ export interface AppSpec {
 const namePattern = /^[\w-][\w.-]{0,99}\/[\w-][\w.-]{0,99}$/
 const maxPackageJsonBytes = 1 << 20
 
-/** Whether a value is the name of an app: `folder/worker`. */
+/** Whether a value is a valid app name, in the form `folder/worker`. */
 export function isAppName(name: unknown): name is string {
   return typeof name === 'string' && namePattern.test(name)
 }
 
-/** The folder in the name of an app. */
+/** Returns the directory part of an app name. */
 export function appDirName(app: string): string {
   return app.slice(0, app.indexOf('/'))
 }
 
 /**
- * Checks the name of an app: `folder/worker`.
+ * Validates an app name, which must have the form `folder/worker`.
  *
  * @throws TelepathineError `ERR_KEY`
  */
@@ -96,7 +96,7 @@ async function readConfig(dir: string): Promise<AppConfig> {
   }
 }
 
-/** Checks the settings and adds defaults. */
+/** Validates an app's settings and applies the defaults. */
 function checkConfig(given: object): AppConfig {
   const { concurrency, queue, memoryMB, idleMS, serialization } = configKeys.read({ ...given })
   return {

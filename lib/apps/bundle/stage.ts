@@ -5,27 +5,27 @@ import { pathError } from '../../files/name.js'
 import { archiveLimits } from './manifest.js'
 import { type KeyScanner, excludedNamePattern } from './secrets.js'
 
-/** What package managers and build tools keep in `node_modules` for themselves. */
+/** Matches the internal files and directories that package managers and build tools keep in `node_modules`. */
 const toolStatePattern = /^\.(pnpm.*|store|cache|vite.*|ignored|package-lock\.json|modules\.yaml|yarn-.*)$/
 
-/** Contents of a copy. */
+/** Describes the staged copy of an app. */
 export interface StagedApp {
-  /** Paths of the files, sorted. */
+  /** The sorted paths of the copied files. */
   readonly files: readonly string[]
-  /** Paths of the folders that are empty in the copy, sorted. */
+  /** The sorted paths of the directories that are empty in the copy. */
   readonly emptyDirs: readonly string[]
-  /** Paths that were left out: possible secrets, and links to programs of packages. */
+  /** The excluded paths: possible secrets, and symlinks to package executables. */
   readonly leftOut: readonly string[]
   readonly bytes: number
 }
 
 /**
- * Copies an app's folder with `node_modules`, and replaces links by their targets. pnpm links to packages in a store,
- * where each finds its dependencies beside it. In the copy they move to the package's own `node_modules`. Declared
- * dependencies that lie above the folder move into it.
+ * Copies an app's directory, including `node_modules`, and replaces symlinks with their targets. pnpm links to packages
+ * in a store, where a package's dependencies are its siblings. In the copy, they move into that package's own
+ * `node_modules`. Declared dependencies that are installed in an ancestor directory are copied in too.
  *
- * @param hasKey finds the files that contain the signing key; they are left out
- * @throws TelepathineError `ERR_VALUE` for files that cannot be copied, `ERR_TOO_LARGE`
+ * @param hasKey detects files that contain the signing key, which are excluded
+ * @throws TelepathineError `ERR_VALUE` if a file can't be copied, or `ERR_TOO_LARGE`
  */
 export async function stageApp(dir: string, to: string, signal?: AbortSignal, hasKey?: KeyScanner): Promise<StagedApp> {
   const copier = new AppCopier(to, signal, hasKey)
@@ -34,7 +34,7 @@ export async function stageApp(dir: string, to: string, signal?: AbortSignal, ha
   return { files: files.sort(), emptyDirs: emptyDirs.sort(), leftOut: leftOut.sort(), bytes }
 }
 
-/** Real paths of the packages that a folder of the copy can import, by name. */
+/** Maps the name of each package that can be imported from a directory in the copy to its original real path. */
 type ResolvedPackages = ReadonlyMap<string, string>
 
 class AppCopier {
@@ -52,7 +52,7 @@ class AppCopier {
     this.#signal = signal
   }
 
-  /** Copies a package, and those of its dependencies that cannot yet be `found` from its place in the copy. */
+  /** Copies a package, and any of its dependencies that can't already be resolved from its location in the copy. */
   async copyPackage(from: string, path: string, found: ResolvedPackages): Promise<void> {
     await this.#copyDir(from, path, [from], { isPackage: true })
     const needed = await findDependencies(from)
@@ -64,18 +64,18 @@ class AppCopier {
     for (const [name, real] of missing) await this.copyPackage(real, posix.join(path, 'node_modules', name), here)
   }
 
-  /** Copies the single files in a `node_modules`, which can be imported like packages. */
+  /** Copies the files located directly in `node_modules`, because they can be imported like packages. */
   async #copyLooseModules(modules: string, path: string): Promise<void> {
     for (const name of await readdir(modules).catch(() => [])) {
       const stats = await stat(join(modules, name)).catch(() => undefined)
-      // the links in .bin would become copies, whose relative imports fail
+      // Exclude .bin, because its symlinks would become copies whose relative imports fail.
       if (name === '.bin' || excludedNamePattern.test(name) || !stats) this.leftOut.push(`${path}/${name}`)
       else if (stats.isFile() && !toolStatePattern.test(name))
         await this.#copyFile(join(modules, name), `${path}/${name}`, stats.size)
     }
   }
 
-  /** @param above real paths of the folders around this one; following a link to one of them would never end */
+  /** @param above the real paths of the enclosing directories, used to detect symlink cycles */
   async #copyDir(from: string, path: string, above: readonly string[], { isPackage = false } = {}): Promise<void> {
     const before = this.files.length + this.emptyDirs.length
     for (const name of await readdir(from)) {
@@ -127,13 +127,16 @@ class AppCopier {
   }
 }
 
-/** The tar reader cuts off long paths with a line break. */
+/** Returns why a path can't be archived, if it can't. The tar reader truncates long paths that contain a line break. */
 function archivePathError(path: string): string | undefined {
   const isCutOff = path.includes('\n') && Buffer.byteLength(path) >= 100
   return isCutOff ? 'contains a line break and is 100 bytes or longer' : undefined
 }
 
-/** The packages in the `node_modules` of a package, in a pnpm store those beside it, and those that it declares. */
+/**
+ * Finds a package's dependencies: the contents of its `node_modules`, its siblings if it is in a pnpm store, and the
+ * dependencies declared in its package.json.
+ */
 async function findDependencies(dir: string): Promise<Map<string, string>> {
   const own = await listPackages(join(dir, 'node_modules'))
   const above = dirname(dir)
@@ -148,7 +151,7 @@ async function findDependencies(dir: string): Promise<Map<string, string>> {
   return own
 }
 
-/** Adds what the packages from outside an app need in turn, so that the copy has each of them once. */
+/** Adds the transitive dependencies of packages from outside the app, so that the copy contains each one only once. */
 async function hoistDependencies(packages: Map<string, string>, app: string): Promise<void> {
   for (const real of packages.values()) {
     if (real.startsWith(app + sep)) continue
@@ -165,12 +168,12 @@ async function readDeclaredDependencies(dir: string): Promise<string[]> {
     const names = Object.keys({ ...dependencies, ...optionalDependencies, ...peerDependencies })
     return names.filter((name) => /^(@[\w.-]+\/)?[\w-][\w.-]*$/.test(name))
   } catch {
-    // a folder without a readable package.json declares nothing
+    // A directory without a readable package.json has no declared dependencies.
     return []
   }
 }
 
-/** The real path of a package in the `node_modules` above a folder, as Node.js finds it. */
+/** Returns a package's real path by searching the `node_modules` of each ancestor of `dir`, as Node.js does. */
 async function findInAncestors(dir: string, name: string): Promise<string | undefined> {
   const above = dirname(dir)
   if (above === dir) return undefined
@@ -185,7 +188,7 @@ async function listPackages(modules: string): Promise<Map<string, string>> {
     const inner = name.startsWith('@') ? await readdir(join(modules, name)) : undefined
     for (const each of inner?.map((last) => `${name}/${last}`) ?? [name]) {
       const real = await realpath(join(modules, each)).catch(() => undefined)
-      // a broken link or a file: importing it fails in the original folder as well
+      // Skip broken symlinks and plain files, which aren't packages in the original directory either.
       if (real !== undefined && (await stat(real)).isDirectory()) packages.set(each, real)
     }
   }

@@ -11,36 +11,38 @@ import { systemClock } from '../../common/time/clock.js'
 
 const log = createDebug('telepathine:apps')
 
-/** The folder of claims among the manifests. No app can have this name. */
+/** The name of the claims directory within `manifests`. It isn't a valid app name, so it can't collide with one. */
 export const claimsDirName = '.claims'
-/** Without another proof, a host counts as ended when its files have not changed for this long. */
+/** Unless there is other evidence that a host is alive, it is considered dead once its files are this old. */
 const abandonedAfterMs = 24 * 3_600_000
 const renewalIntervalMs = 600_000
-/** Longer paths of sockets are cut without an error. */
+/** Longer socket paths are silently truncated. */
 const maxSocketPathBytes = 100
 
-/** The folders of this process's hosts. An exit removes them, or their claims would hold for a day. */
+/** The directories of this process's hosts. They are removed on exit, or their claims would stay valid for a day. */
 const ownHostDirs = new Set<string>()
 
-/** A new path for an unfinished file or folder. Disposal removes what is still there. */
+/** A unique temporary path for a file or directory. Disposing of it deletes anything still at that path. */
 export interface TempPath extends AsyncDisposable {
   readonly path: string
 }
 
 /**
- * What one host holds in a store that other hosts may share: unfinished files in `hosts/<id>`, and claims to archives.
+ * Manages one host's files in a store that other hosts may share: its temporary files in `hosts/<id>`, and its claims
+ * on archives.
  *
- * The host renews the time of that folder to show that it lives. A process id cannot show that, because containers have
- * the same ones, and a socket breaks copies of the store. Release 1.5.0 reads that time too.
+ * The host periodically updates that directory's mtime to show that it is alive. A process ID wouldn't work, because
+ * different containers use the same IDs, and a socket file makes copying the store fail. Release 1.5.0 also reads the
+ * mtime.
  *
- * Releases up to 1.4.0 empty `incoming` at each start, and remove the archives that no manifest names. So unfinished
- * files lie elsewhere, and a claim looks to them like a manifest that they do not trust.
+ * Releases up to 1.4.0 empty `incoming` on every start, and delete archives that no manifest refers to. Temporary files
+ * are therefore kept elsewhere, and a claim is formatted so that those releases see it as an untrusted manifest.
  */
 export class StoreClaims {
   readonly #storeDir: string
   readonly #id = randomBytes(8).toString('hex')
   readonly #claims = new Map<string, Promise<void>>()
-  /** Undefined while the host holds nothing. */
+  /** Undefined while the host has no directory to renew. */
   #cancelRenewals: (() => void) | undefined
   #lastChange: Promise<void> = Promise.resolve()
   #tempPathCount = 0
@@ -62,7 +64,10 @@ export class StoreClaims {
     return { path, [Symbol.asyncDispose]: dispose }
   }
 
-  /** Keeps other hosts from removing an archive and its folder. Never rejects: a full disk must not stop an app. */
+  /**
+   * Prevents other hosts from deleting an archive and its unpacked directory. Never rejects, because a full disk must
+   * not stop an app.
+   */
   claim(sha256: string): Promise<void> {
     if (this.#isClosed) return Promise.resolve()
     const claimed = this.#claims.get(sha256) ?? this.#renew([sha256])
@@ -75,9 +80,9 @@ export class StoreClaims {
     return this.#enqueue(() => remove(this.#claimPath(sha256)))
   }
 
-  /** Removes the leftovers of ended hosts. Resolves to the archives that the other hosts claim. */
+  /** Deletes the files that dead hosts left behind. Resolves to the hashes of the archives that other hosts claim. */
   async sweep(): Promise<Set<string>> {
-    // A host creates its folder before its claims, so this order misses no owner of a claim.
+    // A host creates its directory before its claims, so listing the claims first can't miss a claim's owner.
     const claims = await listDir(this.#claimsPath)
     const live = new Set<string>()
     for (const id of await listDir(join(this.#storeDir, 'hosts'))) {
@@ -93,7 +98,10 @@ export class StoreClaims {
     return claimed
   }
 
-  /** Removes the old unfinished files of releases up to 1.4.0. Resolves to whether such a host may be storing one. */
+  /**
+   * Deletes stale temporary files left by releases up to 1.4.0. Resolves to whether a host on one of those releases may
+   * currently be storing an archive.
+   */
   async sweepIncoming(): Promise<boolean> {
     const incoming = join(this.#storeDir, 'incoming')
     let isInUse = false
@@ -104,7 +112,7 @@ export class StoreClaims {
     return isInUse
   }
 
-  /** Gives up all claims. Files that are being written can still be finished. */
+  /** Releases all claims. Writes that are already in progress can still finish. */
   async close(): Promise<void> {
     this.#isClosed = true
     for (const sha256 of this.#claims.keys()) await this.release(sha256)
@@ -124,8 +132,8 @@ export class StoreClaims {
   }
 
   /**
-   * Renews the host's folder, and writes those of the claims that are missing. A user may have emptied the store, or
-   * another host may have swept it while this one was suspended.
+   * Updates the mtime of the host's directory, and writes any of `claims` that are missing. They can be missing if a
+   * user emptied the store, or if another host swept it while this one was suspended.
    */
   #renew(claims: readonly string[]): Promise<void> {
     const dir = this.#hostDir(this.#id)
@@ -142,7 +150,7 @@ export class StoreClaims {
   async #writeClaim(sha256: string): Promise<void> {
     await mkdir(this.#claimsPath, { recursive: true, mode: 0o700 })
     const content = JSON.stringify({ text: JSON.stringify({ sha256 }) })
-    // Another host may be reading an existing claim.
+    // Don't overwrite an existing claim, because another host may be reading it.
     await writeFile(this.#claimPath(sha256), content, { flag: 'wx' }).catch((error: unknown) => {
       if (errorCodeOf(error) !== 'EEXIST') log('cannot create the claim: %s', error)
     })
@@ -157,7 +165,10 @@ export class StoreClaims {
     if (ownHostDirs.delete(dir) && ownHostDirs.size === 0) process.off('exit', removeOwnHostDirs)
   }
 
-  /** Keeps a renewal from undoing a removal. Never rejects: the next write to the store shows a failure. */
+  /**
+   * Runs changes one at a time, so that a renewal can't undo a removal. Never rejects, because the next write to the
+   * store will surface any failure.
+   */
   #enqueue(change: () => Promise<void>): Promise<void> {
     return (this.#lastChange = this.#lastChange.then(change).catch((error: unknown) => log('%s', error)))
   }
@@ -174,13 +185,13 @@ function removeOwnHostDirs(): void {
 }
 
 /**
- * Resolves to whether the host of a folder may live, and removes its dead sockets.
+ * Resolves to whether the host that owns `dir` may still be alive, and deletes its dead sockets.
  *
- * A host of release 1.5.0 listens on a socket, and does not renew its folder. A refusal does not prove its end, because
- * a socket of another kernel refuses too.
+ * A host on release 1.5.0 listens on a socket instead of renewing its directory. A refused connection doesn't prove
+ * that it is dead, because a socket that belongs to another kernel also refuses connections.
  */
 async function mayBeAlive(dir: string): Promise<boolean> {
-  // The removal of a socket changes the folder's time.
+  // Check this first, because deleting a socket updates the directory's mtime.
   const wasRecent = await isRecent(dir)
   for (const entry of await readdir(dir, { withFileTypes: true }).catch(() => [])) {
     if (!entry.isSocket()) continue
@@ -194,7 +205,7 @@ async function mayBeAlive(dir: string): Promise<boolean> {
   return wasRecent
 }
 
-/** Rejects unless a socket in a folder accepts a connection. */
+/** Rejects unless the socket `name` in `dir` accepts a connection. */
 async function probeSocket(dir: string, name: string): Promise<void> {
   const handle = Buffer.byteLength(join(dir, name)) > maxSocketPathBytes ? await open(dir, 'r') : undefined
   try {

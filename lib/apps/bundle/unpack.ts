@@ -9,11 +9,12 @@ import { pathError } from '../../files/name.js'
 import { deniedError, type Manifest } from './manifest.js'
 
 /**
- * Unpacks an archive with a verified hash into a new folder. It may contain only regular files and folders, with paths
- * inside the folder, and with the number and size that the manifest says. Anything else refuses the whole archive, and
- * the folder is removed.
+ * Unpacks an archive, whose hash has already been verified, into a new directory. The archive may contain only regular
+ * files and directories, their paths must stay inside `dir`, and the file count and size must match the manifest.
+ * Otherwise, the whole archive is rejected and the directory is deleted.
  *
- * The files are written here and not by the tar package: tar unpackers often let links lead out of the folder.
+ * This module writes the files itself rather than using the tar package, because tar extractors often allow links to
+ * escape the target directory.
  *
  * @throws TelepathineError `ERR_DENIED` with the reason
  */
@@ -31,13 +32,13 @@ export async function unpack(archive: string, dir: string, manifest: Manifest): 
   }
 }
 
-/** Writes the files of a tar. Checks each limit before it writes. */
+/** Writes the files in a tar stream to disk, checking each limit before writing. */
 class TarExtractor extends Writable {
   readonly #dir: string
   readonly #manifest: Manifest
   readonly #parser: Parser
   #pendingWrites: Promise<void> = Promise.resolve()
-  /** The last file that has begun. Only this one can still wait for bytes. */
+  /** The most recently started file, which is the only one that can still be waiting for data. */
   #currentEntry: ReadEntry | undefined
   #failure: Error | undefined
   #bytes = 0
@@ -61,7 +62,10 @@ class TarExtractor extends Writable {
     if (this.#bytes !== unpackedBytes) throw new Error(`it must have ${unpackedBytes} bytes, got ${this.#bytes}`)
   }
 
-  /** Resolves once no file is open. Node.js 26 ends a process that leaves one to the garbage collector. */
+  /**
+   * Stops extracting, and resolves once every file is closed. Node.js 26 terminates the process if an open file handle
+   * is garbage collected.
+   */
   async abort(reason: Error): Promise<void> {
     this.#failure ??= reason
     this.#currentEntry?.end()
@@ -69,7 +73,7 @@ class TarExtractor extends Writable {
   }
 
   override _write(chunk: Buffer, _: BufferEncoding, done: (error?: Error) => void): void {
-    // the parser would decompress a second layer, whose bytes are not counted here
+    // The parser would decompress a second layer of compression, which would bypass the size limit here.
     const isCompressed = this.#bytes === 0 && !/^[\w@.-]/.test(chunk.toString('latin1', 0, 1))
     this.#bytes += chunk.length
     if (isCompressed) return done(new Error('it must be a plain tar'))
@@ -124,7 +128,7 @@ class TarExtractor extends Writable {
   }
 }
 
-/** Whether the file system failed, for example because the disk is full. Then the archive is not at fault. */
+/** Whether an error came from the file system, such as a full disk, rather than from a problem with the archive. */
 function isSystemError(error: unknown): boolean {
   const { code = '' } = error as NodeJS.ErrnoException
   return ['ENOSPC', 'EDQUOT', 'EACCES', 'EPERM', 'EROFS', 'EMFILE', 'ENFILE', 'EIO', 'ENOENT'].includes(code)

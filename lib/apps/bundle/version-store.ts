@@ -18,43 +18,43 @@ import { unpack } from './unpack.js'
 
 const log = createDebug('telepathine:apps')
 
-/** A version of an app folder in the store. */
+/** A stored version of an app directory. */
 export interface StoredVersion {
   readonly manifest: Manifest
   readonly signed: SignedManifest
-  /** Hash of the manifest. */
+  /** The manifest's hash. */
   readonly hash: string
 }
 
-/** The latest versions of each app are kept even if no order needs them. */
+/** This many of each app's latest versions are retained, even if no command refers to them. */
 const retainedVersionCount = 2
 
-/** What a store needs to know of its host. */
+/** The information that a store needs from its app host. */
 export interface VersionStoreOwner {
-  /** Whether an app from this archive runs. */
+  /** Whether an app from this archive is running. */
   runs(sha256: string): boolean
-  /** Whether the version with this manifest must be kept. */
+  /** Whether the version with this manifest hash must be retained. */
   needs(hash: string): boolean
-  /** Unix time in milliseconds. */
+  /** Returns the current Unix time, in milliseconds. */
   now(): number
 }
 
 /**
- * The deployed apps of a peer on disk. Archives and unpacked folders are named by the hash of the archive, manifests by
- * app and version.
+ * Stores a peer's deployed apps on disk. Archives and unpacked directories are named after the archive's hash, and
+ * manifests are named after the app and version.
  *
- * Files are written aside and renamed when they are complete and verified. Manifests are verified again when the store
- * opens, so a removed deploy key takes effect for stored versions as well. Several hosts may share the folder: each
- * claims the archives that it stores or runs; see {@link Tenancy}.
+ * Files are written to a temporary path, and renamed once they are complete and verified. Manifests are verified again
+ * when the store is opened, so removing a deploy key also affects stored versions. Several hosts can share the
+ * directory, because each one claims the archives that it stores or runs (see {@link StoreClaims}).
  */
 export class VersionStore {
   readonly #dir: string
   readonly #verifier: ManifestVerifier
-  /** By app, the highest version first. Bounded by the number of signed versions. */
+  /** The versions of each app, highest first. Bounded by the number of signed versions. */
   readonly #versions = new Map<string, StoredVersion[]>()
-  /** Archives that are being unpacked, each once for all callers. */
+  /** Unpack operations in progress, keyed by archive hash, so that concurrent callers share one. */
   readonly #unpacking = new Map<string, Promise<string>>()
-  /** Archives of removed versions that may still run. */
+  /** Hashes of archives whose versions have been removed, but that may still be running. */
   readonly #obsoleteArchives = new Set<string>()
   readonly #owner: VersionStoreOwner
   readonly #claims: StoreClaims
@@ -74,20 +74,20 @@ export class VersionStore {
   }
 
   /**
-   * Reads the store from disk.
+   * Loads the store from disk.
    *
-   * @throws TelepathineError `ERR_OPTION` (by rejection) for a store of a later release, which stays unchanged
+   * @throws Rejects with `ERR_OPTION` if a later release wrote the store, which is then left unchanged.
    */
   open(): Promise<void> {
     return (this.#opened ??= this.#open())
   }
 
-  /** Lets other hosts remove the versions that only this one has needed. */
+  /** Releases this host's claims, so that other hosts can remove the versions that only this host needed. */
   close(): Promise<void> {
     return this.#claims.close()
   }
 
-  /** The stored versions of an app, the highest first. */
+  /** Returns the stored versions of an app, highest first. */
   versions(app: string): readonly StoredVersion[] {
     return this.#versions.get(app) ?? []
   }
@@ -103,9 +103,9 @@ export class VersionStore {
   }
 
   /**
-   * Reads a manifest. Verifies that it is signed, for this cluster, and no older than the stored versions.
+   * Parses a manifest, and verifies that it is signed, is for this cluster, and isn't older than the stored versions.
    *
-   * @param lowest the lowest acceptable version, if older ones are wanted
+   * @param lowest the lowest acceptable version. Pass it to allow versions older than the stored ones.
    * @throws TelepathineError `ERR_DENIED`
    */
   verify(signed: unknown, lowest?: number): StoredVersion {
@@ -120,12 +120,12 @@ export class VersionStore {
     return exists(this.archivePath(sha256))
   }
 
-  /** Path of an archive, whether it exists or not. */
+  /** Returns the path for an archive, whether or not the file exists. */
   archivePath(sha256: string): string {
     return join(this.#dir, 'archives', `${sha256}.tgz`)
   }
 
-  /** Starts to receive an archive. */
+  /** Starts receiving an archive. */
   async receive(manifest: Manifest): Promise<ArchiveReceiver> {
     await this.open()
     await this.#claims.claim(manifest.sha256)
@@ -140,10 +140,10 @@ export class VersionStore {
   }
 
   /**
-   * Stores a version whose archive is in the store. Removes the versions of its app that are neither needed nor among
-   * the last two. One that still runs is removed with the next call.
+   * Saves a version whose archive is already in the store. Also removes the app's other versions, except for the latest
+   * two and any that are still needed. If a removed version is still running, a later call deletes its files.
    *
-   * @param lowest as for {@link Store.verify}
+   * @param lowest see {@link VersionStore.verify}
    * @throws TelepathineError `ERR_DENIED` if a later version was stored in the meantime
    */
   save(version: StoredVersion, lowest?: number): Promise<void> {
@@ -152,7 +152,7 @@ export class VersionStore {
     return saving
   }
 
-  /** Resolves to the folder of a version. Unpacks the archive if necessary. */
+  /** Resolves to a version's directory, unpacking the archive first if necessary. */
   ensureUnpacked({ sha256, ...rest }: Manifest): Promise<string> {
     const dir = this.#unpackedPath(sha256)
     let unpacking = this.#unpacking.get(sha256)
@@ -197,7 +197,10 @@ export class VersionStore {
     }
   }
 
-  /** Removes archives and folders of removed versions that no longer run, unless another host claims them. */
+  /**
+   * Deletes the archives and directories of removed versions, unless they are still running or another host claims
+   * them.
+   */
   async #removeObsoleteArchives(): Promise<void> {
     for (const sha256 of this.#obsoleteArchives) {
       if (this.#isReferenced(sha256)) this.#obsoleteArchives.delete(sha256)
@@ -225,7 +228,7 @@ export class VersionStore {
     await using temp = await this.#claims.createTempPath()
     await unpack(this.archivePath(manifest.sha256), temp.path, manifest)
     await rename(temp.path, dir).catch(async (error: unknown) => {
-      // another host may have unpacked the same archive meanwhile
+      // Another host may have unpacked the same archive in the meantime.
       if (!(await exists(dir))) throw error
     })
     return dir
@@ -240,10 +243,10 @@ export class VersionStore {
     }
     if (content === undefined)
       await writeFileAtomically(format, JSON.stringify(currentFormat('app store')), { isShared: true })
-    // without this file, a package.json above the store would decide the module type of the apps
+    // Without this file, a package.json in an ancestor directory would determine the apps' module type.
     const moduleType = join(this.#dir, 'trees', 'package.json')
     if ((await readJsonFile(moduleType)) === undefined) await writeFile(moduleType, '{}\n')
-    // A host claims an archive before it writes it, so each of these has its claim or manifest by now.
+    // A host claims an archive before writing it, so everything listed here already has a claim or a manifest.
     const [archives, trees] = await Promise.all([
       readdir(join(this.#dir, 'archives')),
       readdir(join(this.#dir, 'trees')),
@@ -260,7 +263,10 @@ export class VersionStore {
     if (!isEarlierHostStoring) await this.#removeUnreferenced({ archives, trees }, referenced)
   }
 
-  /** Removes archives and folders that no manifest or claim names. Manifests count even if their key is not trusted. */
+  /**
+   * Deletes the archives and directories that no manifest or claim refers to. A reference from a manifest signed with
+   * an untrusted key still protects them.
+   */
   async #removeUnreferenced(found: Record<string, readonly string[]>, referenced: ReadonlySet<string>): Promise<void> {
     for (const [kind, names] of Object.entries(found)) {
       for (const name of names) {
@@ -271,9 +277,9 @@ export class VersionStore {
   }
 
   /**
-   * Loads a stored manifest. Resolves to the hash of its archive, even if the manifest is not trusted.
+   * Loads a stored manifest. Resolves to the hash of its archive, even if the manifest isn't trusted.
    *
-   * @throws TelepathineError `ERR_OPTION` for a manifest of a later release
+   * @throws TelepathineError `ERR_OPTION` if a later release wrote the manifest
    */
   async #load(path: string): Promise<string> {
     let sha256 = ''
@@ -301,7 +307,7 @@ async function exists(path: string): Promise<boolean> {
   return (await stat(path).catch(() => undefined)) !== undefined
 }
 
-/** The parsed content of a small JSON file; undefined if it is missing or damaged. */
+/** Reads and parses a small JSON file. Resolves to undefined if the file is missing or corrupt. */
 async function readJsonFile(path: string): Promise<unknown> {
   try {
     if ((await stat(path)).size > 2 * maxManifestLength) throw new Error('too large')
@@ -317,16 +323,18 @@ function toStoredVersion(manifest: Manifest, { text, signature }: SignedManifest
   return { manifest, signed, hash: manifestHash(signed) }
 }
 
-/** Receives an archive. The file gets its name only if size and hash are those of the manifest. */
+/**
+ * Writes an incoming archive to a temporary file, and moves it into place only if its size and hash match the manifest.
+ */
 export class ArchiveReceiver {
   readonly #manifest: Manifest
   readonly #temp: TempPath
   readonly #path: string
   readonly #file: DurableFile
   readonly #hash = createHash('sha256')
-  /** Bytes received. */
+  /** The number of bytes received so far. */
   bytes = 0
-  /** Whether more bytes have arrived than the manifest says. */
+  /** Whether more bytes have arrived than the manifest specifies. */
   isTooLong = false
 
   constructor(manifest: Manifest, temp: TempPath, path: string, file: DurableFile) {
@@ -336,7 +344,7 @@ export class ArchiveReceiver {
     this.#file = file
   }
 
-  /** @throws TelepathineError `ERR_DENIED` if the archive is larger than the manifest says */
+  /** @throws TelepathineError `ERR_DENIED` if the archive is larger than the manifest specifies */
   async write(chunk: Uint8Array): Promise<void> {
     this.bytes += chunk.length
     this.isTooLong = this.bytes > this.#manifest.bytes
@@ -345,7 +353,7 @@ export class ArchiveReceiver {
     await this.#file.writeFile(chunk)
   }
 
-  /** @throws TelepathineError `ERR_DENIED` if size or hash differ from the manifest */
+  /** @throws TelepathineError `ERR_DENIED` if the size or hash doesn't match the manifest */
   async finish(): Promise<void> {
     if (this.bytes !== this.#manifest.bytes || this.#hash.digest('hex') !== this.#manifest.sha256) {
       throw deniedError('the archive must match its signed manifest: it was modified or truncated in transit')
@@ -355,7 +363,7 @@ export class ArchiveReceiver {
     await rename(this.#temp.path, this.#path)
   }
 
-  /** Removes an unfinished archive. */
+  /** Deletes the temporary file if the archive wasn't completed. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#file.close().catch(() => undefined)
     await this.#temp[Symbol.asyncDispose]()

@@ -1,7 +1,7 @@
-/** Which process holds the port or socket that a new version of an app finds taken. */
+/** Determines which process owns a port or socket when a new version of an app finds it already in use. */
 import { readdir, readFile, readlink } from 'node:fs/promises'
 
-/** The port or path in an error `EADDRINUSE` of Node.js; undefined for other texts. */
+/** Extracts the port or socket path from a Node.js `EADDRINUSE` message. Returns undefined for any other string. */
 export function parseAddressInUse(message: string): number | string | undefined {
   const [, address] = /(?:listen EADDRINUSE: address already in use|bind EADDRINUSE) ([^\s"',]+)/.exec(message) ?? []
   const [, port] = /:(\d+)$/.exec(address ?? '') ?? []
@@ -9,15 +9,15 @@ export function parseAddressInUse(message: string): number | string | undefined 
 }
 
 /**
- * Whether an app or a process that it has started may hold an address. Only Linux shows that it does not.
+ * Whether an app, or a process that it started, may be listening on an address. This can be ruled out only on Linux.
  *
- * @param pid the app's process, which leads its group; undefined while it has none
+ * @param pid the app's process, which is its process group's leader, or undefined if the app has no process
  */
 export async function mayOwnAddress(pid: number | undefined, address: number | string | undefined): Promise<boolean> {
   if (process.platform !== 'linux' || pid === undefined || address === undefined) return true
   try {
     const sockets = await findSockets(address)
-    // without a socket the holder is unknown: the old version may have left the file of one
+    // With no open socket, the owner is unknown. The old version may have left a socket file behind.
     if (sockets.size === 0) return true
     for (const member of await findProcessTree(pid)) {
       const fdDir = `/proc/${member}/fd`
@@ -27,12 +27,12 @@ export async function mayOwnAddress(pid: number | undefined, address: number | s
     }
     return false
   } catch {
-    // /proc is hidden, or this process may not read it
+    // Either /proc is hidden, or this process isn't allowed to read it.
     return true
   }
 }
 
-/** The sockets at an address, as the links of open files name them. */
+/** Returns the sockets bound to an address, in the `socket:[inode]` form used by the links in `/proc/<pid>/fd`. */
 async function findSockets(address: number | string): Promise<Set<string>> {
   const isPort = typeof address === 'number'
   const tables = isPort ? ['tcp', 'tcp6', 'udp', 'udp6'] : ['unix']
@@ -43,11 +43,11 @@ async function findSockets(address: number | string): Promise<Set<string>> {
   const inodes = isPort
     ? rows.filter((row) => Number.parseInt(row[1]?.split(':')[1] ?? '', 16) === address).map((row) => row[9])
     : rows.filter((row) => row[7] === address).map((row) => row[6])
-  // a closed connection lingers without an inode
+  // A closed connection stays in the table for a while, with inode 0.
   return new Set(inodes.filter((inode) => inode !== '0').map((inode) => `socket:[${inode}]`))
 }
 
-/** The members of a process group, and their descendants. */
+/** Returns the IDs of a process group's members and their descendants. */
 async function findProcessTree(leader: number): Promise<Set<number>> {
   const pids = new Set([leader])
   const parents = new Map<number, number>()

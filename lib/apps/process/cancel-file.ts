@@ -14,7 +14,7 @@ export class CancelFile {
   readonly path = resolve(tmpdir(), `telepathine-cancelled-${randomUUID()}`)
   #fd: number | undefined
 
-  /** If the file can't be written, the app learns of the cancellation only through the channel. */
+  /** Adds a task ID. If the file can't be written, the app learns of the cancellation only through the IPC channel. */
   add(id: number): void {
     try {
       this.#fd ??= openSync(this.path, 'wx', 0o644)

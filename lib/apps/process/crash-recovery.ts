@@ -3,10 +3,10 @@ import { dropOldest } from '../../common/pure/bounded.js'
 import { type AppRunner, type Crash, ProcessLostError, UncaughtTaskError } from './runner.js'
 import type { TaskOptions } from '../tasks.js'
 
-/** Number of jobs whose crashes are remembered. Beyond, the oldest are forgotten. */
+/** Maximum number of jobs whose crash history is kept. The oldest entries are evicted first. */
 const maxCrashHistories = 10_000
 
-/** Crashes of the app's process while a job ran in it. */
+/** Records the crashes of the app's process that happened while a particular job was running. */
 interface CrashHistory {
   readonly crashes: number
   /** The latest crash. */
@@ -15,30 +15,34 @@ interface CrashHistory {
   readonly isCause: boolean
 }
 
-/** Provides the app's processes to a {@link Recovery}. */
+/** Provides app processes to a {@link CrashRecovery}. */
 export interface CrashRecoveryOwner {
-  /** The process that all tasks share. @throws TelepathineError `ERR_DRAINING` if the app no longer runs here */
+  /**
+   * Returns the runner that all tasks share.
+   *
+   * @throws TelepathineError `ERR_DRAINING` if the app is no longer running on this peer
+   */
   sharedRunner(): AppRunner
-  /** A further process of the same app, not yet started. @throws TelepathineError as `shared` does */
+  /** Creates an additional runner for the same app, without starting it. Throws the same errors as `sharedRunner`. */
   createRunner(): AppRunner
 }
 
 /**
- * Runs jobs of the queue in an app, and repeats them after a crash. All tasks of an app share one process, so a job
- * that ends it interrupts the others as well. Only the job that caused the crash fails and loses an attempt.
+ * Runs queued jobs in an app, and retries them after a crash. All of an app's tasks share one process, so a job that
+ * crashes it also interrupts the others. Only the job that caused the crash fails and uses up an attempt.
  *
- * If no error names the cause, each job that was running is a suspect. Suspects run one at a time, each in a process of
- * its own, until one of them ends it. A job that has caused a crash before, or was present at two, also runs in a
- * process of its own. Other tasks are then not interrupted by it a second time.
+ * If no error identifies the cause, every job that was running is a suspect. Suspects are run one at a time, each in
+ * its own process, until one of them crashes. A job that has caused a crash before, or was running during two crashes,
+ * is also isolated, so that it doesn't interrupt other tasks again.
  */
 export class CrashRecovery {
   readonly #owner: CrashRecoveryOwner
-  /** By the token of the job. */
+  /** Keyed by job token. */
   readonly #histories = new Map<string, CrashHistory>()
-  /** Resolves when the last of the jobs that run alone has ended. */
+  /** Resolves when the last job queued to run in isolation has finished. */
   #isolationQueue: Promise<unknown> = Promise.resolve()
   #waitingCount = 0
-  /** The process of the job that runs alone. */
+  /** The runner for the job that is currently running in isolation. */
   #isolatedRunner: AppRunner | undefined
 
   constructor(owner: CrashRecoveryOwner) {
@@ -46,10 +50,11 @@ export class CrashRecovery {
   }
 
   /**
-   * Runs a job and resolves to the answer.
+   * Runs a job and resolves to its response.
    *
-   * @throws Error (by rejection) the error that the job threw; TelepathineError as {@link AppRunner.run} does:
-   * `ERR_PEER_LOST` only if the job itself ended the process, `ERR_DRAINING` if another peer should do the job
+   * @throws Rejects with the error that the job threw, or with the same errors as {@link AppRunner.run}. The code is
+   *   `ERR_PEER_LOST` only if the job itself crashed the process, and `ERR_DRAINING` if another peer should run the
+   *   job.
    */
   async run(token: string, input: unknown, options: TaskOptions): Promise<unknown> {
     for (;;) {
@@ -68,25 +73,25 @@ export class CrashRecovery {
     }
   }
 
-  /** Ends the process of the job that runs alone. */
+  /** Stops the process of the job that is running in isolation, if any. */
   async stop(): Promise<void> {
     await this.#isolatedRunner?.stop()
   }
 
   #needsIsolation(token: string): boolean {
     const history = this.#histories.get(token)
-    // with one task at a time, every job runs alone
+    // With a concurrency of 1, every job is already isolated.
     if (this.#owner.sharedRunner().spec.config.concurrency === 1) return false
     return history !== undefined && (history.isCause || history.crashes > 1 || !history.crash.isCauseKnown)
   }
 
   async #runIsolated(token: string, input: unknown, options: TaskOptions): Promise<unknown> {
-    // jobs that have caused a crash may fill half of the concurrency; suspected jobs are few, and need no limit
+    // Jobs known to have caused a crash may use up to half of the slots. Suspects are few, so they need no limit.
     const limit = Math.floor(this.#owner.sharedRunner().spec.config.concurrency / 2)
     if (this.#histories.get(token)?.isCause === true && this.#waitingCount >= limit) throw busyError()
     this.#waitingCount++
     const result = this.#isolationQueue.then(async () => {
-      // another job may have turned out to cause the crash meanwhile
+      // Another job may have been identified as the cause in the meantime.
       if (!this.#needsIsolation(token)) return noLongerSuspected
       if (this.#owner.sharedRunner().state === 'stopped') throw stoppedError()
       if (options.signal.aborted) throw new TelepathineError('ERR_ABORTED', 'the job was returned to the queue')
@@ -107,7 +112,8 @@ export class CrashRecovery {
         () => true,
         () => false,
       )
-      // an app that listens on a port or locks a file can run only once on a machine
+      // Fall back to the shared process, because an app that listens on a port or locks a file can't run twice on one
+      // machine.
       return await (isUp ? runner : this.#owner.sharedRunner()).run(input, options)
     } finally {
       this.#isolatedRunner = undefined
@@ -115,14 +121,14 @@ export class CrashRecovery {
     }
   }
 
-  /** Records a failure, and returns whether to repeat the job. */
+  /** Records a failure, and returns whether to retry the job. */
   #shouldRetry(token: string, error: unknown, wasIsolated: boolean): boolean {
     if (!(error instanceof ProcessLostError)) {
       if (error instanceof UncaughtTaskError) this.#recordCrash(token, { isCauseKnown: true }, { isCause: true })
       return false
     }
     const { crash, wasOnlyTask } = error
-    // this peer ended the process, to stop or replace the app
+    // This peer terminated the process in order to stop or replace the app.
     if (crash === undefined) return true
     const isCause = !crash.isCauseKnown && (wasOnlyTask || wasIsolated)
     this.#recordCrash(token, crash, { isCause })
@@ -132,7 +138,7 @@ export class CrashRecovery {
   #recordCrash(token: string, crash: Crash, { isCause }: { isCause: boolean }): void {
     const before = this.#histories.get(token)
     if (isCause) {
-      // this job caused the crash, so the other suspected jobs need not run alone
+      // This job caused the crash, so the other suspects no longer need to be isolated.
       crash.isCauseKnown = true
       if (before !== undefined) before.crash.isCauseKnown = true
     }
@@ -146,7 +152,7 @@ export class CrashRecovery {
   }
 }
 
-/** Returned instead of an answer if a job no longer has to run alone. */
+/** Returned instead of a response if a job no longer needs to run in isolation. */
 const noLongerSuspected = Symbol('cleared')
 
 function stoppedError(): TelepathineError {

@@ -6,26 +6,26 @@ import type { Telepathine } from '../../telepathine.js'
 
 const log = createDebug('telepathine:apps')
 
-/** Losses within this time are reported together. */
+/** Events dropped within this interval are reported together. */
 const reportIntervalMs = 1_000
 
-/** Sends the events of apps to the cluster. The peer's limits apply, and each event beyond them is reported. */
+/** Publishes app events to the cluster. Events that exceed the peer's limits are dropped and reported. */
 export class AppEventPublisher {
   readonly #peer: Pick<Telepathine, 'say'>
   readonly #clock: Clock
   readonly #print: (app: string, line: string) => void
-  /** By app: the unreported losses. */
+  /** The dropped events that haven't been reported yet, keyed by app name. */
   readonly #dropped = new Map<string, { readonly count: number; readonly error: TelepathineError }>()
   #cancelReport: (() => void) | undefined
 
-  /** @param print adds a line to the output of an app */
+  /** @param print appends a line to an app's output */
   constructor(peer: Pick<Telepathine, 'say'>, clock: Clock, print: (app: string, line: string) => void) {
     this.#peer = peer
     this.#clock = clock
     this.#print = print
   }
 
-  /** Sends a message of an app that answers no task. */
+  /** Publishes a message from an app that isn't a response to any task. */
   send(app: string, value: unknown): void {
     try {
       this.#peer.say(`apps:news:${app}`, value)
@@ -35,7 +35,7 @@ export class AppEventPublisher {
     }
   }
 
-  /** Sends a refusal of code. The host also reports it by an event of its own. */
+  /** Tells the cluster that this peer rejected an app's code. The host separately emits a local `refused` event. */
   publishRejection(rejection: object): void {
     try {
       this.#peer.say('apps:refused', rejection)
@@ -44,7 +44,7 @@ export class AppEventPublisher {
     }
   }
 
-  /** Reports the losses so far. */
+  /** Reports the events that have been dropped since the last report. */
   reportDropped(): void {
     this.#cancelReport?.()
     this.#cancelReport = undefined

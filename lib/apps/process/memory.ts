@@ -5,21 +5,22 @@ import type { Clock } from '../../common/time/clock.js'
 const checkIntervalMs = 500
 
 /**
- * Largest resident memory of a process in MiB, for a heap limit of `memoryMB`. It allows the same amount again outside
- * the heap (buffers, compiled code, native libraries), and 64 MiB for Node.js itself.
+ * Returns the maximum resident memory, in MiB, for a process whose heap limit is `memoryMB`. It allows an equal amount
+ * outside the heap (buffers, compiled code and native libraries), plus 64 MiB for Node.js itself.
  */
 export function maxResidentMB(memoryMB: number): number {
   return 2 * memoryMB + 64
 }
 
 /**
- * Limits the resident memory of an app's process. V8 limits only the heap, and a program could fill the machine with
- * buffers. Systems other than Linux have no /proc, so there the heap limit is the only one.
+ * Enforces a limit on the resident memory of an app's process. V8 limits only the heap, so an app could otherwise
+ * exhaust the machine's memory with buffers. This relies on /proc, so only the heap limit applies on systems other than
+ * Linux.
  */
 export class MemoryMonitor {
   readonly #cancel: (() => void) | undefined
 
-  /** @param exceeded called once, with the reason, when the process is over its limit */
+  /** @param onExceeded called once, with the reason, when the process exceeds its limit */
   constructor(clock: Clock, pid: number, memoryMB: number, onExceeded: (reason: string) => void) {
     if (process.platform !== 'linux') return
     const max = maxResidentMB(memoryMB)
@@ -38,7 +39,7 @@ export class MemoryMonitor {
   }
 }
 
-/** Resident memory of a process in MiB; 0 if it has ended. */
+/** Resolves to a process's resident memory in MiB, or 0 if it has exited. */
 async function readResidentMB(pid: number): Promise<number> {
   const status = await readFile(`/proc/${pid}/status`, 'latin1').catch(() => '')
   return Number(/^VmRSS:\s+(\d+) kB$/m.exec(status)?.[1] ?? 0) / 1_024

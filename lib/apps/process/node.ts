@@ -5,10 +5,10 @@ import { TelepathineError } from '../../common/errors.js'
 import type { AppSpec } from '../bundle/spec.js'
 
 /**
- * Finds the Node.js that runs an app. A peer on Bun or Deno takes the one on the PATH, because the shim needs the
- * asynchronous hooks of Node.js to assign answers to tasks.
+ * Finds the Node.js executable to run an app with. A peer running on Bun or Deno uses the one on the PATH, because the
+ * shim needs Node.js async hooks to match responses to tasks.
  *
- * @throws TelepathineError `ERR_OPTION` if this peer cannot run the app
+ * @throws TelepathineError `ERR_OPTION` if this peer can't run the app
  */
 export function findNode({ name, config }: AppSpec): string {
   const runtime = nonNodeRuntime()
@@ -26,7 +26,7 @@ export function findNode({ name, config }: AppSpec): string {
 function isNode(path: string): boolean {
   try {
     accessSync(path, constants.X_OK)
-    // `bun run` may put a link to Bun on the PATH, under the name node
+    // `bun run` may put a symlink named `node` on the PATH that points to Bun.
     return statSync(path).isFile() && realpathSync(path) !== realpathSync(process.execPath)
   } catch {
     return false

@@ -3,7 +3,7 @@ import { StringDecoder } from 'node:string_decoder'
 import { RateLimit } from './rate-limit.js'
 
 const maxLinesPerSecond = 100
-/** Excludes the line ending. */
+/** Maximum length of a line in bytes, excluding the line ending. */
 const maxLineBytes = 64 * 1_024
 const truncatedSuffix = `… [truncated at ${maxLineBytes / 1_024} KiB]`
 const droppedNotice = `… further lines are dropped: the limit is ${maxLinesPerSecond} a second`
@@ -11,21 +11,21 @@ const lineFeed = 0x0a
 const carriageReturn = 0x0d
 
 /**
- * Splits a program's output into lines and forwards a limited number of them. Memory stays bounded even if the program
- * never ends a line, because only the beginning of a line is kept.
+ * Splits a program's output into lines and forwards them, subject to a rate limit. Memory stays bounded even if the
+ * program never ends a line, because only the start of each line is kept.
  */
 export class OutputLineReader {
   readonly #onLine: (line: string) => void
   readonly #now: () => number
   readonly #rateLimit = new RateLimit(maxLinesPerSecond)
 
-  /** @param now milliseconds of a monotonic clock */
+  /** @param now returns the time from a monotonic clock, in milliseconds */
   constructor(line: (line: string) => void, now: () => number) {
     this.#onLine = line
     this.#now = now
   }
 
-  /** Reads a stream to its end. */
+  /** Reads lines from a stream until it ends. */
   read(stream: Readable): void {
     // The extra byte holds the CR that may follow a line of the maximum length.
     const head = Buffer.alloc(maxLineBytes + 1)
@@ -54,10 +54,10 @@ export class OutputLineReader {
   }
 }
 
-/** Decodes a line of `length` bytes, of which `head` holds as many as fit. */
+/** Decodes a line that is `length` bytes long. If the line didn't fit, `head` contains only its start. */
 function decodeLine(head: Buffer, length: number): string {
   const end = head[length - 1] === carriageReturn ? length - 1 : length
   if (end <= maxLineBytes) return head.toString('utf8', 0, end)
-  // The decoder omits a character that the limit splits.
+  // StringDecoder omits a multibyte character that was split by the truncation.
   return new StringDecoder().write(head.subarray(0, maxLineBytes)) + truncatedSuffix
 }

@@ -1,4 +1,4 @@
-/** Allows a number of events in each second. */
+/** Limits the number of events per second, using a fixed window. */
 export class RateLimit {
   readonly #perSecond: number
   #windowStart = -Infinity
@@ -8,12 +8,12 @@ export class RateLimit {
     this.#perSecond = perSecond
   }
 
-  /** Events in the present second, including the refused ones. */
+  /** The number of events in the current window, including rejected ones. */
   get count(): number {
     return this.#count
   }
 
-  /** @param now milliseconds of a monotonic clock */
+  /** @param now the time from a monotonic clock, in milliseconds */
   tryAcquire(now: number): boolean {
     if (now - this.#windowStart >= 1_000) {
       this.#windowStart = now

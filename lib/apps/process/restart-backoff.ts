@@ -1,18 +1,20 @@
-/** Pause before a restart: 0.5 s after the first crash, doubled with each further one, up to a minute. */
+/**
+ * The restart delay starts at `minRestartDelayMs`, and doubles with each consecutive crash up to `maxRestartDelayMs`.
+ */
 const minRestartDelayMs = 500
 const maxRestartDelayMs = 60_000
-/** After this uptime an app is healthy: its next crash counts as the first. */
+/** An app that stays up this long is considered healthy, and its backoff is reset. */
 const healthyUptimeMs = 60_000
 
-/** Calculates the pause before a crashed app is restarted. */
+/** Calculates the delay before a crashed app is restarted. */
 export class RestartBackoff {
   #crashes = 0
 
   /**
-   * Counts a crash and returns the pause in milliseconds.
+   * Records a crash and returns the restart delay, in milliseconds.
    *
-   * @param upMs uptime of the app
-   * @param isUseful whether the app completed a task in that time, which makes a quick restart worthwhile
+   * @param uptimeMs how long the app ran before it crashed
+   * @param hasCompletedTask whether the app completed a task in that time, which makes a quick restart worthwhile
    */
   recordCrash(uptimeMs: number, hasCompletedTask = false): number {
     this.#crashes = hasCompletedTask || uptimeMs >= healthyUptimeMs ? 1 : this.#crashes + 1

@@ -15,43 +15,43 @@ import { maxErrorLength, type Standing, type Want } from '../rollout/app-state.j
 
 const log = createDebug('telepathine:apps')
 
-/** The services of an app host that its slots use. */
+/** The interface that an app host provides to its supervisors. */
 export interface SupervisorOwner extends RunnerOptions {
   readonly work: Dispatcher
   readonly catalog: Pick<VersionCatalog, 'has' | 'ran' | 'resolveRequested' | 'resolveEarlier'>
-  /** Milliseconds that running tasks have to finish when their app is stopped or replaced. */
+  /** How long running tasks have to finish when their app is stopped or replaced, in milliseconds. */
   readonly graceMs: number
   /**
-   * Waits until this peer may start a deployed version. Resolves to whether it is the first peer to try it. Rejects if
-   * the version has failed on the first peer, or with the signal's reason.
+   * Waits until this peer may start a deployed version, and resolves to whether it is the first peer to try it. Rejects
+   * if the version failed on the first peer, or with the signal's reason.
    */
   waitForTurn(app: string, want: Want, signal: AbortSignal): Promise<boolean>
-  /** Whether the app has run for this order on any peer. If so, a failed start is repeated. */
+  /** Whether the app has started successfully for this command on any peer. If so, a failed start is retried. */
   isProven(app: string, want: Want): boolean
-  /** Publishes a changed status. */
+  /** Publishes the app's new status. */
   publish(app: string, standing: Standing): void
-  /** The app sent a message that answers no task. */
+  /** Called when the app sends a message that isn't a response to any task. */
   onEvent(app: string, value: unknown): void
   onOutput(app: string, line: string): void
-  /** Code was refused. */
+  /** Called when this peer rejects the app's code. */
   onCodeRejected(app: string, error: Error): void
 }
 
-/** Time that a new version must stay up on the first peer before it replaces the old one. */
+/** How long a new version must stay up on the first peer before it replaces the old one. */
 const canaryUptimeMs = 1_000
-/** Earlier versions that are tried after an order has failed. */
+/** Maximum number of earlier versions to try after a start command fails. */
 const maxFallbacks = 3
 
-/** What a new process must show before it counts as running. */
+/** The checks that a new process must pass before it is considered to be running. */
 interface StartupChecks {
-  /** This peer is the first to try the version, so it must stay up for a moment. */
+  /** Whether this peer is the first to try the version, in which case it must stay up for `canaryUptimeMs`. */
   readonly isFirst: boolean
   readonly awaitsTasks: boolean
-  /** The version before took tasks, so a handler that gets none is a failure. */
+  /** Whether the previous version accepted tasks. If so, exporting a handler that receives none is a failure. */
   readonly replacesWorker?: boolean
 }
 
-/** The handler of a new version has got no tasks in the time for the hand-over. */
+/** Thrown when a new version's handler still isn't accepting tasks after the handoff timeout. */
 class UnusedHandlerError extends TelepathineError {
   constructor(issue: string) {
     const remedy = 'To replace the version deliberately, run `telepathine stop` before `telepathine start`'
@@ -62,47 +62,50 @@ class UnusedHandlerError extends TelepathineError {
   }
 }
 
-/** A start has failed because another process holds the app's port or lock. */
+/** Thrown when an app fails to start because another process holds its port or lock. */
 class ResourceInUseError extends TelepathineError {
   constructor(cause: Error) {
     super('ERR_DRAINING', cause.message, { cause })
   }
 }
 
-/** Name of the service through which an app receives its tasks. */
+/** Returns the name of the service through which an app receives its tasks. */
 export function appServiceName(app: string): string {
   return `apps/${app}`
 }
 
 /**
- * One app on this peer. Follows the latest order one step at a time, and publishes the status. A new version starts
- * before the old one stops. If it fails before it takes tasks, the old one continues. If none runs, the last version
- * that ran is started.
+ * Manages one app on this peer. Applies the latest command one step at a time, and publishes the app's status. A new
+ * version is started before the old one is stopped, and if it fails before accepting tasks, the old one keeps running.
+ * If no version is running after a failure, the last version that ran is started.
  */
 export class AppSupervisor {
   readonly app: string
   readonly #owner: SupervisorOwner
   readonly #recovery: CrashRecovery
   #runner: AppRunner | undefined
-  /** The code of the runner. */
+  /** The code that the current runner is running. */
   #code: AppCode | undefined
   #withdraw: Withdraw | undefined
-  /** Whether this peer offers the service while the app is up. */
+  /** Whether this peer should offer the app's service whenever the app is up. */
   #isOffered = false
-  /** Whether the service is offered for an app that takes no tasks yet. */
+  /** Whether the service is being offered for an app that doesn't accept tasks yet. */
   #isStarting = false
-  /** Whether the runner has replaced one that took tasks. */
+  /** Whether the current runner replaced one that accepted tasks. */
   #replacesWorker = false
-  /** Replaced runners that finish their last tasks, with the hashes of their archives. */
+  /** Replaced runners that are finishing their remaining tasks, mapped to their archive hashes. */
   readonly #drainingRunners = new Map<AppRunner, string | undefined>()
-  /** Replaced runners and withdrawn services, until their last tasks are done. */
+  /** One promise for each replaced runner or withdrawn service that is still finishing its tasks. */
   readonly #pendingStops = new Set<Promise<void>>()
   #desiredState: Want
-  /** Whether this peer is among those that should run the app. */
+  /** Whether this peer is selected to run the app. */
   #isChosen = false
-  /** Why this peer cannot run the app although it is chosen. */
+  /** Why this peer can't run the app despite being selected. */
   #blockedReason: string | undefined
-  /** Whether the runner belongs to the latest order. Until then its state must not be published for that order. */
+  /**
+   * Whether the runner corresponds to the latest command. Until it does, its state must not be published as that
+   * command's result.
+   */
   #isRunnerCurrent = false
   #status: Standing = {
     state: 'stopped',
@@ -136,17 +139,17 @@ export class AppSupervisor {
     return this.#status
   }
 
-  /** Whether the app should run here, or still does. */
+  /** Whether the app should run on this peer, or is still running on it. */
   get isInUse(): boolean {
     return this.#isChosen || this.#runner !== undefined
   }
 
-  /** Hash of the archive that contains the running app; undefined: none. */
+  /** The hash of the running app's archive, or undefined if there is none. */
   get archive(): string | undefined {
     return this.#code?.archive
   }
 
-  /** Whether an app from this archive still runs here. */
+  /** Whether an app from this archive is still running on this peer. */
   needs(archive: string): boolean {
     return (
       this.archive === archive ||
@@ -154,14 +157,14 @@ export class AppSupervisor {
     )
   }
 
-  /** Process id of the app; undefined while no process runs. */
+  /** The app's process ID, or undefined if no process is running. */
   get pid(): number | undefined {
     return this.#runner?.pid
   }
 
   /**
-   * Sets the latest order, and aborts the steps for the one before.
-   * An `obstacle` says why the app cannot run here, and is published as a failure.
+   * Applies a new command, and aborts any work on the previous one. `blockedReason` explains why the app can't run on
+   * this peer, and is published as a failure.
    */
   applyCommand(want: Want, { isChosen = false, blockedReason }: { isChosen?: boolean; blockedReason?: string }): void {
     const isSame =
@@ -174,14 +177,14 @@ export class AppSupervisor {
     this.#blockedReason = blockedReason
     this.#isRunnerCurrent = false
     this.#backoff = new RestartBackoff()
-    // a caller that waits for this order must not take the previous state for its result
+    // Reset the status, so that a caller waiting for this command doesn't mistake the previous state for its result.
     const fresh = { order: want.order, error: blockedReason, tried: false }
     if (blockedReason !== undefined) this.#publish({ ...fresh, state: 'failed' })
     else if (this.#shouldRun) this.#publish({ ...fresh, state: 'starting' })
     this.#startStep('superseded by another start or stop request', (signal) => this.#run(signal))
   }
 
-  /** Accepts no more tasks. Stops the app once the running ones are done, or after `graceMs`. */
+  /** Stops accepting tasks. Stops the app once the running tasks have finished, or after `graceMs`. */
   async close(graceMs: number): Promise<void> {
     this.#cancelRetry?.()
     this.#stepController?.abort(new Error('the peer is stopping'))
@@ -189,13 +192,13 @@ export class AppSupervisor {
     await this.#drainAndStop(graceMs)
   }
 
-  /** Ends all processes at once. Their jobs return to the queue. */
+  /** Stops all of the app's processes immediately. Their jobs return to the queue. */
   async stopNow(): Promise<void> {
     const runners = [...this.#drainingRunners.keys(), ...(this.#runner ? [this.#runner] : [])]
     await Promise.all([...runners, this.#recovery].map((each) => each.stop()))
   }
 
-  /** Aborts the present step and starts the next one. */
+  /** Aborts the current step, and runs the next one once it has finished. */
   #startStep(reason: string, run: (signal: AbortSignal) => Promise<void>): void {
     this.#cancelRetry?.()
     this.#stepController?.abort(new Error(reason))
@@ -207,26 +210,28 @@ export class AppSupervisor {
     return this.#desiredState.run && this.#isChosen
   }
 
-  /** Starts or stops the app. Never rejects: failures are published. */
+  /** Starts or stops the app. Never rejects, because failures are published as the status instead. */
   async #run(signal: AbortSignal): Promise<void> {
     const { order } = this.#desiredState
     try {
       if (this.#shouldRun) return await this.#start(signal)
-      // another order to start the app does not wait for the last tasks
+      // Stop waiting for the remaining tasks if a new command arrives.
       await Promise.race([this.#drainAndStop(this.#owner.graceMs, signal), waitForAbort(signal)])
       if (signal.aborted || this.#blockedReason !== undefined) return
       this.#publish({ state: 'stopped', order, holds: this.#storedHash(), error: undefined, tried: false })
     } catch (error) {
       if (signal.aborted) return
       const { code, message } = error as NodeJS.ErrnoException
-      // the old version continues
+      // The old version keeps running.
       this.#publish({ state: 'failed', order, error: message.slice(0, maxErrorLength) })
       if (code === 'ERR_DENIED') this.#owner.onCodeRejected(this.app, error as Error)
       await this.#recover(error, signal)
     }
   }
 
-  /** After a failed order: runs the last version that ran, and repeats the start when that may succeed. */
+  /**
+   * Recovers from a failed command by running the last version that ran. Retries the start if it could succeed later.
+   */
   async #recover(failure: unknown, signal: AbortSignal): Promise<void> {
     if (!this.#runner) await this.#fallBack(signal)
     if (signal.aborted) return
@@ -266,7 +271,7 @@ export class AppSupervisor {
   async #start(signal: AbortSignal): Promise<void> {
     const want = this.#desiredState
     const { catalog } = this.#owner
-    // an app that was being stopped starts anew, because its files may have changed
+    // If the app was being stopped, start a new process, because its files may have changed.
     if (!this.#isOffered) this.#retireRunner()
     if (want.hash !== undefined && !catalog.has(want.hash)) this.#publish({ state: 'fetching' })
     const code = await catalog.resolveRequested(this.app, want, this.#owner.isProven(this.app, want), signal)
@@ -294,7 +299,10 @@ export class AppSupervisor {
     this.#handleStateChange(runner.state, runner.reason)
   }
 
-  /** Whether a new version must take tasks before it counts as running: it ends one that may take them. */
+  /**
+   * Whether a new version must accept tasks before it is considered to be running. This is required if the version that
+   * it replaces may be accepting them.
+   */
   #awaitsTasks({ hash }: Want, isFirst: boolean): boolean {
     if (this.#runner) return this.#runner.hasAcceptedTasks
     return isFirst && this.#owner.catalog.ran(this.app).some((name) => name.hash !== hash)
@@ -320,19 +328,19 @@ export class AppSupervisor {
     } catch (error) {
       await runner.stop()
       if (signal.aborted || error instanceof UnusedHandlerError || !runner.isResourceInUse) throw error
-      // stopping the old version does not free an address that a third program holds
+      // Stopping the old version won't free an address that an unrelated program holds.
       if (!this.#runner || !(await mayOwnAddress(this.#runner.pid, runner.addressInUse)))
         throw new ResourceInUseError(error as Error)
     } finally {
       signal.removeEventListener('abort', stop)
     }
-    // The app cannot run twice. If the new version also fails alone, the old one is started again.
+    // The two versions can't run side by side, so stop the old one. It is restarted if the new one still fails.
     await this.#drainAndStop(this.#owner.graceMs, signal)
     signal.throwIfAborted()
     return this.#launch(code, checks, signal)
   }
 
-  /** Gives all new tasks to a runner. The one before finishes its own. */
+  /** Routes all new tasks to `runner`. The previous runner finishes the tasks that it already has. */
   #switchTo(runner: AppRunner, code: AppCode): void {
     const [before, after] = [this.#runner?.spec.config, code.spec.config]
     if (before?.concurrency !== after.concurrency || before.queue !== after.queue) this.#withdrawService()
@@ -351,13 +359,13 @@ export class AppSupervisor {
     }
   }
 
-  /** @throws TelepathineError `ERR_DRAINING` if the app does not run, so that another peer does the task */
+  /** @throws TelepathineError `ERR_DRAINING` if the app isn't running, so that the task goes to another peer */
   get #activeRunner(): AppRunner {
     if (this.#runner) return this.#runner
     throw new TelepathineError('ERR_DRAINING', `${this.app} is no longer running on this peer`)
   }
 
-  /** Lets the present runner finish its tasks and stop, so that another can take its place. */
+  /** Lets the current runner finish its tasks and stop, so that another runner can take its place. */
   #retireRunner(): void {
     const runner = this.#runner
     if (!runner) return
@@ -387,18 +395,18 @@ export class AppSupervisor {
     this.#withdraw ??= work.serve(appServiceName(this.app), handler, {
       concurrency,
       queue,
-      // on a peer with a queue the app also does its jobs
+      // If the peer has a queue, the app also runs jobs from it.
       durable: work.hasQueue && acceptsTasks,
       tags: acceptsTasks ? [] : [startingTag, ...(work.hasQueue ? [durableLaterTag] : [])],
     })
   }
 
-  /** A task that still waited for a replaced runner goes to its successor. */
+  /** Runs a task. If its runner is replaced while the task is still waiting, the task moves to the new runner. */
   async #runTask(input: unknown, options: TaskOptions, token: string | undefined): Promise<unknown> {
     for (;;) {
       const runner = this.#activeRunner
       try {
-        // a call runs at most once, so only jobs are repeated after a crash
+        // A call runs at most once, so only jobs are retried after a crash.
         return await (token === undefined ? runner.run(input, options) : this.#recovery.run(token, input, options))
       } catch (error) {
         const isUnsent = error instanceof TelepathineError && error.code === 'ERR_DRAINING'
@@ -407,19 +415,22 @@ export class AppSupervisor {
     }
   }
 
-  /** Peers of earlier releases find a version only by this status, also on a peer that does not run it. */
+  /**
+   * Updates `holds` while the app is stopped, because peers on earlier releases have no other way to find the version
+   * on a peer that isn't running it.
+   */
   #publishStoredHash(): void {
     const holds = this.#storedHash()
     if (this.#status.state === 'stopped' && holds !== this.#status.holds) this.#publish({ holds })
   }
 
-  /** The manifest that other peers can download here. */
+  /** Returns the requested version's manifest hash if other peers can download that version from this one. */
   #storedHash(): string | undefined {
     const { hash } = this.#desiredState
     return hash !== undefined && this.#owner.catalog.has(hash) ? hash : undefined
   }
 
-  /** Handles a changed state of the present runner. */
+  /** Handles a change in the current runner's state. */
   #handleStateChange(state: AppRunner['state'], reason?: string): void {
     if (this.#runner?.isRestartDelayed === true) this.#withdrawService()
     else if (state === 'running' && this.#isOffered) this.#tryServe()
@@ -430,12 +441,12 @@ export class AppSupervisor {
     try {
       this.#serve()
     } catch (error) {
-      // the dispatcher or the queue is being stopped
+      // The dispatcher or the queue is shutting down.
       log('cannot serve %s: %s', this.app, error)
     }
   }
 
-  /** Stops the app as {@link Slot.close} does, unless `goesOn` aborts before its tasks are done. */
+  /** Stops the app like {@link AppSupervisor.close}, unless `resumeSignal` aborts before its tasks have finished. */
   async #drainAndStop(graceMs: number, resumeSignal?: AbortSignal): Promise<void> {
     this.#isOffered = false
     this.#withdrawService()
@@ -450,7 +461,7 @@ export class AppSupervisor {
     await runner?.stop()
   }
 
-  /** Accepts no more tasks. Running ones continue. */
+  /** Stops accepting tasks. Running tasks continue. */
   #withdrawService(): void {
     const withdraw = this.#withdraw
     this.#withdraw = undefined

@@ -59,18 +59,20 @@ export interface Standing {
   readonly tried: boolean
 }
 
-/** A version of an app folder. */
+/** Identifies a version of an app directory. */
 export interface VersionRef {
-  /** Hash of the manifest; undefined: the app in each peer's own folder, whose version is 0. */
+  /** The manifest's hash. Undefined for the app in each peer's local apps directory, whose version is 0. */
   readonly hash: string | undefined
   readonly version: number
 }
 
-/** Prefixes of the keys for orders and for each peer's status. The name of the app follows. */
+/**
+ * Key prefixes, each followed by an app name. `commandKeyPrefix` is for the latest command, and `statusKeyPrefix` is
+ * for the app's status on a peer.
+ */
 export const commandKeyPrefix = 'apps:want:'
 export const statusKeyPrefix = 'apps:at:'
 
-/** All states. */
 export const appStates: readonly Standing['state'][] = [
   'fetching',
   'ready',
@@ -82,22 +84,24 @@ export const appStates: readonly Standing['state'][] = [
 ]
 const maxPeers = 100_000
 const maxVersions = 256
-/** Longest published error message, in characters. */
+/** Maximum length of a published error message, in characters. */
 export const maxErrorLength = 2_000
-/** Largest accepted lead of another peer's clock. An order from the distant future could never be replaced. */
+/**
+ * How far ahead another peer's clock may be. A command with a timestamp in the distant future could never be replaced.
+ */
 const maxClockSkewMs = 86_400_000
 
-/** Identifier and time of a new order, later than the one before. */
+/** Creates the ID and timestamp for a new command. The timestamp is always later than the previous command's. */
 export function createCommandStamp(before: Want | undefined, now: number): Pick<Want, 'order' | 'at'> {
   return { order: randomBytes(8).toString('hex'), at: Math.max(now, (before?.at ?? 0) + 1) }
 }
 
-/** Whether order `a` replaces `b`. The relation is a total order, so all peers converge on the same one. */
+/** Whether command `a` supersedes `b`. This is a total order, so all peers converge on the same command. */
 export function isNewerCommand(a: Want, b: Want | undefined): boolean {
   return b === undefined || a.at > b.at || (a.at === b.at && a.order > b.order)
 }
 
-/** Reads an order that a peer published; undefined if it is malformed. */
+/** Parses a command that a peer published. Returns undefined if it is malformed. */
 export function parseDesiredState(value: unknown, now: number): Want | undefined {
   if (typeof value !== 'object' || value === null) return undefined
   const { run, order, at, peers, hash, version, replacesWorker } = value as Partial<Record<keyof Want, unknown>>
@@ -109,7 +113,7 @@ export function parseDesiredState(value: unknown, now: number): Want | undefined
   return { run, order, at, peers, hash, version, ...(replacesWorker === true && { replacesWorker }) }
 }
 
-/** Reads a status that a peer published; undefined if it is malformed. */
+/** Parses a status that a peer published. Returns undefined if it is malformed. */
 export function parseStatus(value: unknown): Standing | undefined {
   if (typeof value !== 'object' || value === null) return undefined
   const { state, order, version, holds, error, notice, tried } = value as Partial<Record<keyof Standing, unknown>>
@@ -125,7 +129,7 @@ export function parseStatus(value: unknown): Standing | undefined {
   }
 }
 
-/** Reads a published or stored list of versions, without its malformed entries. */
+/** Parses a published or stored list of versions, skipping malformed entries. */
 export function parseVersions(value: unknown): VersionRef[] {
   return (Array.isArray(value) ? value.slice(0, maxVersions) : []).flatMap((each): VersionRef[] => {
     const { hash, version } = (each ?? {}) as Partial<Record<keyof VersionRef, unknown>>
@@ -134,22 +138,22 @@ export function parseVersions(value: unknown): VersionRef[] {
   })
 }
 
-/** The app in the key of an order; undefined for other keys. */
+/** Extracts the app name from a command key. Returns undefined for any other key. */
 export function appNameFromKey(key: string): string | undefined {
   const name = key.slice(commandKeyPrefix.length)
   return key.startsWith(commandKeyPrefix) && isAppName(name) ? name : undefined
 }
 
 /**
- * The peers that should run an app. Rendezvous hashing gives the same result on every peer without communication, and
- * changes it little when a peer joins or leaves.
+ * Returns the peers that should run an app. Rendezvous hashing gives the same result on every peer without any
+ * coordination, and the result changes little when a peer joins or leaves.
  */
 export function selectPeers(app: string, want: Want, hosts: readonly string[]): readonly string[] {
   if (want.peers === undefined || want.peers >= hosts.length) return hosts
   return rankPeers(app, hosts).slice(0, want.peers)
 }
 
-/** Peers by their rendezvous hash for an app, the first choice in front. */
+/** Sorts peers by their rendezvous hash for an app, with the preferred peer first. */
 export function rankPeers(app: string, peers: readonly string[]): string[] {
   const ranked = peers.map((peer) => ({ peer, rank: createHash('sha256').update(`${app}\n${peer}`).digest('hex') }))
   return ranked.sort((a, b) => (a.rank < b.rank ? -1 : 1)).map(({ peer }) => peer)

@@ -8,28 +8,29 @@ import { warnUnhandledError } from '../../common/warnings.js'
 
 const log = createDebug('telepathine:apps')
 
-/** Further apps are ignored, so that made-up names cannot fill the memory. */
+/** Commands for additional apps are ignored, so that arbitrary app names can't exhaust memory. */
 const maxAppCount = 10_000
-/** The last version that ran, and the one before it for a rollback. */
+/** Enough to keep the last version that ran, plus the previous one for a rollback. */
 const maxRunHistory = 2
 
-/** The latest order for an app. */
+/** The latest start or stop command for an app. */
 export interface StoredCommand {
   readonly want: Want
   /**
-   * Whether the app has run for this order. If so, a restart of the cluster skips the try on a first peer: a single
-   * broken peer could otherwise keep the app down everywhere.
+   * Whether the app has started successfully for this command. If so, it isn't tried on a single peer first after a
+   * cluster restart, because one broken peer could then keep the app down everywhere.
    */
   readonly isProven: boolean
-  /** The last versions that have run, for any order, the highest first. Earlier releases ignore this field. */
+  /** The most recent versions that have run under any command, highest first. Earlier releases ignore this field. */
   readonly ran: readonly VersionRef[]
 }
 
 /**
- * The latest order for each app, kept in a file. Shared state is lost when all peers are down at once; the file is not.
- * A damaged file counts as empty.
+ * Persists the latest command for each app in a file, because shared state is lost if all peers are down at the same
+ * time. A corrupt file is treated as empty.
  *
- * The file is a list whose first entry names the format. Earlier releases skip that entry, because it has no app.
+ * The file contains an array whose first entry identifies the format. Earlier releases skip that entry, because it has
+ * no `app` field.
  */
 export class CommandStore {
   readonly #path: string
@@ -51,9 +52,9 @@ export class CommandStore {
   }
 
   /**
-   * Reads the file.
+   * Loads the commands from the file.
    *
-   * @throws TelepathineError `ERR_OPTION` (by rejection) for a file of a later release
+   * @throws Rejects with `ERR_OPTION` if a later release wrote the file.
    */
   async load(now: number): Promise<void> {
     const entries = await this.#read()
@@ -65,7 +66,7 @@ export class CommandStore {
       if (!isAppName(app) || !read) continue
       const known = this.#commands.get(app)
       const latest = known && !isNewerCommand(read, known.want) ? known : { want: read, isProven: isProven === true }
-      // the file of an earlier release has no list
+      // Files written by earlier releases have no `ran` list.
       const proven = isProven === true ? [{ hash: read.hash, version: read.version ?? 0 }] : []
       this.#commands.set(app, { ...latest, ran: parseVersions(ran ?? proven).slice(0, maxRunHistory) })
     }
@@ -88,12 +89,12 @@ export class CommandStore {
     return []
   }
 
-  /** Orders by app. */
+  /** All commands, keyed by app name. */
   get all(): ReadonlyMap<string, StoredCommand> {
     return this.#commands
   }
 
-  /** Stores an order if it is later than the known one; returns whether it did. */
+  /** Stores a command if it is newer than the known one. Returns whether it was stored. */
   setIfNewer(app: string, want: Want): boolean {
     const known = this.#commands.get(app)
     if (!isNewerCommand(want, known?.want) || (!known && this.#commands.size >= maxAppCount)) return false
@@ -102,7 +103,7 @@ export class CommandStore {
     return true
   }
 
-  /** Records that the app has run for this order. */
+  /** Records that the app has started successfully for the given command. */
   markProven(app: string, order: string): void {
     const known = this.#commands.get(app)
     if (!known || known.isProven || known.want.order !== order) return
@@ -120,12 +121,12 @@ export class CommandStore {
     this.#save()
   }
 
-  /** Whether an order names the version with this manifest, or it is among the last that ran. */
+  /** Whether the version with this manifest hash is requested by a command, or is one of the last versions that ran. */
   needs(hash: string): boolean {
     return [...this.#commands.values()].some(({ want, ran }) => [want, ...ran].some((name) => name.hash === hash))
   }
 
-  /** Resolves after the last write. A failed write is no longer repeated. */
+  /** Resolves once the last write has finished. Failed writes are no longer retried. */
   close(): Promise<void> {
     return this.#file.close()
   }

@@ -35,7 +35,7 @@ export interface Deployment {
   readonly body: () => Readable
 }
 
-/** Time that an app must stay up locally before it is sent to a peer. */
+/** How long an app must stay up locally before it is sent to a peer. */
 const trialUptimeMs = 500
 
 const deployOptions = new OptionReader<DeployOptions>(['app', 'version', 'cluster', 'privateKey', 'expires'], {
@@ -108,7 +108,7 @@ export async function tryApp(name: string, folder: string): Promise<void> {
     await runner.verifyStaysUp(trialUptimeMs)
     if (runner.notice !== undefined) warnOnce(name, `${name}: ${runner.notice}`, 'ERR_NO_WORKER')
   } catch (error) {
-    // the running version may hold the app's port or lock on this machine
+    // The running version may be holding the app's port or lock on this machine.
     if (!runner.isResourceInUse) throw error
   } finally {
     await runner.stop()

@@ -4,7 +4,9 @@ import type { Telepathine } from '../../telepathine.js'
 
 const log = createDebug('telepathine:apps')
 
-/** The keys that an app host publishes. A write that the peer refuses, as under overload, is repeated. */
+/**
+ * The per-peer keys that an app host publishes. Writes that the peer rejects, for example under overload, are retried.
+ */
 export class PublishedKeys {
   readonly #peer: Pick<Telepathine, 'set' | 'delete'>
   readonly #values = new Map<string, unknown>()
@@ -14,12 +16,12 @@ export class PublishedKeys {
     this.#peer = peer
   }
 
-  /** The last value, whether it is published yet or not. */
+  /** Returns the most recently set value, even if it hasn't been published yet. */
   get(key: string): unknown {
     return this.#values.get(key)
   }
 
-  /** Publishes a value, unless it equals the last one. */
+  /** Publishes a value, unless it is equal to the current one. */
   setIfChanged(key: string, value: unknown): void {
     if (!isDeepStrictEqual(value, this.#values.get(key))) this.set(key, value)
   }
@@ -29,7 +31,7 @@ export class PublishedKeys {
     this.#write(key)
   }
 
-  /** Deletes the keys that begin with a prefix. */
+  /** Deletes all keys that start with `prefix`. */
   deleteAll(prefix: string): void {
     for (const key of this.#values.keys()) {
       if (!key.startsWith(prefix)) continue
@@ -38,7 +40,7 @@ export class PublishedKeys {
     }
   }
 
-  /** Repeats the refused writes. */
+  /** Retries the writes that were rejected. */
   retry(): void {
     for (const key of this.#failedKeys) this.#write(key)
   }

@@ -1,30 +1,34 @@
 import type { Standing } from './app-state.js'
 
-/** Time that a new version has to take tasks, before it replaces one that does. It may not be meant to take any. */
+/**
+ * How long to wait for a new version to accept tasks before it replaces a version that does. The wait is limited
+ * because the new version may not be meant to accept any.
+ */
 export const handoffTimeoutMs = 60_000
 
 /**
- * Whether a peer may start a deployed version. One peer tries it first. If the version stays up there, the others
- * start it as well; if it fails, they keep the old one.
+ * Whether a peer may start a deployed version. One peer tries the version first, as a canary. If it stays up there, the
+ * other peers start it too. If it fails, they keep the old version.
  *
- * A first peer that cannot even start the version, for lack of a deploy key or disk space, proves nothing about it. The
- * next peer then tries it first. No coordinator is needed: each peer decides from the published status of the others.
+ * If the first peer can't even launch the version, for example because it lacks a deploy key or disk space, that says
+ * nothing about the version, so the next peer becomes the canary. No coordinator is needed, because each peer decides
+ * based on the statuses that the others publish.
  */
 export type RolloutStep =
   /** This peer tries the version first. */
   | { readonly kind: 'first' }
-  /** The version runs on another peer: start it. */
+  /** The version is running on another peer, so this peer can start it. */
   | { readonly kind: 'next' }
-  /** The first peer has not finished its try. */
+  /** The first peer is still trying the version. */
   | { readonly kind: 'wait' }
   /** The version failed on the first peer. */
   | { readonly kind: 'never'; readonly peer: string; readonly error: string }
 
 /**
- * Returns the present step of a rollout for one peer.
+ * Returns the current rollout step for one peer.
  *
- * @param chosen the peers that are to run the app, in the order of their tries
- * @param standingOf the published status of a peer
+ * @param chosen the peers selected to run the app, in the order in which they try it
+ * @param getStatus returns a peer's published status
  */
 export function getRolloutStep(
   me: string,

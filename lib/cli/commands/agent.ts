@@ -14,10 +14,10 @@ interface Options extends JoinOptions {
   readonly json?: boolean
 }
 
-/** Time for running requests to finish. */
+/** How long running requests have to finish on shutdown. */
 const graceMs = 30_000
 
-/** Adds the command `agent`: a nanite agent that serves the actors of a folder. */
+/** Adds the `agent` command, which runs a Nanite agent that serves the actors in a directory. */
 export function agent(program: Command): void {
   const command = program
     .command('agent')

@@ -4,7 +4,7 @@ import { pathToFileURL } from 'node:url'
 import type { Command } from 'commander'
 import { examples } from '../common/peer-command.js'
 
-/** Adds the command `backup`: copies a queue on this machine, even while it is in use. */
+/** Adds the `backup` command, which copies an embedded queue, even while it is in use. */
 export function backup(program: Command): void {
   program
     .command('backup')

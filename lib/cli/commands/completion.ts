@@ -2,7 +2,7 @@ import { type Command, Argument } from 'commander'
 import { examples } from '../common/peer-command.js'
 import { print } from '../common/output.js'
 
-/** Adds the command `completion`: prints a script for shell completion. */
+/** Adds the `completion` command, which prints a shell completion script. */
 export function completion(program: Command): void {
   program
     .command('completion')
@@ -17,13 +17,13 @@ export function completion(program: Command): void {
     .action((shell: 'bash' | 'zsh') => print(shell === 'bash' ? bashScript(program) : zshScript(program)))
 }
 
-/** Completions of one command. */
+/** The completion candidates for one command. */
 interface Completions {
   readonly name: string
   readonly options: string
-  /** Values of options: `['--preset', 'local lan wan']`. */
+  /** The allowed values of each option, such as `['--preset', 'local lan wan']`. */
   readonly values: readonly (readonly [option: string, words: string])[]
-  /** Values of the first argument, if it has a fixed set. */
+  /** The allowed values of the first argument, if it has a fixed set. */
   readonly firstArgument: string
 }
 
@@ -42,7 +42,7 @@ function listCompletions(program: Command): Completions[] {
   return [...commands, { name: 'help', options: '', values: [], firstArgument: names }]
 }
 
-/** Options of the program itself. */
+/** Returns the program's top-level options, separated by spaces. */
 function globalOptions(program: Command): string {
   return program
     .createHelp()

@@ -2,7 +2,7 @@ import type { Command } from 'commander'
 import { waitForAbort, createInterruptSignal } from '../common/shutdown.js'
 import { useOutputAs } from '../common/stdio.js'
 
-/** Adds the command `demo`: runs a cluster of five processes on this machine and prints what happens. */
+/** Adds the `demo` command, which runs a cluster of five processes on this machine and prints what happens. */
 export function demo(program: Command): void {
   program
     .command('demo')

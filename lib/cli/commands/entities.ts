@@ -10,7 +10,9 @@ interface EntitiesOptions extends PeerCommandOptions {
   readonly delete?: boolean
 }
 
-/** Adds the command `entities`: lists the stored keys of a type, and prints or deletes a state. */
+/**
+ * Adds the `entities` command, which lists the stored keys of an entity type, or prints or deletes an entity's state.
+ */
 export function entities(program: Command): void {
   peerCommand(program, 'entities')
     .description("list stored entities, or print or delete an entity's state")

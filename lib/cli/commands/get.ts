@@ -3,7 +3,7 @@ import type { PeerAddress } from '../common/arguments.js'
 import { type PeerCommandOptions, peerCommand, createClient, examples, statePath } from '../common/peer-command.js'
 import { printJSON, printValue } from '../common/output.js'
 
-/** Adds the command `get`: prints the value of a key. */
+/** Adds the `get` command, which prints the value of a key. */
 export function get(program: Command): void {
   peerCommand(program, 'get')
     .description('print the value of a key')

@@ -3,7 +3,7 @@ import { examples } from '../common/peer-command.js'
 import { addStreamCommand } from '../common/follow.js'
 import { sanitize } from '../common/output.js'
 
-/** Adds the command `hear`: prints events as they arrive. */
+/** Adds the `hear` command, which prints events as they arrive. */
 export function hear(program: Command): void {
   addStreamCommand(program, {
     name: 'hear',

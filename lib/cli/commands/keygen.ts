@@ -1,7 +1,7 @@
 import { writeFileSync } from 'node:fs'
 import type { Command } from 'commander'
 
-/** A network key has 256 bits, encoded in characters that need no quotes in a shell. */
+/** Size of a network key (256 bits). It is encoded as base64url, so it needs no quoting in a shell. */
 const keyBytes = 32
 
 interface Options {
@@ -10,7 +10,7 @@ interface Options {
   readonly out?: string
 }
 
-/** Adds the command `keygen`: generates a network key, or a key pair for deploying apps. */
+/** Adds the `keygen` command, which generates a network key or a key pair for deploying apps. */
 export function keygen(program: Command): void {
   program
     .command('keygen')

@@ -3,7 +3,7 @@ import type { PeerAddress } from '../common/arguments.js'
 import { type PeerCommandOptions, peerCommand, createClient, examples, statePath } from '../common/peer-command.js'
 import { sanitize, print, printJSON } from '../common/output.js'
 
-/** Adds the command `keys`: lists the keys of a peer. */
+/** Adds the `keys` command, which lists a peer's keys. */
 export function keys(program: Command): void {
   peerCommand(program, 'keys')
     .description("list a peer's keys")

@@ -3,7 +3,7 @@ import { examples } from '../common/peer-command.js'
 import { addStreamCommand } from '../common/follow.js'
 import { sanitize } from '../common/output.js'
 
-/** Adds the command `know`: prints keys as they change. */
+/** Adds the `know` command, which prints keys as they change. */
 export function know(program: Command): void {
   addStreamCommand(program, {
     name: 'know',

@@ -13,13 +13,16 @@ interface Options extends JoinOptions {
   readonly interactive?: boolean
 }
 
-/** Milliseconds to wait for agents, and without a new agent until the set counts as complete. */
+/**
+ * `discoveryTimeoutMs` is the maximum time to wait for agents. Discovery ends earlier if no additional agent appears
+ * for `discoveryQuietMs`.
+ */
 const discoveryTimeoutMs = 5_000
 const discoveryQuietMs = 300
-/** Milliseconds to wait for answers after the end of the input. */
+/** How long to wait for outstanding responses after the input ends. */
 const responseTimeoutMs = 60_000
 
-/** Adds the command `mapper`: a shell for requests to nanite agents. */
+/** Adds the `mapper` command, which opens a shell for sending requests to Nanite agents. */
 export function mapper(program: Command): void {
   const command = program.command('mapper').description('open a shell for sending requests to Nanite agents')
   addJoinOptions(command)
@@ -69,7 +72,7 @@ async function run(options: Options): Promise<void> {
   await exit()
 }
 
-/** Waits until the set of agents is complete. Requests from a pipe would otherwise find none. */
+/** Waits until no more agents are being discovered. Otherwise, piped requests would run before any agent is known. */
 async function waitForAgents(client: Mapper, interrupted: AbortSignal): Promise<void> {
   const until = Date.now() + discoveryTimeoutMs
   let before: number

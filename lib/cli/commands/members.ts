@@ -12,7 +12,7 @@ interface Member {
   readonly problems?: readonly { readonly kind: string; readonly cause: string; readonly remedy: string }[]
 }
 
-/** Adds the command `members`: lists the peers of the cluster as one peer sees them. */
+/** Adds the `members` command, which lists the cluster's members as one peer sees them. */
 export function members(program: Command): void {
   peerCommand(program, 'members')
     .description('list cluster members and their states')

@@ -7,7 +7,7 @@ import { useOutputAs } from '../common/stdio.js'
 import { explainError } from '../settings/diagnostics.js'
 import { readServerConfig } from '../settings/server-config.js'
 
-/** Adds the command `ncserver`: runs the channel server of this machine. */
+/** Adds the `ncserver` command, which runs this machine's channel server. */
 export function ncserver(program: Command): void {
   program
     .command('ncserver')
@@ -33,9 +33,9 @@ async function run(path: string | undefined): Promise<void> {
   await server.start()
   process.stdout.write(`${status(server)}\n`)
   await stopRequested
-  // An error during the stop means lost messages, so the command must fail.
+  // An error during shutdown means that messages were lost, so the command must fail.
   server.on('error', () => (process.exitCode = 1))
-  // the server's peer warns if other servers have not confirmed the last messages
+  // The server's peer emits this warning if other servers haven't acknowledged the last messages.
   process.on('warning', (warning) => errorCodeOf(warning) === 'ERR_TIMEOUT' && (process.exitCode = 1))
   await server.stop()
   await exit()

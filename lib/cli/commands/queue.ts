@@ -24,14 +24,14 @@ interface QueueOptions extends PeerCommandOptions {
   readonly perSecond?: number
 }
 
-/** Longest input or result in a table, and of a single job. */
+/** Maximum length of an input or result preview in a table cell, and when a single job is printed. */
 const [maxCellLength, maxValueLength] = [60, 100_000]
-/** A list of dead letters without pages ends after so many. */
+/** Maximum number of dead letters that a peer returns in an unpaginated list. */
 const maxDeadLetters = 100
-/** Time that the peer has to discard all dead letters. */
+/** How long the peer can take to discard all dead letters. */
 const discardTimeoutSeconds = 3_600
 
-/** Adds the command `queue`: shows and changes the jobs in the queue of a peer. */
+/** Adds the `queue` command, which inspects and manages the jobs in a peer's queue. */
 export function queue(program: Command): void {
   peerCommand(program, 'queue')
     .description('show job counts, or list dead letters for a job name')
@@ -136,10 +136,13 @@ export function queue(program: Command): void {
     })
 }
 
-/** Asks for the jobs of one name. */
+/** Fetches the jobs with one job name, using the given query parameters. */
 type FetchJobs = (query: Readonly<Record<string, string | number | undefined>>) => Promise<unknown>
 
-/** Whether the peer lists the routes of a release up to 1.3.0. Such a peer ignores an unknown query in silence. */
+/**
+ * Whether the peer runs release 1.3.0 or earlier, judging by its routes. Those releases silently ignore unknown query
+ * parameters.
+ */
 async function isOldRelease(client: PeerClient): Promise<boolean> {
   const description = await client.request('/openapi.json').catch((error: unknown) => {
     // A proxy may hide this route.
@@ -157,7 +160,7 @@ async function requireNewerRelease(client: PeerClient, what: string): Promise<vo
   if (await isOldRelease(client)) throw new Error(tooOldMessage(client, what))
 }
 
-/** The order in which the peer will list the jobs. */
+/** Returns the order in which the peer will list the jobs, and warns if it can't use the requested order. */
 async function resolveOrder(client: PeerClient, { order, state, json }: QueueOptions): Promise<string | undefined> {
   const wanted = order ?? (state === undefined && !json ? 'newest' : undefined)
   if (wanted !== 'newest' || !(await isOldRelease(client))) return wanted
@@ -165,7 +168,10 @@ async function resolveOrder(client: PeerClient, { order, state, json }: QueueOpt
   return 'oldest'
 }
 
-/** A command asks only once, so it can afford the full counts of a large queue. */
+/**
+ * Fetches the queue overview, replacing lower bounds with exact counts. Exact counts are expensive for a large queue,
+ * but a command only requests them once.
+ */
 async function fetchOverview(client: PeerClient): Promise<QueueSummary[]> {
   const overview = (await client.request('/queues?overview=true')) as QueueSummary[]
   if (overview.every(({ atLeast = [] }) => atLeast.length === 0)) return overview
@@ -183,7 +189,7 @@ async function listState(list: FetchJobs, options: QueueOptions): Promise<void> 
 
 async function listDead(list: FetchJobs, { json, from, order = 'oldest' }: QueueOptions): Promise<void> {
   const preview = json ? undefined : maxCellLength
-  // JetStream and RabbitMQ refuse a request for pages.
+  // JetStream and RabbitMQ reject requests for a paginated list.
   const ignoreUnsupportedPaging = (error: unknown): undefined => {
     if (from !== undefined || !(error instanceof PeerHTTPError) || error.code !== 'ERR_OPTION') throw error
   }
@@ -209,7 +215,7 @@ async function discardAll(address: PeerAddress, name: string | undefined, option
   print(`${dryRun ? 'would discard' : 'discarded'} ${isCut ? 'at least ' : ''}${count}`)
 }
 
-/** JSON has no Infinity, and the peer takes the null in its place for no limit. */
+/** Parses `--per-second`. JSON serializes Infinity as null, which the peer treats as no limit. */
 function parseRate(text: string): number {
   const perSecond = Number(text)
   if (perSecond > 0) return perSecond

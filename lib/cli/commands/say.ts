@@ -2,7 +2,7 @@ import type { Command } from 'commander'
 import { integerInRange, jsonOrText, type PeerAddress } from '../common/arguments.js'
 import { type PeerCommandOptions, peerCommand, createClient, examples } from '../common/peer-command.js'
 
-/** Adds the command `say`: sends an event to all peers. */
+/** Adds the `say` command, which sends an event to all peers. */
 export function say(program: Command): void {
   peerCommand(program, 'say')
     .description('publish an event to all peers')

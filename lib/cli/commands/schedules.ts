@@ -11,7 +11,7 @@ interface ScheduleOptions extends PeerCommandOptions {
   readonly remove?: string
 }
 
-/** Adds the command `schedules`: shows and changes the schedules in the queue of a peer. */
+/** Adds the `schedules` command, which lists and manages the schedules in a peer's queue. */
 export function schedules(program: Command): void {
   peerCommand(program, 'schedules')
     .description('list job schedules with their next run time and last outcome')

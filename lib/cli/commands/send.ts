@@ -25,7 +25,7 @@ interface SendOptions extends PeerCommandOptions {
 
 const jobHint = '; add --job to send to a job that peers serve'
 
-/** Adds the command `send`: sends a task to a worker app or to any other service. */
+/** Adds the `send` command, which sends a task to a worker app or any other service. */
 export function send(program: Command): void {
   peerCommand(program, 'send')
     .description('send a task to a worker app and print the result')
@@ -96,7 +96,7 @@ export function send(program: Command): void {
     })
 }
 
-/** The time limit that a peer gives a task by default. */
+/** The timeout that a peer applies to a task by default. */
 const defaultTimeoutSeconds = 30
 
 type TaskRequest = PeerRequest & { readonly signal: AbortSignal }
@@ -106,7 +106,7 @@ interface EnqueueResponse {
   readonly done?: false
 }
 
-/** Milliseconds between two requests for the outcome. */
+/** Delay between requests for a job's outcome. */
 const pollIntervalMs = 500
 
 async function sendDurable(
@@ -135,9 +135,10 @@ async function sendAndWait(client: PeerClient, path: string, job: TaskRequest, o
   const signal = timeoutSignal === undefined ? job.signal : AbortSignal.any([job.signal, timeoutSignal])
   let token: string | undefined
   try {
-    // The peer may already have stored the job, and only its response has the token.
+    // Wait briefly after an abort, because the peer may have stored the job and only its response has the token.
     token = ((await client.request(path, { ...job, signal: delayAbort(signal) })) as EnqueueResponse).token
-    // Printed now, because the command may be killed. Scripts expect only the result on stdout.
+    // Print the token now, in case the command is killed. It goes to stderr because scripts expect only the result on
+    // stdout.
     warn(`waiting for job ${token}`)
     for (;;) {
       const { status, value } = await client.requestWithStatus(`/jobs/${token}`, { signal })

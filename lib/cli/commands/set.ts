@@ -2,7 +2,7 @@ import { type Command, Option } from 'commander'
 import { jsonOrText, type PeerAddress, integerInRange } from '../common/arguments.js'
 import { type PeerCommandOptions, peerCommand, createClient, examples, statePath } from '../common/peer-command.js'
 
-/** Adds the command `set`: sets or deletes a key of a peer. */
+/** Adds the `set` command, which sets or deletes one of a peer's keys. */
 export function set(program: Command): void {
   peerCommand(program, 'set')
     .description("set or delete one of a peer's replicated keys")

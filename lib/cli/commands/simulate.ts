@@ -9,10 +9,12 @@ import { nonNodeRuntime } from '../../common/runtime.js'
 import { choices, heapBytes, run, type Request } from '../../../simulation/run.js'
 import { createInterruptSignal } from '../common/shutdown.js'
 
-/** Largest heap, for which 15 % of the machine's memory stay free. */
+/** Maximum heap size, which leaves 15% of the machine's memory free. */
 const maxHeapMiB = Math.floor((totalmem() / 2 ** 20) * 0.85)
 
-/** Set for the process with the largest heap, which must not start another one whatever heap it reports. */
+/**
+ * Set in the child process that has the maximum heap, so that it never respawns again, whatever heap size it reports.
+ */
 const respawnedEnvVar = 'TELEPATHINE_LARGEST_HEAP'
 
 /** Options that only some scenarios have. */
@@ -48,7 +50,7 @@ interface Options extends Partial<Request['settings']> {
   readonly watch?: boolean
 }
 
-/** Adds the command `simulate`: runs a cluster on virtual time, measures it and checks it. */
+/** Adds the `simulate` command, which runs a cluster in virtual time to measure and test it. */
 export function simulate(program: Command): void {
   const command = program
     .command('simulate')
@@ -87,17 +89,17 @@ async function runHere(request: Request): Promise<number> {
   return succeeded ? 0 : 1
 }
 
-/** Whether the heap of this process is large enough for the peers, or as large as this machine allows. */
+/** Whether this process's heap is large enough for the simulated peers, or already as large as this machine allows. */
 function hasEnoughHeap({ scenario, settings: { peers = 0 } }: Request): boolean {
   return getHeapStatistics().heap_size_limit >= Math.min(heapBytes(scenario, peers), maxHeapMiB * 2 ** 20)
 }
 
-/** Whether a new process may get a larger heap. Bun and Deno do not take the flags of Node.js. */
+/** Whether the command can respawn with a larger heap. Bun and Deno don't accept Node.js flags. */
 function canIncreaseHeap(): boolean {
   return nonNodeRuntime() === undefined && process.env[respawnedEnvVar] === undefined
 }
 
-/** Runs the same command in a process with the largest heap. Returns its exit code. */
+/** Reruns the command in a child process with the maximum heap size. Returns its exit code. */
 async function runWithMoreMemory(): Promise<number> {
   const flags = [`--max-old-space-size=${maxHeapMiB}`, '--max-semi-space-size=64']
   const args = [...process.execArgv, ...flags, ...process.argv.slice(1)]
@@ -127,7 +129,7 @@ function buildRequest(command: Command, scenario: string, options: Options): Req
     beside: options.beside,
   }
   const { count = 1, shrink = false, json = false, svg } = options
-  // the name under which the user started the command
+  // Printed commands should match the way that the user invoked this one.
   const words = process.env['npm_lifecycle_event'] === 'simulate' ? 'npm run simulate --' : 'telepathine simulate'
   return { scenario, settings, count, shrink, json, svg, command: words, play: options.watch ? play : undefined }
 }
@@ -139,7 +141,7 @@ const play: Request['play'] = async (film) => {
   await player.play(film, process.stdin, process.stdout)
 }
 
-/** Names of the scenarios that have an option. */
+/** Returns a comma-separated list of the scenarios that support an option. */
 function scenariosWith(option: string): string {
   return choices.flatMap(({ name, options }) => (options.includes(option) ? name : [])).join(', ')
 }

@@ -2,7 +2,10 @@ import type { Command } from 'commander'
 import { examples } from '../common/peer-command.js'
 import { print } from '../common/output.js'
 
-/** Adds the command `sql`: prints what creates or upgrades a queue on PostgreSQL. It connects to nothing. */
+/**
+ * Adds the `sql` command, which prints the SQL to create or upgrade a PostgreSQL queue. It doesn't connect to a
+ * database.
+ */
 export function sql(program: Command): void {
   program
     .command('sql')

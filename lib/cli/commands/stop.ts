@@ -5,7 +5,7 @@ import { printJSON, Progress, warn } from '../common/output.js'
 import { waitForRollout, createRolloutClient, printRolloutSummary } from '../common/rollout.js'
 import { createInterruptSignal } from '../common/shutdown.js'
 
-/** Adds the command `stop`: stops a worker app on every peer. */
+/** Adds the `stop` command, which stops a worker app on every peer. */
 export function stop(program: Command): void {
   peerCommand(program, 'stop')
     .description('stop a worker app on every peer')

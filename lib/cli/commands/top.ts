@@ -7,7 +7,7 @@ interface TopOptions extends PeerCommandOptions {
   readonly once?: boolean
 }
 
-/** Adds the command `top`: shows the live state of a cluster. */
+/** Adds the `top` command, which shows the live state of a cluster. */
 export function top(program: Command): void {
   peerCommand(program, 'top')
     .description('monitor a cluster live in the terminal')

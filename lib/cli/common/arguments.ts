@@ -4,20 +4,20 @@ import { redactLogin, registerSecret } from '../../common/secrets.js'
 
 /** HTTP address of a peer. */
 export interface PeerAddress {
-  /** `host:port`, for messages. */
+  /** The address as `host:port`, for use in messages. */
   readonly name: string
   readonly host: string
   readonly port: number
-  /** Where its routes begin: `/cluster`. Default: at the root. */
+  /** The path prefix of the peer's routes, such as `/cluster`. By default, there is no prefix. */
   readonly path?: string
 }
 
-/** Reads `host:port`, `:port` (this machine) or `[v6]:port`. */
+/** Parses `host:port`, `:port` (this machine) or `[v6]:port`. */
 export function parsePeerAddress(text: string): PeerAddress {
   const [, v6, host, digits] = /^(?:\[([^[\]]+)\]|([^:[\]]*)):(\d{1,5})$/.exec(text) ?? []
   const port = Number(digits)
   if (digits === undefined || port > 65_535) {
-    // Commander quotes the argument.
+    // Commander includes the argument in its error message, so redact any credentials.
     if (text.includes('@')) registerSecret(text, redactLogin(text))
     throw new InvalidArgumentError('It must be host:port, :port or [v6]:port.')
   }
@@ -25,13 +25,13 @@ export function parsePeerAddress(text: string): PeerAddress {
   return { name, host: v6 ?? (host || '127.0.0.1'), port }
 }
 
-/** Reads the address of a peer, with the path of its routes if it has one: `host:port/cluster`. */
+/** Parses a peer's address with an optional route prefix, such as `host:port/cluster`. */
 export function parseAddressWithPath(text: string): PeerAddress {
   const [, address = '', path = ''] = /^([^/]*)(.*?)\/?$/.exec(text) ?? []
   return { ...parsePeerAddress(address), ...(path !== '' && { path }) }
 }
 
-/** Parses JSON. Any other text is returned unchanged. */
+/** Parses a string as JSON, or returns it unchanged if it isn't valid JSON. */
 export function jsonOrText(text: string): unknown {
   try {
     return JSON.parse(text)
@@ -40,7 +40,7 @@ export function jsonOrText(text: string): unknown {
   }
 }
 
-/** Returns a parser for integers within bounds. */
+/** Returns a parser for integers from `min` to `max`. */
 export function integerInRange(min: number, max: number): (text: string) => number {
   return (text) => {
     const number = /^\d+$/.test(text) ? Number(text) : NaN
@@ -55,10 +55,10 @@ export function repeatable(text: string, previous: readonly string[] | undefined
 }
 
 /**
- * Returns the name of an app, `wordcount/counter`, from a path such as `apps/wordcount/counter` or
+ * Extracts an app's name, such as `wordcount/counter`, from a path such as `apps/wordcount/counter` or
  * `./apps/wordcount/counter.js`.
  *
- * @param hint added to the error message
+ * @param hint appended to the error message
  * @throws InvalidArgumentError
  */
 export function parseAppName(text: string, hint = ''): string {

@@ -7,15 +7,15 @@ import { errorReason } from '../../common/thrown.js'
 /** An HTTP request to a peer. */
 export interface PeerRequest {
   readonly method?: 'GET' | 'PUT' | 'POST' | 'DELETE'
-  /** Body, sent as JSON. */
+  /** A request body to send as JSON. */
   readonly json?: unknown
-  /** Body, sent unchanged with its media type. */
+  /** A raw request body to stream, with its media type and length. */
   readonly upload?: { readonly type: string; readonly bytes: number; readonly from: Readable }
   readonly headers?: Readonly<Record<string, string>>
   readonly signal?: AbortSignal
 }
 
-/** A request failed with an HTTP status. */
+/** The error thrown when a peer responds with an HTTP error status. */
 export class PeerHTTPError extends Error {
   readonly status: number
   readonly code: string | undefined
@@ -27,14 +27,14 @@ export class PeerHTTPError extends Error {
   }
 }
 
-/** Largest complete answer. */
+/** Maximum size of a non-streaming response. */
 const maxResponseBytes = 256 << 20
-/** Larger bodies are sent only after the peer has accepted the head (`Expect: 100-continue`). */
+/** Bodies larger than this are only sent after the peer has accepted the headers (`Expect: 100-continue`). */
 const expectContinueBytes = 64 << 10
-/** Longest line of a streamed answer. */
+/** Maximum length of a line in a streaming response. */
 const maxLineLength = 64 << 20
 
-/** HTTP client for a peer. Each error message is one line, with a remedy if possible. */
+/** An HTTP client for a peer. Its error messages are a single line, and suggest a fix where possible. */
 export class PeerClient {
   readonly #address: PeerAddress
   readonly #token: string | undefined
@@ -42,8 +42,9 @@ export class PeerClient {
   readonly #uploadIdleTimeoutMs: number
 
   /**
-   * @param silenceMs time without traffic after which a request fails; a stream that has begun may be silent
-   * @param uploadSilenceMs the same limit for an upload
+   * @param idleTimeoutMs how long a request can go without traffic before it fails; doesn't apply once a stream has
+   *   started
+   * @param uploadIdleTimeoutMs the same timeout, for uploads
    */
   constructor(
     address: PeerAddress,
@@ -57,17 +58,17 @@ export class PeerClient {
     this.#token = token
   }
 
-  /** Address of the peer: `host:port`. */
+  /** The peer's address, as `host:port`. */
   get name(): string {
     return this.#address.name
   }
 
-  /** Sends a request and returns the parsed answer; undefined for an empty one. */
+  /** Sends a request and returns the parsed response body, or undefined if it is empty. */
   async request(path: string, options: PeerRequest = {}): Promise<unknown> {
     return (await this.requestWithStatus(path, options)).value
   }
 
-  /** Sends a request and returns the answer with its status. */
+  /** Sends a request and returns the status and the parsed response body. */
   async requestWithStatus(
     path: string,
     sent: PeerRequest = {},
@@ -77,7 +78,7 @@ export class PeerClient {
     return { status: response.statusCode, value: text === '' ? undefined : JSON.parse(text) }
   }
 
-  /** Sends a request and yields the lines of a streamed answer. */
+  /** Sends a request and yields the messages of an NDJSON response. */
   async *stream(path: string, options: PeerRequest = {}): AsyncGenerator<StreamMessage, void, undefined> {
     const headers = { ...options.headers, accept: 'application/x-ndjson' }
     let rest = ''
@@ -100,11 +101,11 @@ export class PeerClient {
   async #open(path: string, options: PeerRequest): Promise<IncomingMessage> {
     const { json, upload, signal } = options
     const body = json === undefined ? undefined : Buffer.from(JSON.stringify(json))
-    // a refusal then arrives before the whole body is sent
+    // With `Expect: 100-continue`, the peer can reject a large request before its body is sent.
     const isLarge = (upload?.bytes ?? body?.length ?? 0) > expectContinueBytes
     const { host, port, path: root = '' } = this.#address
     const idleTimeoutMs = upload ? this.#uploadIdleTimeoutMs : this.#idleTimeoutMs
-    // loaded now, because the help needs none
+    // Load `node:http` lazily, because `--help` doesn't need it.
     const sent = process.getBuiltinModule('node:http').request({
       host,
       port,
@@ -165,14 +166,14 @@ export class PeerClient {
     try {
       error = (JSON.parse(text) as { error?: { code?: string; message?: string } }).error
     } catch {
-      // the answer is not from a peer: report the status
+      // The response didn't come from a peer, so only report its status.
     }
     const hint = status === 401 ? '; pass the correct token with --token or TELEPATHINE_TOKEN' : ''
     return new PeerHTTPError(status, error?.code, `${error?.message ?? `${this.name}: HTTP status ${status}`}${hint}`)
   }
 
   #toFriendlyError(error: unknown, signal: AbortSignal | undefined): Error {
-    // An abort can look like a connection that the peer has closed.
+    // Check for an abort first, because it can look as if the peer closed the connection.
     if (signal?.aborted) return new Error('interrupted', { cause: error })
     const { code } = error as NodeJS.ErrnoException
     const { name } = this
@@ -187,7 +188,7 @@ export class PeerClient {
   }
 }
 
-/** One line of a streamed answer. */
+/** One message of a streaming response. */
 export interface StreamMessage {
   readonly type: string
   readonly [field: string]: unknown

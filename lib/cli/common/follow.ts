@@ -6,17 +6,17 @@ import { print, printJSON, warn } from './output.js'
 import { createInterruptSignal } from './shutdown.js'
 import { waitForReader, waitForTerminal } from './stdio.js'
 
-/** A command that prints events or keys until Ctrl-C. */
+/** Describes a command that prints events or key updates until Ctrl-C. */
 export interface StreamCommandSpec {
   readonly name: 'hear' | 'know'
   readonly description: string
   /** What the pattern matches: `event` or `key`. */
   readonly subject: string
-  /** Formats a line of text. */
+  /** Formats a message as a line of output. */
   readonly format: (line: StreamMessage) => string
 }
 
-/** Adds a command that prints events or keys as a peer receives them. */
+/** Adds a command that prints events or key updates as a peer receives them. */
 export function addStreamCommand(program: Command, { name, description, subject, format }: StreamCommandSpec): Command {
   return peerCommand(program, name)
     .description(description)
@@ -31,7 +31,7 @@ export function addStreamCommand(program: Command, { name, description, subject,
       try {
         const path = `/events?${name}=${encodeURIComponent(pattern)}`
         for await (const line of client.stream(path, { signal: interrupted })) {
-          // While this loop waits, the peer buffers events up to its own limit, and then counts those that it drops.
+          // While this loop waits, the peer buffers events up to its own limit, then drops them and reports how many.
           await waitForTerminal(interrupted)
           if (await waitForReader(interrupted)) hasWaited = true
           if (line.type === 'end') throw new Error(`${client.name} has stopped`)

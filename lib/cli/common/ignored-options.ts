@@ -1,14 +1,14 @@
 import type { Command, OptionValues } from 'commander'
 import { warn } from './output.js'
 
-/** Options that a command ignores in some combination. */
+/** Describes when a command ignores certain `options`. */
 type IgnoreRule = { readonly options: readonly string[] } &
-  /** They are ignored if any of these options is given. */
+  /** Ignored if any of the options in `with` is given. */
   (
     | { readonly with: readonly string[] }
-    /** They are ignored unless this option is given. */
+    /** Ignored unless the option in `without` is given. */
     | { readonly without: string }
-    /** They are ignored if `holds` is true. `when` says so in the warning. */
+    /** Ignored if `applies` returns true. `when` describes that condition in the warning. */
     | { readonly when: string; readonly applies: (values: OptionValues, args: readonly string[]) => boolean }
   )
 
@@ -16,11 +16,11 @@ const jobActions = ['--job', '--retry', '--discard', '--outcome']
 const queueChanges = ['--pause', '--resume', '--per-second']
 
 /**
- * The rules of each command. If several apply to an option, the first one explains it. Combinations that are errors
- * aren't listed, nor are redundant options that get what they ask for, such as `send --stream --json`.
+ * The rules for each command. If several rules match an option, the warning uses the first. The list omits combinations
+ * that are errors, and options that are redundant but still honored, such as `send --stream --json`.
  */
 const rules: Readonly<Record<string, readonly IgnoreRule[]>> = {
-  // The library warns of `--private` without `--token`, because that depends on the address that the peer binds to.
+  // `--private` without `--token` is left to the library, because it depends on the address that the peer binds to.
   peer: [
     { options: ['--deploy-key', '--app-env'], with: ['--no-apps'] },
     { options: ['--queue-name'], without: '--queue' },
@@ -35,7 +35,7 @@ const rules: Readonly<Record<string, readonly IgnoreRule[]>> = {
     { options: ['--no-trial'], with: ['--rollback'] },
   ],
   send: [
-    // The first two imply the third.
+    // `--delay` and `--attempts` imply `--durable`.
     { options: ['--timeout', '--target', '--tag', '--idempotent'], with: ['--delay', '--attempts', '--durable'] },
     { options: ['--wait', '--wait-timeout'], without: '--durable' },
     { options: ['--wait-timeout'], without: '--wait' },
@@ -66,19 +66,19 @@ const rules: Readonly<Record<string, readonly IgnoreRule[]>> = {
   ],
 }
 
-/** What users probably want instead of an ignored option, by command and option. */
+/** Suggestions to append to the warning about an ignored option, keyed by command and option. */
 const hints: Readonly<Record<string, string>> = {
   'send --timeout': '; to limit the wait for a result, use --wait with --wait-timeout',
 }
 
-/** The rules for actions of which a command performs only the first. */
+/** Builds the rules for mutually exclusive actions, of which a command only performs the first in the list. */
 function firstWins(actions: readonly string[]): IgnoreRule[] {
   return actions.map((action, i) => ({ options: actions.slice(i + 1), with: [action] }))
 }
 
 /**
- * Warns about each option that has no effect in its combination. Values are never shown, because they can be secret.
- * Call it after the environment and the config file have been applied.
+ * Warns about options that have no effect in the given combination. Values are never shown, because they may be secret.
+ * Call this after the environment and the config file have been applied.
  */
 export function warnAboutIgnoredOptions(command: Command): void {
   const { config } = command.opts<{ config?: string }>()
@@ -92,7 +92,8 @@ export function warnAboutIgnoredOptions(command: Command): void {
       const source = sourceOf(command, flag)
       if (source === undefined || ignored.has(flag)) continue
       ignored.add(flag)
-      // A whole fleet may share its environment variables, or a config file that some peers override.
+      // Don't warn about environment variables, or about a config file option that is overridden elsewhere, because a
+      // whole fleet may share those.
       const isInFile = source === config && (cause === undefined || sourceOf(command, cause) === config)
       if (source !== 'cli' && !isInFile) continue
       const remedy = hints[`${command.name()} ${flag}`] ?? ''
@@ -106,7 +107,10 @@ function describeCondition(command: Command, rule: IgnoreRule): string | undefin
   return 'applies' in rule && rule.applies(command.opts(), command.args) ? rule.when : undefined
 }
 
-/** Where an option was given: `cli`, `implied`, or the name of a variable or file. Undefined if it wasn't. */
+/**
+ * Returns where an option was set: `cli`, `implied`, or the name of a variable or file. Returns undefined if it wasn't
+ * set.
+ */
 function sourceOf(command: Command, flag: string): string | undefined {
   const option = command.options.find(({ long }) => long === flag)
   if (option === undefined) return undefined

@@ -1,13 +1,13 @@
-/** Prints queues and jobs for the command `queue`. */
+/** Prints queues and jobs for the `queue` command. */
 import { escapeControlsInLines } from '../../common/escapes.js'
 import type { FinishedRows, JobPage, JobRow, JobStatusRow } from '../../http/live/protocol.js'
 import type { QueueInfo, QueueOverview } from '../../work/index.js'
 import { sanitize, print, printTable, shortAge, warn } from './output.js'
 
-/** A peer of a release up to 1.3.0 answers without the fields of the overview. */
+/** Job counts for one job name. The overview fields are optional because releases up to 1.3.0 don't send them. */
 export type QueueSummary = QueueInfo & Partial<QueueOverview>
 
-/** Most workers that a row names. */
+/** Maximum number of worker names shown in a row. */
 const maxListedWorkers = 3
 
 export function printQueues(queues: readonly QueueSummary[]): void {
@@ -18,7 +18,7 @@ export function printQueues(queues: readonly QueueSummary[]): void {
     const { name, waiting, unreadable = 0, isPaused, perSecond, oldestDueAt, atLeast = [] } = queue
     return [
       name,
-      // some queues do not know every number
+      // Some queue engines don't report every count.
       ...(['waiting', 'delayed', 'running', 'dead'] as const).map(
         (state) => `${queue[state] ?? '?'}${atLeast.includes(state) ? '+' : ''}`,
       ),
@@ -68,7 +68,7 @@ export function printFinished({ jobs, next, among }: FinishedRows): void {
   warn(`this list covers only the newest ${among} outcomes across all job names`)
 }
 
-/** Only the table goes to stdout, from which scripts take the tokens. */
+/** Prints dead letters. Only the table goes to stdout, because scripts read the tokens from it. */
 export function printDead(letters: readonly JobRow[]): void {
   const now = Date.now()
   const rows = letters.map((job) => {
@@ -121,14 +121,14 @@ function formatError({ error }: Partial<JobRow>): string | undefined {
   return error && `${error.code}: ${error.reason ?? error.message}`
 }
 
-/** Each line is indented, so that an error's message cannot pose as a field. */
+/** Formats a handler's stack trace. Every line is indented, so that an error message can't be mistaken for a field. */
 function formatStack({ error }: Partial<JobRow>): string | undefined {
   if (error?.code !== 'ERR_HANDLER') return undefined
   const stack = error.stack ?? "not stored: see the worker's logger, or set the stacks option on its Dispatcher"
   return escapeControlsInLines(stack).replaceAll(/^/gm, '  ')
 }
 
-/** A job of a later release has no readable time. */
+/** Formats a job's age. A timestamp of 0 means that the job was written by a later release and can't be read. */
 function formatAge(enqueuedAt: number, now: number): string {
   return enqueuedAt === 0 ? '?' : shortAge(now - enqueuedAt)
 }

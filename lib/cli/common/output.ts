@@ -15,13 +15,13 @@ export function printTable(head: readonly string[], rows: readonly (readonly str
     )
 }
 
-/** Prints a string unchanged, and any other value as JSON. */
+/** Prints a string as text, and any other value as JSON. */
 export function printValue(value: unknown): void {
   if (typeof value === 'string') print(sanitize(value, { keepLines: true }))
   else printJSON(value)
 }
 
-/** Prints a value as one line of JSON, with escapes for the characters that can steer a terminal. */
+/** Prints a value as one line of JSON, escaping characters that a terminal could interpret as control sequences. */
 export function printJSON(value: unknown): void {
   print(escapeControls(JSON.stringify(value) ?? 'undefined'))
 }
@@ -31,17 +31,17 @@ export function print(line: string): void {
   process.stdout.write(`${line}\n`)
 }
 
-/** Prints an error message on stderr. */
+/** Prints an error message to stderr, with secrets redacted. */
 export function warn(message: string): void {
   warnVerbatim(redactRegistered(message))
 }
 
-/** Prints a message that belongs to the application, so it isn't redacted. */
+/** Prints a message from the user's application to stderr, without redacting it. */
 export function warnVerbatim(message: string): void {
   process.stderr.write(`telepathine: ${sanitize(message)}\n`)
 }
 
-/** Keeps Node.js from printing the losses that {@link logger} prints too. */
+/** Stops Node.js from printing data loss warnings, because {@link logger} already prints them. */
 export function suppressDuplicateLossWarnings(): void {
   const printers = process.listeners('warning')
   process.removeAllListeners('warning')
@@ -50,7 +50,7 @@ export function suppressDuplicateLossWarnings(): void {
   })
 }
 
-/** The logger for the peer of a command: it writes to stderr. */
+/** The logger for a peer that a command starts. It writes to stderr. */
 export const logger = { warn: logLine, info: logLine }
 
 function logLine(line: string): void {
@@ -58,8 +58,8 @@ function logLine(line: string): void {
 }
 
 /**
- * Removes control characters from a text, and escapes those that change its direction. `keepLines` keeps line breaks
- * and tabs, and everything if the output is not a terminal.
+ * Removes control characters from a string, and escapes characters that change the text direction. With `keepLines`,
+ * line breaks and tabs are preserved, and the string is returned unchanged if stdout is not a terminal.
  */
 export function sanitize(text: string, { keepLines = false } = {}): string {
   if (keepLines && !process.stdout.isTTY) return text
@@ -68,7 +68,7 @@ export function sanitize(text: string, { keepLines = false } = {}): string {
   return escapeControlsInLines(stripVTControlCharacters(text).replaceAll(control, ' '))
 }
 
-/** Formats a duration: `3s`, `12m`, `5h`, `2d`. */
+/** Formats a duration, such as `3s`, `12m`, `5h` or `2d`. */
 export function shortAge(ms: number): string {
   const seconds = Math.max(0, Math.floor(ms / 1_000))
   if (seconds < 60) return `${seconds}s`
@@ -76,7 +76,9 @@ export function shortAge(ms: number): string {
   return seconds < 86_400 ? `${Math.floor(seconds / 3_600)}h` : `${Math.floor(seconds / 86_400)}d`
 }
 
-/** Shows the progress of a long task as one changing line on stderr. Prints nothing if that is not a terminal. */
+/**
+ * Shows the progress of a long task on a single, updating line on stderr. Prints nothing if stderr is not a terminal.
+ */
 export class Progress {
   readonly #isEnabled = process.stderr.isTTY
 

@@ -2,19 +2,19 @@ import { type Command, Option } from 'commander'
 import { integerInRange, parseAddressWithPath, type PeerAddress } from './arguments.js'
 import { PeerClient } from './client.js'
 
-/** Options of every command that sends a request to a peer. */
+/** Options shared by all commands that send requests to a peer. */
 export interface PeerCommandOptions {
   readonly token?: string
   readonly json?: boolean
-  /** Seconds. */
+  /** How long to wait for an unresponsive peer, in seconds. */
   readonly answerTimeout?: number
-  /** Seconds that the work of the command may take; the peer has these too. */
+  /** How long the requested operation can take, in seconds. It is added to the response timeout. */
   readonly timeout?: number
 }
 
 const defaultResponseTimeoutSeconds = 15
 
-/** Adds a command that sends HTTP requests to a peer. The first argument is the address. */
+/** Adds a command that sends HTTP requests to a peer. Its first argument is the peer's address. */
 export function peerCommand(program: Command, name: string): Command {
   return program
     .command(name)
@@ -28,7 +28,7 @@ export function peerCommand(program: Command, name: string): Command {
     )
 }
 
-/** Removes blanks, which environment files often leave after a value. */
+/** Removes surrounding whitespace, which env files often leave after a value. */
 function trimmed(text: string): string {
   return text.trim()
 }
@@ -39,12 +39,12 @@ export function createClient(address: PeerAddress, options: PeerCommandOptions):
   return new PeerClient(address, token, (answerTimeout + timeout) * 1_000)
 }
 
-/** Examples for the end of the `--help` text. */
+/** Formats usage examples for the end of the `--help` text. */
 export function examples(...lines: readonly string[]): string {
   return `\nExamples:\n${lines.map((line) => `  telepathine ${line}`).join('\n')}`
 }
 
-/** The path of a peer's keys, or of a shared map. */
+/** Returns the URL path for a shared map's keys or, without a map, for the peer's own keys. */
 export function statePath(map: string | undefined): string {
   return map === undefined ? '/state' : `/maps/${encodeURIComponent(map)}`
 }

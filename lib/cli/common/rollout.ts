@@ -7,9 +7,9 @@ import { PeerClient } from './client.js'
 import { sanitize, print, type Progress } from './output.js'
 
 const pollIntervalMs = 150
-/** Time for an order to reach all peers. */
+/** Time allowed for a start or stop request to reach all peers. */
 const settleMs = 1_000
-/** Time for the last poll, which begins just after the timeout. */
+/** Time allowed for the final poll, which starts just after the timeout. */
 const lastPollTimeoutMs = 1_000
 const hint = 'the peers will continue without this command'
 
@@ -21,19 +21,20 @@ export interface PeerOutcome {
   readonly notice?: string
 }
 
-/** Result of an order on all peers. */
+/** The result of a start or stop request across all peers. */
 export interface Rollout {
   readonly app: string
   readonly order: string
   /** Outcomes by peer. */
   readonly peers: Readonly<Record<string, PeerOutcome>>
-  /** Whether every peer has reached the wanted state. */
+  /** Whether every peer has reached the desired state. */
   readonly complete: boolean
 }
 
 /**
- * Creates the client for `start` or `stop`. It gives up after `--timeout`, unless `--answer-timeout` extends that. An
- * upload always gets both, because it seems stalled while a slow link drains the send buffer or the peer unpacks it.
+ * Creates the client for the `start` and `stop` commands. Requests time out after `--timeout`, plus `--answer-timeout`
+ * if that is given explicitly. Uploads always get the sum, because an upload appears stalled while a slow link drains
+ * the send buffer or the peer unpacks it.
  */
 export function createRolloutClient(address: PeerAddress, command: Command): PeerClient {
   const isExtended = command.getOptionValueSource('answerTimeout') !== 'default'
@@ -43,7 +44,7 @@ export function createRolloutClient(address: PeerAddress, command: Command): Pee
 }
 
 /**
- * Waits until an order has succeeded or failed on every peer that follows it.
+ * Waits until the start or stop request with the ID `order` has succeeded or failed on every peer that it applies to.
  *
  * @throws Error after `timeoutMs`, with the names of the unfinished peers
  */
@@ -113,7 +114,7 @@ export function printRolloutSummary({ app, peers, complete }: Rollout, wanted: '
 
 type PeerStatus = AppInfo['peers'][string] | undefined
 
-/** Formats the states of the unfinished peers: `, 3 fetching, 1 ready`. */
+/** Summarizes the states of the unfinished peers, such as `, 3 fetching, 1 ready`. */
 function formatPending(statuses: readonly PeerStatus[], order: string, wanted: 'running' | 'stopped'): string {
   const counts = new Map<string, number>()
   for (const status of statuses) {

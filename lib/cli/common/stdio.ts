@@ -3,30 +3,36 @@ import { fstatSync, writeFileSync } from 'node:fs'
 import { warn } from './output.js'
 
 /**
- * What stdout is to a command, which decides what happens when a write fails:
+ * How a command uses stdout, which determines what happens when a write fails:
  *
- * - `result`: the command only prints, so it exits.
+ * - `result`: printing is the command's only job, so it exits.
  * - `report`: the command finishes its work first.
  * - `log`: the command is a server. It keeps running, and its exit code is unaffected.
  */
 type OutputRole = 'result' | 'report' | 'log'
 
-/** Limit for output that waits for a stalled reader. Node.js itself buffers writes to a pipe without a limit. */
+/** Maximum output buffered for a stalled reader. Node.js itself buffers writes to a pipe without limit. */
 const maxBacklogBytes = 8 << 20
-/** The same limit for streamed events. It is higher, so that a slow reader can still get all of a large burst. */
+/**
+ * Maximum output buffered for streamed events. It is higher, so that a slow reader can still receive all of a large
+ * burst.
+ */
 const maxStreamBacklogBytes = 16 << 20
-/** How long a server that is exiting waits for its log to be read. */
+/** How long an exiting server waits for its log to be read. */
 const logFlushTimeoutMs = 3_000
 
 let role: OutputRole = 'result'
 let hasWarned = false
 
-/** Handles write errors. Node.js keeps both streams open after one, so output resumes once a full disk has room. */
+/**
+ * Handles write errors on stdout and stderr. Node.js keeps both open after an error, so output resumes once a full disk
+ * has space again.
+ */
 export function handleOutputErrors(): void {
   process.stderr.on('error', () => undefined)
   process.stdout.on('error', ({ code, message }: NodeJS.ErrnoException) => {
     if (role === 'log') return warnAboutLostOutput(message)
-    // EPIPE is not a failure: the reader has seen enough, as with `| head`.
+    // EPIPE is not a failure. It means that the reader has all it needs, as with `| head`.
     if (code !== 'EPIPE') {
       warnAboutLostOutput(message)
       process.exitCode = 1
@@ -36,7 +42,7 @@ export function handleOutputErrors(): void {
   if (fstatSync(1).isFile()) process.stdout._write = writeFully
 }
 
-/** Keeps the command running when stdout fails. */
+/** Sets the role of stdout, so that the command keeps running if a write fails. */
 export function useOutputAs(wanted: 'report' | 'log'): void {
   role = wanted
   if (role === 'log') for (const stream of [process.stdout, process.stderr]) limitBacklog(stream)
@@ -51,7 +57,10 @@ export function flushOutput(): Promise<unknown> {
   })
 }
 
-/** Applies backpressure: waits for the reader if stdout or stderr has a full backlog. Resolves to whether it waited. */
+/**
+ * Applies backpressure by waiting until stdout and stderr drain, if either has a full backlog. Resolves with whether it
+ * had to wait.
+ */
 export async function waitForReader(signal: AbortSignal): Promise<boolean> {
   const full = [process.stdout, process.stderr].filter((stream) => stream.writableLength >= maxStreamBacklogBytes)
   // Write errors are left to `handleOutputErrors`.
@@ -65,7 +74,10 @@ export async function waitForTerminal(signal: AbortSignal): Promise<void> {
   if (stdout.isTTY && stdout.writableNeedDrain) await once(stdout, 'drain', { signal }).catch(() => undefined)
 }
 
-/** Reports an exit that can't wait for the command to finish or for its output to be read. */
+/**
+ * Sets a failure exit code, and warns about unwritten output, when a command has to exit before it has finished. Does
+ * nothing for servers.
+ */
 export function abandonOutput(): void {
   if (role === 'log') return
   if (process.stdout.writableLength > 0)
@@ -89,7 +101,10 @@ export function unblockTerminal(): void {
   }
 }
 
-/** Node.js ignores a partial write to a file, so output truncated by a full disk would look like a success. */
+/**
+ * Writes a whole chunk to stdout, or fails. Node.js ignores partial writes to a file, so output truncated by a full
+ * disk would otherwise look like a success.
+ */
 function writeFully(chunk: Uint8Array, _: string, done: (error?: Error) => void): void {
   try {
     writeFileSync(1, chunk)
@@ -99,7 +114,10 @@ function writeFully(chunk: Uint8Array, _: string, done: (error?: Error) => void)
   return done()
 }
 
-/** Wraps `write` so that the limit also covers `console.log` in actors and message dumps. */
+/**
+ * Drops writes while the stream's backlog is over the limit. Wrapping `write` also covers `console.log` in actors and
+ * message dumps.
+ */
 function limitBacklog(stream: NodeJS.WriteStream): void {
   const write = stream.write.bind(stream) as (...args: unknown[]) => boolean
   stream.write = (...args: unknown[]): boolean => {

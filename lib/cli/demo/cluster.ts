@@ -6,16 +6,16 @@ import { raceTimeout } from '../../common/async/wait.js'
 import { resolveProgramURL } from '../../common/packaged.js'
 import { now, type DemoCommand, type Report } from './report.js'
 
-/** Time for a peer to leave the cluster before its process is killed. */
+/** How long a peer has to leave the cluster before its process is killed. */
 const stopTimeoutMs = 2_000
 
-/** A peer in a process of its own, with its reports. */
+/** A demo peer running in a child process, along with the reports that it has sent. */
 export class PeerProcess {
-  /** Number in the demo, from 1. */
+  /** The peer's number in the demo, starting from 1. */
   readonly number: number
   readonly #child: ChildProcess
   readonly #reports: Report[] = []
-  /** Called at the next report. */
+  /** Callbacks to run when the next report arrives. */
   readonly #waiters = new Set<() => void>()
   #listener: ((report: Report) => void) | undefined
   #name = ''
@@ -34,11 +34,11 @@ export class PeerProcess {
       this.#wake()
     })
     this.#child.on('exit', () => this.#wake())
-    // after a failed send, the expected report times out
+    // If a send fails, the wait for the expected report times out.
     this.#child.on('error', () => this.#wake())
   }
 
-  /** The peer's name; empty until it has started. */
+  /** The peer's name, which is empty until it has started. */
   get name(): string {
     return this.#name
   }
@@ -55,13 +55,14 @@ export class PeerProcess {
     return this.#child.exitCode === null && this.#child.signalCode === null
   }
 
-  /** Sends an order to the peer. */
+  /** Sends a command to the peer. */
   send(send: DemoCommand): void {
     if (this.#child.connected) this.#child.send(send)
   }
 
   /**
-   * Resolves to the first matching report since the time `since`; undefined after `ms`, or when the process has ended.
+   * Resolves with the first matching report sent at or after `since`. Resolves with undefined after `ms`, or if the
+   * process exits.
    */
   async report(test: (report: Report) => boolean, since: number, ms: number): Promise<Report | undefined> {
     const deadline = now() + ms
@@ -73,18 +74,18 @@ export class PeerProcess {
     }
   }
 
-  /** Passes all further reports to `follower` and no longer stores them. */
+  /** Passes all future reports to `listener` instead of storing them. */
   forwardReports(listener: (report: Report) => void): void {
     this.#listener = listener
   }
 
-  /** Kills the process, so that the peer cannot leave the cluster properly. */
+  /** Kills the process, so that the peer has no chance to leave the cluster gracefully. */
   async kill(): Promise<void> {
     this.#child.kill('SIGKILL')
     if (this.isRunning) await once(this.#child, 'exit')
   }
 
-  /** Stops the peer, which leaves the cluster, and its process. */
+  /** Tells the peer to leave the cluster, and waits for its process to exit. */
   async stop(): Promise<void> {
     if (!this.isRunning) return
     const timer = setTimeout(() => this.#child.kill('SIGKILL'), stopTimeoutMs)
@@ -100,12 +101,12 @@ export class PeerProcess {
   }
 }
 
-/** The processes of the demo. */
+/** The demo's peer processes. */
 export class DemoCluster {
   readonly peers: PeerProcess[] = []
   #stopped = false
 
-  /** Starts a process. It replaces `instead`, a process that has ended. */
+  /** Starts a peer process. If `replaced` is given, the new process takes the place of that exited one. */
   launch(replaced?: PeerProcess): PeerProcess {
     if (this.#stopped) throw new Error('interrupted')
     const peer = new PeerProcess(replaced?.number ?? this.peers.length + 1)
@@ -113,7 +114,7 @@ export class DemoCluster {
     return peer
   }
 
-  /** Stops all peers. Resolves when every process has ended. */
+  /** Stops all peers. Resolves when every process has exited. */
   async stop(): Promise<void> {
     this.#stopped = true
     await Promise.all(this.peers.map((peer) => peer.stop()))

@@ -1,4 +1,4 @@
-// A process of the demo: a peer that receives orders over IPC and reports its events.
+// A child process of the demo. It runs a peer that receives commands and reports its events over IPC.
 import { Telepathine } from '../../index.js'
 import { PrimeCounter } from './primes.js'
 import { now, type DemoCommand, type ReportPayload } from './report.js'
@@ -7,7 +7,7 @@ let peer: Telepathine | undefined
 let counter: PrimeCounter | undefined
 
 function report(event: ReportPayload): void {
-  // without the demo, the event `disconnect` ends this process
+  // If the parent is gone, skip the report. The `disconnect` event exits this process.
   if (process.connected) process.send?.({ at: now(), ...event }, undefined, {}, () => undefined)
 }
 
@@ -45,7 +45,7 @@ async function handleCommand(order: DemoCommand): Promise<void> {
   }
 }
 
-// Ctrl-C reaches the whole process group; the demo then stops its peers in order.
+// Ctrl-C reaches the whole process group. Ignore it here, so that the demo can shut its peers down cleanly.
 process.on('SIGINT', () => undefined)
 process.on('disconnect', () => process.exit())
 process.on('message', (order: DemoCommand) => {

@@ -1,16 +1,16 @@
-/** The work of the demo: peers count prime numbers, with one call for each block of numbers. */
+/** The demo's workload: peers count prime numbers, with one call per block of numbers. */
 import type { Telepathine } from '../../index.js'
 import { Dispatcher } from '../../work/index.js'
 import type { CountResult } from './report.js'
 
-/** Calls under way at a time. */
+/** Number of calls in flight at a time. */
 const concurrency = 8
 
 interface Primes {
   services: { primes(block: { from: number; to: number }): { primes: number; worker: string; attempt: number } }
 }
 
-/** One peer's part in the count, as a worker or as the caller. */
+/** Counts primes on one peer, either as a worker or as the caller. */
 export class PrimeCounter {
   readonly #peer: Telepathine<Primes>
   readonly #work: Dispatcher<Primes>
@@ -34,12 +34,17 @@ export class PrimeCounter {
     })
   }
 
-  /** Answers `calls` more calls and leaves later ones open, so that a kill is sure to interrupt a call. */
+  /**
+   * Handles `calls` more calls and then lets all later ones hang, so that killing the process is sure to interrupt a
+   * call.
+   */
   holdAfter(calls: number, onHeld: () => void): void {
     this.#hold = { calls, onHeld }
   }
 
-  /** Counts the primes below a number, once `workers` peers serve the calls. Rejects if a call fails. */
+  /**
+   * Waits until `workers` peers offer the service, then counts the primes less than `below`. Rejects if a call fails.
+   */
   async count(below: number, calls: number, workers: number): Promise<CountResult> {
     await this.#work.waitFor('primes', { count: workers })
     const tally: CountResult = { primes: 0, retried: 0, answers: {} }

@@ -1,4 +1,4 @@
-/** A message from the demo to one of its peer processes. */
+/** A command from the demo to one of its peer processes. */
 export type DemoCommand =
   | { readonly do: 'start'; readonly port: number; readonly seeds: readonly string[] }
   | { readonly do: 'set'; readonly key: string; readonly value: unknown; readonly expiresAt?: number }
@@ -9,16 +9,16 @@ export type DemoCommand =
   | { readonly do: 'count'; readonly below: number; readonly calls: number; readonly workers: number }
   | { readonly do: 'stop' }
 
-/** The result of the order `count`. */
+/** The result of the `count` command. */
 export interface CountResult {
   primes: number
   /** Calls that needed more than one attempt. */
   retried: number
-  /** Number of answers, by the name of the worker. */
+  /** Number of responses from each worker, by worker name. */
   readonly answers: Record<string, number>
 }
 
-/** A message from a peer process to the demo about an event. `at` is unix time in ms, with fractions. */
+/** An event that a peer process reports to the demo. `at` is the Unix time in fractional milliseconds. */
 export type Report = { readonly at: number } & (
   | { readonly what: 'started'; readonly name: string; readonly port: number }
   | { readonly what: 'did'; readonly order: DemoCommand['do'] }
@@ -31,10 +31,10 @@ export type Report = { readonly at: number } & (
   | { readonly what: 'counted'; readonly tally: CountResult }
 )
 
-/** A report without its time. */
+/** A report without its timestamp. */
 export type ReportPayload = Report extends infer Kind ? (Kind extends { at: number } ? Omit<Kind, 'at'> : never) : never
 
-/** Returns unix time in ms, with fractions. All processes of a machine share this scale. */
+/** Returns the Unix time in fractional milliseconds, which is comparable across processes on the same machine. */
 export function now(): number {
   return performance.timeOrigin + performance.now()
 }

@@ -1,6 +1,8 @@
 import type { WriteStream } from 'node:tty'
 
-/** Prints the demo, one line for each step. Uses colours only on a terminal without `NO_COLOR`. */
+/**
+ * Prints the demo's output, one line per step. Colors are only used on a terminal, and only if `NO_COLOR` isn't set.
+ */
 export class Screen {
   readonly #out: Pick<WriteStream, 'write' | 'isTTY'>
   readonly #colours: boolean
@@ -15,13 +17,13 @@ export class Screen {
     this.#out.write(`${text}\n`)
   }
 
-  /** Prints a step with its duration, its title and the result. */
+  /** Prints a step's duration, title and result. */
   step(ms: number, title: string, text: string): void {
     const time = `${ms.toLocaleString('en', { maximumFractionDigits: ms < 100 ? 1 : 0 })} ms`.padStart(10)
     this.line(`${this.#colorize(32, time)}  ${this.#colorize(1, title.padEnd(8))}  ${text}`)
   }
 
-  /** Prints a further line of the last step. */
+  /** Prints an additional, indented line for the previous step. */
   detail(text: string): void {
     this.line(`${' '.repeat(22)}${text}`)
   }

@@ -5,23 +5,28 @@ import { now, type DemoCommand, type Report, type CountResult } from './report.j
 import type { Screen } from './screen.js'
 
 const peerCount = 5
-/** Time limits for the start of a process, for a count of primes and for every other step, milliseconds. */
+/**
+ * Timeouts in milliseconds for starting a process (`startTimeoutMs`), counting primes (`countTimeoutMs`) and every
+ * other step (`stepTimeoutMs`).
+ */
 const startTimeoutMs = 30_000
 const countTimeoutMs = 15_000
 const stepTimeoutMs = 5_000
-/** Lifetime of the expiring key, milliseconds. */
+/** TTL of the key that demonstrates expiry, in milliseconds. */
 const leaseMs = 700
-/** The work that peer 1 spreads over the others. */
+/** The workload that peer 1 distributes across the other peers. */
 const countCommand = {
   do: 'count',
   below: 1_000_000,
   calls: 100,
   workers: peerCount - 1,
 } as const satisfies DemoCommand
-/** Calls of the second count that a worker answers before it is killed. */
+/** Number of calls that a worker completes during the second count before it is killed. */
 const callsBeforeKill = 10
 
-/** Runs the demo step by step. Rejects if a step exceeds its time limit, and names the peers that did not report it. */
+/**
+ * Runs the demo step by step. If a step times out, rejects with an error that names the peers that didn't report it.
+ */
 export async function runDemo(cluster: DemoCluster, screen: Screen, stay: boolean): Promise<void> {
   const machine = `${hostname()} (${platform()}, ${cpus().length} cores)`
   screen.line(`telepathine demo: ${peerCount} processes on ${machine}, one cluster\n`)
@@ -38,7 +43,10 @@ export async function runDemo(cluster: DemoCluster, screen: Screen, stay: boolea
   else screen.line(`\nAll steps succeeded. To keep the cluster running and join it: ${demoCommandLine()} --stay`)
 }
 
-/** In a project that has installed the package, `npm start` would run that project. */
+/**
+ * Returns the command that reruns the demo. It only suggests `npm start` if that was used, because in a project that
+ * depends on this package it would start that project.
+ */
 function demoCommandLine(): string {
   return process.env['npm_lifecycle_event'] === 'start' ? 'npm start --' : 'npx telepathine demo'
 }
@@ -111,7 +119,7 @@ async function remove(cluster: DemoCluster, screen: Screen): Promise<void> {
   await showPropagation(cluster, screen, first, { do: 'delete', key: 'machine' }, 'deletes machine')
 }
 
-/** Spreads calls over the workers. Returns the number of primes that they found. */
+/** Distributes calls across the workers. Returns the number of primes that they found. */
 async function call(cluster: DemoCluster, screen: Screen): Promise<number> {
   const [caller, ...workers] = cluster.peers as [PeerProcess, ...PeerProcess[]]
   const startedAt = now()
@@ -128,7 +136,7 @@ async function call(cluster: DemoCluster, screen: Screen): Promise<number> {
   return tally.primes
 }
 
-/** Repeats the calls, and kills a worker in the middle of them. The result must be the same. */
+/** Runs the calls again, and kills a worker partway through. The result must be the same. */
 async function killDuringCalls(
   cluster: DemoCluster,
   screen: Screen,
@@ -161,7 +169,7 @@ async function killDuringCalls(
   printResponseCounts(screen, workers, tally)
 }
 
-/** Waits for the result of the order `count`. */
+/** Waits for the result of the `count` command. */
 async function waitForCount(caller: PeerProcess, since: number): Promise<{ at: number; tally: CountResult }> {
   const hasEnded = ({ what }: Report): boolean => what === 'counted' || what === 'failed'
   const [ended] = await waitForAll([caller], 'all calls have completed', hasEnded, since, countTimeoutMs)
@@ -201,7 +209,7 @@ async function restartPeer(cluster: DemoCluster, screen: Screen, victim: PeerPro
   screen.step(Math.max(0, latestTime(caughtUp) - up), 'catch up', 'it has recovered readme, which peer 2 set earlier')
 }
 
-/** Prints how to join the cluster, and the peers that join or leave. */
+/** Prints instructions for joining the cluster, and then logs peers as they join or leave. */
 function printJoinInstructions(cluster: DemoCluster, screen: Screen): void {
   const [first] = cluster.peers as [PeerProcess]
   const join = `new Telepathine(0, ['${first.name}'])`
@@ -222,7 +230,7 @@ function printJoinInstructions(cluster: DemoCluster, screen: Screen): void {
   for (const peer of cluster.peers.slice(1)) peer.forwardReports(() => undefined)
 }
 
-/** Sends an order to one peer, waits until all others report the effect, and prints the time that it took. */
+/** Sends a command to one peer, waits until all the others report its effect, and prints how long that took. */
 async function showPropagation(
   cluster: DemoCluster,
   screen: Screen,
@@ -246,7 +254,10 @@ async function showPropagation(
   screen.step(ms, order.do, `peer ${peer.number} ${text}; ${verb} by ${formatPeerNumbers(others)}`)
 }
 
-/** Waits for a matching report of every peer since the time `since`. Rejects after `ms` with the missing peers. */
+/**
+ * Waits for every peer to send a matching report at or after `since`. After `ms`, rejects with an error that lists the
+ * missing peers.
+ */
 async function waitForAll(
   peers: readonly PeerProcess[],
   did: string,

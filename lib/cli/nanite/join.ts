@@ -5,7 +5,7 @@ import { addConfigSources } from '../common/config.js'
 import { logger, suppressDuplicateLossWarnings, warn } from '../common/output.js'
 import { waitForAbort, delayAbort } from '../common/shutdown.js'
 
-/** Options for the peer of a command. */
+/** Options for the peer that a command starts. */
 export interface JoinOptions {
   readonly seed?: readonly string[]
   readonly address?: string
@@ -24,7 +24,10 @@ export function addJoinOptions(command: Command): Command {
     .option('--network <key>', 'network key (repeatable: the first key encrypts, and any key can decrypt)', repeatable)
 }
 
-/** Starts a peer. Its information is logged after `started`, so a command that fails to start prints only why. */
+/**
+ * Starts a peer. Its info messages are held back until `started` resolves, so that a command that fails to start only
+ * prints the error.
+ */
 export async function joinCluster(
   { seed, address, port, cluster, network }: JoinOptions,
   interrupted: AbortSignal,

@@ -9,10 +9,11 @@ const scriptPattern = /\.[cm]?js$/
 const typeScriptPattern = /(?<!\.d)\.([cm]?ts|tsx)$/
 
 /**
- * Loads `actors/*.js` and then `init.js` of a folder, with `Nanite` as a global. Registers exported actors and classes
- * of actors that the files have not registered themselves. The agent serves only when all files have run.
+ * Loads `actors/*.js` and then `init.js` from a directory, with `Nanite` defined as a global. Exported actors and actor
+ * classes are registered automatically, unless the files have already registered them. The agent only starts serving
+ * after all files have run.
  *
- * @throws Error if the folder has no actors
+ * @throws Error if the directory has no actors
  */
 export function loadActors(dir: string, agent: Agent): Promise<void> {
   return agent.startUp(() => registerActors(dir, agent))
@@ -36,7 +37,7 @@ async function registerActors(dir: string, agent: Agent): Promise<void> {
   for (const path of files) await load(path)
   for (const [value, path] of exported) {
     if (registered.has(value)) continue
-    // an anonymous default class is named after its file
+    // An anonymous default class is named after its file.
     if (isActorClass(value)) register(new value(), /^_?default(_1)?$|^$/.test(value.name) ? stemOf(path) : undefined)
     else if (isActor(value) && !registered.has(value)) register(value)
   }
@@ -44,14 +45,20 @@ async function registerActors(dir: string, agent: Agent): Promise<void> {
   throw new Error(`${dir} has no actors: actors/*.js must export classes that extend Actor, with static expose`)
 }
 
-/** The exports of a module. Those of CommonJS, including `exports.default`, are in its default export. */
+/**
+ * Returns a module's exported values. For CommonJS, these are properties of the default export, including
+ * `exports.default`.
+ */
 function listExports(module: Record<string, unknown>): unknown[] {
   const { default: inner } = module
   const isExports = typeof inner === 'object' && inner !== null && !isActor(inner)
   return [...Object.values(module), ...(isExports ? Object.values<unknown>({ ...inner }) : [])]
 }
 
-/** Returns the paths of the scripts in a folder, sorted by name. Warns of TypeScript that is not compiled. */
+/**
+ * Returns the paths of the scripts in a directory, sorted by name. Warns about TypeScript files that haven't been
+ * compiled.
+ */
 async function listScripts(dir: string, what = 'actors'): Promise<string[]> {
   const found = await readdir(dir).catch((error: NodeJS.ErrnoException) => {
     if (error.code === 'ENOENT' && what === 'actors') return []

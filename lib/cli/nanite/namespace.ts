@@ -1,6 +1,6 @@
 import { Actor, keyed, type Agent } from '../../nanite/index.js'
 
-/** The global `Nanite` in the files of an agent, as in the original. */
+/** The `Nanite` global available to an agent's files, modeled on the original Nanite. */
 export interface NaniteGlobal {
   readonly Actor: typeof Actor
   readonly Dispatcher: { readonly register: Agent['register'] }
@@ -17,7 +17,7 @@ export interface NaniteGlobal {
   readonly tag: Agent['tag']
 }
 
-/** Creates the global `Nanite` for an agent. */
+/** Creates the `Nanite` global for an agent. */
 export function createNaniteGlobal(agent: Agent): NaniteGlobal {
   const { mapper } = agent
   const register = agent.register.bind(agent)

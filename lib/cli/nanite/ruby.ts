@@ -1,7 +1,7 @@
 /**
- * Translates Ruby examples from the documentation of the original nanite, such as
+ * Translates Ruby examples from the original Nanite documentation into JavaScript, such as
  * `Nanite.request('/mock/list', 'hi', :all) {|res| p res }`. Symbols become strings, a block becomes the last argument,
- * and `p res` becomes a call. None of these forms is valid JavaScript, so JavaScript passes unchanged.
+ * and `p res` becomes a call. None of these forms is valid JavaScript, so JavaScript input is left unchanged.
  */
 export function fromRuby(line: string): string {
   const typed = line.replace(/^>>\s*/, '')
@@ -12,7 +12,7 @@ export function fromRuby(line: string): string {
   })
 }
 
-/** Replaces `, :all` by `, 'all'` outside of strings. */
+/** Replaces symbol arguments such as `:all` with strings such as `'all'`, except inside string literals. */
 function replaceSymbols(line: string): string {
   return line.replaceAll(
     /'(?:\\.|[^'\\])*'|"(?:\\.|[^"\\])*"|`(?:\\.|[^`\\])*`|(,\s*):([a-z]\w*)/gs,

@@ -10,7 +10,7 @@ export interface ShellStreams {
   readonly input: NodeJS.ReadableStream
   readonly output: NodeJS.WritableStream
   readonly isTerminal: boolean
-  /** File for the history of a terminal. */
+  /** The history file, which is only used on a terminal. */
   readonly history: string
   /** Called for a request or push that no agent serves. */
   readonly unserved?: (route: string) => void
@@ -18,15 +18,15 @@ export interface ShellStreams {
 
 type Completer = (line: string, done: (error: Error | null, found?: [string[], string]) => void) => void
 
-/** Members that are read-only in Node's types. */
+/** The REPL members that this shell overrides, although Node's types declare them read-only. */
 interface MutableREPL {
   eval: REPLServer['eval']
   completer: Completer
 }
 
 /**
- * Runs a JavaScript shell with a mapper as `Nanite`: `Nanite.request('/mock/list', (res) => p(res))`. Resolves at the
- * end of the input or at `.exit`.
+ * Runs a JavaScript REPL in which the mapper is available as `Nanite`, as in
+ * `Nanite.request('/mock/list', (res) => p(res))`. Resolves at the end of the input or on `.exit`.
  */
 export async function runShell(mapper: Mapper, streams: ShellStreams): Promise<void> {
   const { input, output, isTerminal, history, unserved } = streams
@@ -58,7 +58,7 @@ export async function runShell(mapper: Mapper, streams: ShellStreams): Promise<v
   }
   const define = (context: object): void => void Object.assign(context, { Nanite: nanite, p })
   define(repl.context)
-  // The command `.clear` makes a new context, which would lack these globals.
+  // The `.clear` command creates a new context, which needs these globals too.
   repl.on('reset', define)
   const mutable = repl as unknown as MutableREPL
   const evaluate = mutable.eval
@@ -80,7 +80,10 @@ export async function runShell(mapper: Mapper, streams: ShellStreams): Promise<v
   await new Promise<void>((resolve) => repl.once('exit', resolve))
 }
 
-/** `inspect` escapes the controls in strings, but not in messages of errors, nor what changes the direction of text. */
+/**
+ * Like `inspect`, but also escapes control characters in error messages and characters that change the text direction.
+ * Color codes are preserved.
+ */
 function inspectSafely(value: unknown, options: InspectOptions): string {
   // eslint-disable-next-line no-control-regex
   const parts = inspect(value, options).split(/(\u001b\[(?:1|22|4|24|3\d|90)m)/)
@@ -92,12 +95,12 @@ function listServices(mapper: Mapper): string[] {
   return [...new Set(mapper.agents().flatMap(({ services }) => services))].sort()
 }
 
-/** Formats the agents, one line each. */
+/** Formats the agents, one per line. */
 export function formatAgents(mapper: Mapper): string {
   const agents = mapper.agents().sort((a, b) => (a.identity < b.identity ? -1 : 1))
   const lines = agents.map(({ identity, status, tags, services }) => {
     const marks = tags.length === 0 ? '' : `  [${tags.join(' ')}]`
-    // texts of agents can contain control characters
+    // Strings from agents can contain control characters.
     return `${sanitize(`${identity}  ${inspect(status, { breakLength: Infinity })}  ${services.join(' ')}${marks}`)}\n`
   })
   return lines.length === 0 ? 'no reachable agents\n' : lines.join('')

@@ -1,16 +1,19 @@
 import JSON5 from 'json5'
 
-/** A line of the shell: a name, or a function call with literals. The prefix `nc.` is optional. */
+/**
+ * A parsed line of shell input: either a bare name or a function call with literal arguments. The `nc.` prefix is
+ * optional.
+ */
 export interface ParsedCall {
   readonly name: string
-  /** Arguments; undefined for a name without parentheses. */
+  /** The arguments, or undefined for a name without parentheses. */
   readonly values: readonly unknown[] | undefined
 }
 
 /**
  * Parses a line such as `showchannel('A')`. The arguments are JSON5 literals, and no code is evaluated.
  *
- * @throws Error with the expected form
+ * @throws Error that describes the expected syntax
  */
 export function parseCall(line: string): ParsedCall {
   const [, name, list] = /^(?:nc\s*\.\s*)?([A-Za-z]\w*)\s*(?:\((.*)\))?\s*;?$/s.exec(line.trim()) ?? []

@@ -2,7 +2,7 @@ import { readFile, writeFile } from 'node:fs/promises'
 
 const maxLines = 1_000
 
-/** History of typed lines, the newest first, in a file that only its owner can read. */
+/** The shell's input history, newest first. It is stored in a file that only its owner can read. */
 export class History {
   readonly #file: string
   lines: string[]
@@ -12,7 +12,7 @@ export class History {
     this.lines = lines
   }
 
-  /** Reads the history. A missing or unreadable file counts as empty. */
+  /** Loads the history. A missing or unreadable file is treated as empty. */
   static async open(file: string): Promise<History> {
     const text = await readFile(file, 'utf8').catch(() => '')
     return new History(
@@ -24,7 +24,7 @@ export class History {
     )
   }
 
-  /** Writes the history. Ignores errors. */
+  /** Saves the history, ignoring any errors. */
   async save(): Promise<void> {
     const text = this.lines
       .slice(0, maxLines)

@@ -4,12 +4,12 @@ import { readServerConfig } from '../settings/server-config.js'
 
 const responseTimeoutMs = 10_000
 
-/** The functions of the shell by name, with an example of their use. */
+/** The shell's functions by name, each with a usage example. */
 type ShellFunctions = Readonly<
   Record<string, { readonly usage: string; readonly run: (...values: unknown[]) => unknown }>
 >
 
-/** Implements the functions of the shell with requests over the channel `control`. */
+/** Implements the shell's functions as requests on the `control` channel. */
 export class Requests {
   readonly #agent: NCAgent
   readonly functions: ShellFunctions = {
@@ -28,7 +28,7 @@ export class Requests {
     this.#agent = agent
   }
 
-  /** Value of `nc` in the shell. */
+  /** The value that the shell prints for `nc`. */
   get agent(): object {
     return { channel: this.#agent.channel, uuid: this.#agent.uuid }
   }
@@ -46,7 +46,7 @@ export class Requests {
     })
   }
 
-  /** Sends a request and waits for the answer. Answers arrive in the order of the requests. */
+  /** Sends a request and waits for the response. Responses arrive in request order. */
   async #request(request: string, data: unknown): Promise<unknown> {
     if (this.#agent.uuid === undefined) throw new Error(`${request}: not connected to the server; try again later`)
     const event = `nc-control-${request}`

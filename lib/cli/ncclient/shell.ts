@@ -7,13 +7,16 @@ import type { Requests } from './requests.js'
 const prompt = 'NC-#: '
 const dotCommands = ['.lc', '.help', '.exit']
 
-/** Executes typed lines in order. Lines are parsed, not evaluated, and can only call functions of {@link Requests}. */
+/**
+ * Executes input lines in order. Lines are parsed rather than evaluated, and can only call the functions of
+ * {@link Requests}.
+ */
 export class Shell {
   readonly #requests: Requests
   readonly #input: NodeJS.ReadableStream
   readonly #output: NodeJS.WritableStream
   readonly #errors: NodeJS.WritableStream
-  /** Set for a terminal. */
+  /** Only set if the input is a terminal. */
   readonly #history: History | undefined
 
   constructor(
@@ -30,7 +33,7 @@ export class Shell {
     this.#history = history
   }
 
-  /** Runs until the end of the input or `.exit`. Resolves to whether any line has failed. */
+  /** Runs until the end of the input or `.exit`. Resolves with whether any line failed. */
   async run(): Promise<boolean> {
     const history = this.#history
     const lines = createInterface({
@@ -56,7 +59,7 @@ export class Shell {
     return failed
   }
 
-  /** Returns completions for the end of a line, and the part that they replace. */
+  /** Returns the completions for the end of a line, and the substring that they replace. */
   async complete(line: string): Promise<[string[], string]> {
     const [, channel] = /^(?:nc\.)?show(?:channel|client)\(['"]([^'"]*)$/.exec(line) ?? []
     if (channel !== undefined) {

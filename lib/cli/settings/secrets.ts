@@ -2,7 +2,10 @@ import { trimAndUnquote } from '../../common/disk/text-files.js'
 import { redactValue, registerKeysIn, registerSecret, minSecretLength } from '../../common/secrets.js'
 import { type Setting, stringsOf } from './setting.js'
 
-/** Hides the arguments that may be secret from errors and warnings, even if a typo has moved them out of place. */
+/**
+ * Registers potentially secret arguments for redaction in errors and warnings, even if a typo has put them in the wrong
+ * position.
+ */
 export function registerArguments(args: readonly string[]): void {
   let isKey = false
   for (const [i, argument] of args.entries()) {
@@ -14,7 +17,7 @@ export function registerArguments(args: readonly string[]): void {
   }
 }
 
-/** Does the same for a value from the environment or a config file. */
+/** Registers a potentially secret value from the environment or a config file for redaction. */
 export function registerSetting({ name, value }: Pick<Setting, 'name' | 'value'>): void {
   for (const text of stringsOf(value)) {
     if (name === 'token' || name === 'network') registerCredential(text)
@@ -35,7 +38,7 @@ function registerValue(text: string): void {
   // Some errors quote a value as JSON.
   const escaped = JSON.stringify(text).slice(1, -1)
   if (escaped !== text) registerSecret(escaped, shown)
-  // Commander passes on only the value of `--name=value`.
+  // For `--name=value`, Commander only passes on the value, so register that separately.
   const [, value] = /^--[\w-]+=(.+)$/s.exec(text) ?? []
   if (value !== undefined && redactedForm(value) !== value) registerSecret(value, redactedForm(value))
 }

@@ -4,7 +4,7 @@ import type { Setting } from './setting.js'
 
 const shapes: Readonly<Record<string, Setting['shape']>> = { channels: 'json', network: 'list', seeds: 'list' }
 
-/** Reads the config file of `ncserver`, and warns about likely mistakes. The server validates the content. */
+/** Reads the `ncserver` config file, and warns about likely errors. Validation is left to the server. */
 export async function readServerConfig(file: string): Promise<NCConfig> {
   const { readConfig } = await import('../../netcluster/index.js')
   const config = await readConfig(file)

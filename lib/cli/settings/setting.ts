@@ -1,8 +1,8 @@
 /** A value that the user gave to a command. */
 export interface Setting {
-  /** The key in a config file: `appEnv`. */
+  /** The setting's key in a config file, such as `appEnv`. */
   readonly name: string
-  /** Where and how the user wrote it: `peer.json: option appEnv`, or `option --app-env`. */
+  /** Where and how the user specified the setting, such as `peer.json: option appEnv` or `option --app-env`. */
   readonly label: string
   readonly value: unknown
   /** Whether the setting takes one value, a list of values, or nested JSON. */
@@ -10,7 +10,7 @@ export interface Setting {
   readonly isPath: boolean
 }
 
-/** Returns the strings in a value or a list. */
+/** Returns the strings in a value, which can be a single item or a list. */
 export function stringsOf(value: unknown): string[] {
   return [value].flat().filter((each) => typeof each === 'string')
 }

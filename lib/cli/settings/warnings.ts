@@ -1,16 +1,23 @@
 import { trimAndUnquote } from '../../common/disk/text-files.js'
 import { type Setting, stringsOf } from './setting.js'
 
-/** `${KEY}`, `${KEY:-default}`, `$(KEY)`, `$(cat file)`, `{{ .Values.key }}` and `$MY_KEY`, anywhere in a string. */
+/**
+ * Matches `${KEY}`, `${KEY:-default}`, `$(KEY)`, `$(cat file)`, `{{ .Values.key }}` or `$MY_KEY` anywhere in a string.
+ */
 const placeholder =
   /\$\{[A-Za-z_][\w.]*(?:[:?-][^{}]*)?\}|\$\([A-Za-z_][\w ./-]+\)|\{\{[\w .|-]+\}\}|\$[A-Z]{2,}_[A-Z]{2,}/
-/** `$KEY` and `%KEY%` also occur by chance inside passwords, so they must be a whole value or segment. */
+/**
+ * Matches `$KEY` or `%KEY%`, but only as a whole value or segment, because both can occur by chance inside a password.
+ */
 const bareVariable = /^(?:\$[A-Z_]{2,}\d?|\$[A-Za-z][A-Za-z\d]*(?:_[A-Z]+|_[a-z]+)+|%[A-Z][A-Z\d_]{2,}%)$/
-/** A comma can be part of a key, so this requires something that looks like a whole key on each side. */
+/** Matches comma-separated network keys. A key can itself contain a comma, so each side must look like a whole key. */
 const joinedKeys = /^[\w+/="[-]{16,}(?:\s*,\s*[\w+/="\]-]{16,})+$/
 const homePath = /^(?:file:)?~(?:$|[\w.-]*[\\/])/
 
-/** Returns a warning for each way in which a setting is probably misread. Values may be secret, so none is quoted. */
+/**
+ * Returns a warning for each way in which a setting probably won't do what the user intended. Values may be secret, so
+ * they are never quoted.
+ */
 export function findSettingWarnings(setting: Setting): string[] {
   const { label, value, shape } = setting
   if (shape === 'json' && typeof value === 'object' && value !== null) {
@@ -39,7 +46,7 @@ function* stringWarnings({ name, shape, isPath }: Setting, given: string): Gener
     const wanted = name === 'appEnv' ? 'the plain name of the variable' : 'the actual value'
     yield `contains a placeholder, which is not expanded; replace it with ${wanted}`
   }
-  // Seeds are split at commas, and the first peer of a cluster has none.
+  // Skip the remaining checks for seeds, which are split at commas and are empty for a cluster's first peer.
   if (shape === 'json' || name === 'seed') return
   if (text === '') yield 'has an empty value; fill it in, or remove it'
   if (isPath && homePath.test(text)) yield 'starts with ~, which is not expanded; use an absolute path'

@@ -3,13 +3,13 @@ import { LiveClose, liveProtocol, liveVersion, type LiveMessage } from '../../ht
 import type { PeerAddress } from '../common/arguments.js'
 import type { PeerCommandOptions } from '../common/peer-command.js'
 
-/** Largest accepted message. A snapshot of some thousand peers has a few MiB. */
+/** Maximum message size. A snapshot of a few thousand peers is a few MiB. */
 const maxMessageBytes = 256 << 20
 
 /** Receives the events of a feed. */
 export interface FeedListener {
   message(message: LiveMessage): void
-  /** The connection has failed or ended, with the reason in one line. This is the last event. */
+  /** Called when the connection fails or closes, with a one-line error message. No events follow. */
   onEnd(error: Error): void
 }
 
@@ -21,7 +21,7 @@ export class FeedConnection {
   readonly #timer: NodeJS.Timeout
   #isClosed = false
 
-  /** `answerTimeout` limits the connection and the first snapshot. */
+  /** `answerTimeout` limits the time to connect and receive the first snapshot. */
   constructor(address: PeerAddress, { token, answerTimeout = 10 }: PeerCommandOptions, listener: FeedListener) {
     const connectMs = answerTimeout * 1_000
     this.#listener = listener
@@ -42,7 +42,7 @@ export class FeedConnection {
     this.#socket.on('close', (code) => this.#end(this.#explainClose(code)))
   }
 
-  /** Closes the connection. No further event follows. */
+  /** Closes the connection, without notifying the listener. */
   close(): void {
     this.#isClosed = true
     clearTimeout(this.#timer)

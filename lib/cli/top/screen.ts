@@ -3,28 +3,31 @@ import { sampleFields, type ActivityEntry, type Tables } from '../../http/live/p
 import { shortAge } from '../common/output.js'
 import { sanitizeText, table, type Line, type TextStyle, type Span } from './style.js'
 
-/** Content of the screen. */
+/** Everything needed to render the screen. */
 export interface ScreenState {
   readonly mirror: Mirror
-  /** Events, the oldest first; undefined: not shown. */
+  /** Activity entries, oldest first. If undefined, the activity section is hidden. */
   readonly activity: readonly ActivityEntry[] | undefined
-  /** Text at the end of the first line. */
+  /** The status text at the end of the first line. */
   readonly note: Span
-  /** Number of peers above the visible part. */
+  /** Number of peer rows scrolled out of view at the top. */
   readonly scrollOffset: number
 }
 
-/** Shares of the rows below the head: at least for peers, at most for problems, services and apps. */
+/**
+ * Fractions of the rows below the header that each section gets. `peersShare` is a minimum, and the others are
+ * maximums.
+ */
 const problemsShare = 0.3
 const peersShare = 0.4
 const servicesShare = 0.25
 const appsShare = 0.15
 const maxSuspicionRows = 3
-/** Rows of the smallest section: a blank line, the titles, one row, and the number of hidden rows. */
+/** Minimum height of a section: a blank line, the column titles, one row, and the count of hidden rows. */
 const minSectionRows = 4
 const minActivityRows = 4
 
-/** Returns the lines of a screen. With Infinity rows, nothing is hidden. */
+/** Renders the screen as lines. If `rows` is Infinity, nothing is truncated. */
 export function renderScreen(scene: ScreenState, rows: number): Line[] {
   const { mirror, activity, scrollOffset } = scene
   const head = renderHeader(scene)
@@ -57,7 +60,7 @@ function section(lines: readonly Line[]): Line[] {
   return lines.length === 0 ? [] : [[], ...lines]
 }
 
-/** Shortens a section to `max` lines. It shows the rows from `from` on, and the number of hidden ones. */
+/** Truncates a section to `max` lines, showing the rows starting at index `from` and a count of the hidden rows. */
 function clip(lines: readonly Line[], max: number, from: number): Line[] {
   if (max < minSectionRows) return []
   const [blank = [], titles = [], ...rows] = lines
@@ -68,7 +71,7 @@ function clip(lines: readonly Line[], max: number, from: number): Line[] {
   return [blank, titles, ...rows.slice(start, start + shown), [{ text: rest, look: 'dim' }]]
 }
 
-// ---- the head
+// ---- Header
 
 function renderHeader({ mirror, note }: ScreenState): Line[] {
   const { self, peers, history } = mirror
@@ -121,14 +124,14 @@ function totalBytesSent(sample: readonly (number | null)[]): number {
 const bars = '▁▂▃▄▅▆▇█'
 const maxBars = 30
 
-/** Draws the last values as bars, scaled to the highest one. */
+/** Draws the most recent values as bars, scaled to the highest value. */
 function sparkline(values: readonly number[]): string {
   const last = values.slice(-maxBars)
   const max = Math.max(1, ...last)
   return last.map((value) => bars[Math.round((value / max) * (bars.length - 1))] ?? '').join('')
 }
 
-// ---- the tables
+// ---- Tables
 
 const stateStyles: Readonly<Record<Tables['peers']['state'], TextStyle>> = {
   alive: 'good',
@@ -136,7 +139,7 @@ const stateStyles: Readonly<Record<Tables['peers']['state'], TextStyle>> = {
   dead: 'bad',
   left: 'dim',
 }
-/** Peers with problems come first. */
+/** The sort order of peer states, which puts unhealthy peers first. */
 const stateOrder: Readonly<Record<Tables['peers']['state'], number>> = { suspect: 0, dead: 1, alive: 2, left: 3 }
 
 function renderPeers({ peers, workers, at, self }: Mirror): Line[] {
@@ -182,7 +185,7 @@ function renderPeers({ peers, workers, at, self }: Mirror): Line[] {
   )
 }
 
-/** The remedy has a line of its own, because the screen cuts long ones. */
+/** Renders the problems. Each remedy gets its own line, because long lines are truncated. */
 function renderProblems({ problems }: Mirror): Line[] {
   if (problems.size === 0) return []
   return [
@@ -194,7 +197,7 @@ function renderProblems({ problems }: Mirror): Line[] {
   ]
 }
 
-/** Services with the sums of their workers' figures. */
+/** Renders one row per service, aggregating the metrics of its workers. */
 function renderServices({ workers }: Mirror): Line[] {
   const services = groupByService(workers.values())
   if (services.size === 0) return []
@@ -279,7 +282,7 @@ const activityStyles: Readonly<Record<string, TextStyle>> = {
   missed: 'bad',
 }
 
-/** The latest events, the last one at the bottom. */
+/** Renders the latest activity, with the newest entry at the bottom. */
 function renderActivity(activity: readonly ActivityEntry[], rows: number): Line[] {
   if (rows < 2) return []
   const last = activity.slice(-Math.max(0, rows - 2))
@@ -296,9 +299,9 @@ function renderActivity(activity: readonly ActivityEntry[], rows: number): Line[
   ]
 }
 
-// ---- numbers
+// ---- Number formatting
 
-/** Formats a number of bytes: `812 B`, `1.2 kB`. */
+/** Formats a size in bytes, such as `812 B` or `1.2 kB`. */
 export function formatBytes(bytes: number): string {
   const units = ['B', 'kB', 'MB', 'GB', 'TB']
   let value = bytes

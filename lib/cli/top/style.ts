@@ -1,11 +1,11 @@
-// `string-width` builds on this table, but also on `Intl.Segmenter`, which crashes Node.js builds with small ICU.
+// `string-width` uses this table too, but also needs `Intl.Segmenter`, which crashes Node.js builds with small ICU.
 import { eastAsianWidth } from 'get-east-asian-width'
 import { sanitize } from '../common/output.js'
 
-/** Style of a text on a terminal with colours. */
+/** The style of a piece of text on a color terminal. */
 export type TextStyle = 'title' | 'info' | 'good' | 'warn' | 'bad' | 'dim' | 'usual'
 
-/** Terminal codes; see ECMA-48, SGR. */
+/** The terminal's SGR code for each style (see ECMA-48). */
 const sgrCodes: Readonly<Record<TextStyle, string>> = {
   title: '1',
   info: '36',
@@ -16,26 +16,26 @@ const sgrCodes: Readonly<Record<TextStyle, string>> = {
   usual: '',
 }
 
-/** A text with its style. */
+/** A piece of text and its style. */
 export interface Span {
   readonly text: string
   readonly look?: TextStyle
 }
 
-/** A line of a screen. */
+/** One line on the screen. */
 export type Line = readonly Span[]
 
-/** Characters that are invisible or change the direction of text. They could make two names look equal. */
+/** Characters that are invisible or change the text direction. They could make two different names look the same. */
 const misleadingCharacters = /[\p{Cf}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}]/gu
 /** Characters with a width of zero in most terminals. */
 const zeroWidth = /\p{Mn}|\p{Me}/u
 
-/** Removes control and misleading characters from a text of another peer. */
+/** Removes control characters and misleading characters from a string received from another peer. */
 export function sanitizeText(text: string): string {
   return sanitize(text.replaceAll(misleadingCharacters, ''))
 }
 
-/** Returns the width of a text in columns. */
+/** Returns the width of a string in terminal columns. */
 export function widthOf(text: string): number {
   let width = 0
   for (const character of text) width += characterWidth(character)
@@ -48,7 +48,7 @@ function characterWidth(character: string): number {
   return eastAsianWidth(character.codePointAt(0) ?? 0)
 }
 
-/** Cuts or pads a text to a width. */
+/** Truncates or pads a string to the given width. */
 export function fitToWidth(text: string, width: number, align: 'left' | 'right' = 'left'): string {
   const missing = width - widthOf(text)
   if (missing >= 0) return align === 'left' ? text + ' '.repeat(missing) : ' '.repeat(missing) + text
@@ -62,7 +62,7 @@ export function fitToWidth(text: string, width: number, align: 'left' | 'right' 
   return width <= 0 ? '' : `${cut}…${' '.repeat(Math.max(0, width - widthOf(cut) - 1))}`
 }
 
-/** Formats a line for a terminal with this number of columns. */
+/** Renders a line as a string, truncated to the terminal's width. */
 export function renderLine(line: Line, columns: number, hasColours: boolean): string {
   let drawn = ''
   let left = columns

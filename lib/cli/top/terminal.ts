@@ -2,11 +2,11 @@ import type { ReadStream, WriteStream } from 'node:tty'
 import { renderLine, type Line } from './style.js'
 
 const escape = '\u001b['
-/** Selects the alternate screen, hides the cursor, and disables line wrapping. */
+/** Switches to the alternate screen, hides the cursor and disables line wrapping. */
 const enterFullScreen = `${escape}?1049h${escape}?25l${escape}?7l`
 const leaveFullScreen = `${escape}?7h${escape}?25h${escape}?1049l`
 
-/** Meaning of the characters and sequences that a terminal sends for keys. */
+/** Maps the characters and escape sequences that a terminal sends to actions. */
 const keyBindings: Readonly<Record<string, KeyAction>> = {
   q: 'quit',
   Q: 'quit',
@@ -27,25 +27,28 @@ const keyBindings: Readonly<Record<string, KeyAction>> = {
   g: 'top',
 }
 
-/** A character, or the escape sequence of a key. */
+/** Matches one key press: a single character or an escape sequence. */
 const keyPressPattern = /\u001b(?:\[[\d;]*|O)[A-Za-z~]|[^]/gu
 
-/** A command that a key stands for. */
+/** An action that a key is bound to. */
 export type KeyAction = 'quit' | 'pause' | 'down' | 'up' | 'pageDown' | 'pageUp' | 'top'
 
-/** Full-screen output on a terminal from `open` to `close`. Also restores the terminal when the process exits. */
+/**
+ * Shows full-screen output on a terminal between `open` and `close`. It also restores the terminal when the process
+ * exits.
+ */
 export class Terminal {
   readonly #input: ReadStream
   readonly #output: WriteStream
   readonly #hasColours: boolean
   #isOpen = false
-  /** Lines to draw when the terminal has accepted the previous ones. */
+  /** The lines to draw once the previous write has drained. */
   #pendingLines: readonly Line[] | undefined
   #isBusy = false
   readonly #onKey: (key: KeyAction) => void
   readonly #onResize: () => void
   readonly #onData = (data: Buffer): void => {
-    // one chunk can contain several keys
+    // One chunk can contain several key presses.
     for (const [pressed] of data.toString().matchAll(keyPressPattern)) {
       const action = keyBindings[pressed]
       if (action !== undefined && this.#isOpen) this.#onKey(action)
@@ -72,7 +75,7 @@ export class Terminal {
 
   open(): void {
     this.#isOpen = true
-    // restores the terminal even after an uncaught error
+    // Restore the terminal even after an uncaught exception.
     process.once('exit', this.#restore)
     this.#output.on('resize', this.#onResize)
     this.#output.write(enterFullScreen)
@@ -90,7 +93,7 @@ export class Terminal {
     this.#output.write(leaveFullScreen)
   }
 
-  /** Replaces the content of the screen. A slow terminal skips all but the latest content. */
+  /** Replaces the screen's content. If the terminal is slow, intermediate frames are skipped. */
   show(lines: readonly Line[]): void {
     if (!this.#isOpen) return
     if (this.#isBusy) {

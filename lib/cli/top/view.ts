@@ -8,13 +8,12 @@ import { renderScreen } from './screen.js'
 import { renderLine, type Span } from './style.js'
 import { type KeyAction, Terminal } from './terminal.js'
 
-/** Number of events that are kept for display. */
+/** Maximum number of activity entries kept for display. */
 const maxEntries = 500
-/** Pause before a reconnection. */
 const reconnectDelayMs = 1_000
-/** The screen is redrawn this often, because displayed ages change without a message. */
+/** How often the screen is redrawn, because the displayed ages change even when no messages arrive. */
 const redrawIntervalMs = 1_000
-/** Line length without a terminal. */
+/** Maximum line length when stdout is not a terminal. */
 const maxColumns = 10_000
 
 /** Prints the state of a cluster once. */
@@ -43,7 +42,7 @@ function toSnapshotJSON({ at, self, peers, rumours, workers, apps, history, prob
   return { at, self, ...tables, problems: rows(problems), history }
 }
 
-/** Shows the state of a cluster on a terminal, as it changes. */
+/** Shows the live state of a cluster on a terminal. */
 export class LiveView {
   readonly #address: PeerAddress
   readonly #options: PeerCommandOptions
@@ -104,7 +103,8 @@ export class LiveView {
     this.#mirror.apply(message)
     if (message.type === 'snapshot') this.#note = { text: 'live', look: 'good' }
     else this.#activity = [...this.#activity, ...(message.stream ?? [])].slice(-maxEntries)
-    // an error of the first connection is printed on the normal screen
+    // Only switch to full screen after the first message, so that an initial connection error appears on the normal
+    // screen.
     if (isFirst) this.#terminal.open()
     if (!this.#isPaused) this.#draw()
   }

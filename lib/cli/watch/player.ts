@@ -4,16 +4,19 @@ import { renderLine, type Line } from '../top/style.js'
 import { Terminal } from '../top/terminal.js'
 import { renderFrame, renderHeading } from './screen.js'
 
-/** Interval between two frames on a terminal. */
+/** Interval between frames on a terminal. */
 const frameIntervalMs = 50
-/** Number and size of the frames without a terminal. */
+/** The number and size of the frames that are printed when the output is not a terminal. */
 const printedFrames = 4
 const printedSize = { columns: 80, rows: 40 }
 const progressColumns = 30
 
 const signals = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
 
-/** Plays a film on a terminal, and leaves its last frame there. Without a terminal, prints a few frames at once. */
+/**
+ * Plays a recorded simulation on a terminal, and leaves the last frame on screen. If the output is not a terminal,
+ * prints a few still frames instead.
+ */
 export async function play(film: Film, input: NodeJS.ReadStream, output: NodeJS.WriteStream): Promise<void> {
   const isTerminal = output.isTTY && output.columns > 0 && process.env['TERM'] !== 'dumb'
   const hasColours = isTerminal && !process.env['NO_COLOR']
@@ -24,7 +27,7 @@ export async function play(film: Film, input: NodeJS.ReadStream, output: NodeJS.
   }
 }
 
-/** Frames up to the end of the film. Each has the captions since the one before it. */
+/** Renders up to `count` frames, ending with the final one. Each frame shows the captions since the previous frame. */
 function renderStillFrames(film: Film, count: number, columns: number): Line[] {
   const lines = renderHeading(film)
   let firstCaption = 0
@@ -38,7 +41,7 @@ function renderStillFrames(film: Film, count: number, columns: number): Line[] {
   return [...lines, []]
 }
 
-/** Resolves when the film is over, or when the user quits. */
+/** Animates the recording. Resolves when it ends or the user quits. */
 async function animate(
   film: Film,
   input: NodeJS.ReadStream,

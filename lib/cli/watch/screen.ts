@@ -8,32 +8,32 @@ import {
 } from '../../../simulation/watch/film.js'
 import type { Line, Span } from '../top/style.js'
 
-/** One moment of a film, on a screen of some size. */
+/** A moment in a recorded simulation, and the size of the screen to render it on. */
 export interface FrameSpec {
   readonly film: Film
   readonly atMs: number
-  /** Index of the current caption, and of the first that may be shown above it. */
+  /** Index of the current caption. `firstCaption` is the index of the earliest caption that can be shown above it. */
   readonly caption: number
   readonly firstCaption: number
   readonly columns: number
   readonly rows: number
 }
 
-/** Rows that the grid leaves to the captions. */
+/** Number of rows reserved for captions below the grid. */
 const minCaptionRows = 2
-/** Cells with the numbers of their peers, in a row. */
+/** Maximum number of cells per row when the cells are labeled with peer numbers. */
 const maxNumberedCellsPerRow = 10
 const timeColumns = 10
 const legendColumns = 26
 const gaugeColumns = 39
 const barColumns = 14
 
-/** The two lines above every frame. */
+/** Renders the two heading lines shown above every frame. */
 export function renderHeading({ title, subtitle }: Film): Line[] {
   return [[{ text: ` ${title}`, look: 'title' }], [{ text: ` ${subtitle}`, look: 'dim' }]]
 }
 
-/** Returns the lines of a frame: peers, legend, gauges, and as many captions as fit. */
+/** Renders a frame: the peer grid, the legend, the gauges, and as many captions as fit. */
 export function renderFrame(frame: FrameSpec): Line[] {
   const { film, atMs, columns, rows } = frame
   const states = statesAt(film, atMs)
@@ -41,13 +41,13 @@ export function renderFrame(frame: FrameSpec): Line[] {
   const room = rows - key.length - minCaptionRows
   const grid = renderGrid(frame, states, room)
   const above = grid.length + 2 <= room ? [[], ...grid, [], ...key] : [...grid, ...key]
-  // on a tiny screen, the caption matters most
+  // On a very small screen, keep the bottom rows, because the caption matters most.
   return [...above, ...fitCaptions(renderCaptions(frame), rows - above.length)].slice(-rows)
 }
 
-// ---- the peers
+// ---- Peers
 
-/** The roomiest grid that fits: with numbers, with gaps, dense, or with several peers in each cell. */
+/** Renders the peers in the most spacious layout that fits: numbered, spaced, dense, or with several peers per cell. */
 function renderGrid({ film, atMs, caption, columns }: FrameSpec, states: readonly CellState[], rows: number): Line[] {
   const about = film.captions[caption]?.about ?? []
   const digits = String(states.length - 1).length
@@ -73,7 +73,7 @@ function renderGrid({ film, atMs, caption, columns }: FrameSpec, states: readonl
   let peersPerCell = 1
   while (rowsFor(cellsPerRow, peersPerCell) > Math.max(rows - Number(peersPerCell > 1), 2 * film.groups.length - 1))
     peersPerCell++
-  // a cell for several peers shows the rarest of their states
+  // A cell that represents several peers shows the rarest of their states.
   const counts = new Map(film.states.map((state) => [state, states.filter((each) => each === state).length]))
   const countOf = (peer: number): number => counts.get(states[peer] as CellState) ?? 0
   const blocks = film.groups.map((group) => {
@@ -90,7 +90,7 @@ function chunks<T>(items: readonly T[], size: number): T[][] {
   return Array.from({ length: Math.ceil(items.length / size) }, (_, i) => items.slice(i * size, (i + 1) * size))
 }
 
-/** Each state with its number of peers. */
+/** Renders each state with the number of peers in that state. */
 function renderLegend(film: Film, states: readonly CellState[]): Line[] {
   return film.states.map((state) => {
     const count = states.filter((each) => each === state).length
@@ -115,7 +115,7 @@ function renderGauges({ film, atMs }: FrameSpec): Line[] {
   })
 }
 
-/** Puts as many pieces on each line as fit. */
+/** Lays out pieces in lines, putting as many on each line as fit. */
 function wrapPieces(pieces: readonly Line[], columns: number): Line[] {
   const lines: Span[][] = []
   let left = 0
@@ -131,9 +131,9 @@ function wrapPieces(pieces: readonly Line[], columns: number): Line[] {
   return lines
 }
 
-// ---- the captions
+// ---- Captions
 
-/** Earlier captions keep the time at which they began. The current one has the running time. */
+/** Renders the captions. Earlier ones show their start time, whereas the current one shows the running time. */
 function renderCaptions({ film, atMs, caption, firstCaption, columns }: FrameSpec): Line[][] {
   return film.captions.slice(firstCaption, caption + 1).map(({ text, atMs: startMs }, i, { length }) => {
     const isCurrent = i === length - 1
@@ -147,7 +147,7 @@ function renderCaptions({ film, atMs, caption, firstCaption, columns }: FrameSpe
   })
 }
 
-/** The lines of the current caption, and of as many earlier ones as fit whole. */
+/** Returns the lines of the current caption, preceded by as many complete earlier captions as fit. */
 function fitCaptions(captions: readonly Line[][], rows: number): Line[] {
   const first = captions.findIndex((_, i) => captions.slice(i).flat().length <= rows)
   return captions.slice(first < 0 ? -1 : first).flat()

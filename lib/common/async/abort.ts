@@ -1,7 +1,7 @@
-/** The callbacks of each signal. One listener serves them all, as Node.js warns of a leak from eleven listeners on. */
+/** The callbacks for each signal. They share one listener, because Node.js warns about a leak above ten listeners. */
 const callbacks = new WeakMap<AbortSignal, { readonly all: Set<() => void>; readonly listener: () => void }>()
 
-/** Calls `run` when the signal aborts, unless {@link offAbort} comes first. */
+/** Calls `run` when the signal is aborted, unless it has been removed with {@link offAbort}. */
 export function onAbort(signal: AbortSignal | undefined, run: () => void): void {
   if (signal === undefined) return
   const known = callbacks.get(signal)

@@ -8,14 +8,14 @@ for (const key of Object.getOwnPropertySymbols(root)) {
   if (key.description === 'kResourceStore' || key.description === 'context_frame') Reflect.set(root, key, undefined)
 }
 
-/** Resources are made in batches, as entering the root costs as much as making a resource. */
+/** Resources are created in batches, because entering the root scope costs as much as creating a resource. */
 const resourcePool: AsyncResource[] = []
 const resourcePoolSize = 32
 
 /**
- * Runs code in an empty async context: each `AsyncLocalStorage` has no store there, and neither has the code that it
- * starts. A shared timer, batch or socket keeps the context of the request that created it. User code that runs from
- * there would see the tenant, trace or transaction of that request.
+ * Runs a function in an empty async context, where neither it nor anything it starts sees an `AsyncLocalStorage` store.
+ * A shared timer, batch or socket inherits the context of the request that created it, so user code called from there
+ * would otherwise see that request's tenant, trace or transaction.
  */
 export function outsideRequest<R>(run: () => R): R {
   // Each run gets its own resource, or a store set by `enterWith` would leak into later runs.

@@ -1,11 +1,11 @@
 import type { Deferred } from './wait.js'
 
-/** What an iterator returns after its last item. */
+/** The result that an iterator returns after its last item. */
 export const iteratorEnd = { done: true, value: undefined } as const
 
-/** The queue behind an async iterator: holds items until they are read, and readers until there are items. */
+/** The queue behind an async iterator. It buffers items until they are read, and pending reads until items arrive. */
 export class IteratorQueue<T> {
-  /** The items that no reader has taken, oldest first. The owner may drop some. */
+  /** The buffered items, oldest first. The queue's owner may drop some. */
   readonly unread: T[] = []
   isEnded = false
   readonly #readers: Omit<Deferred<IteratorResult<T>>, 'promise'>[] = []
@@ -29,7 +29,9 @@ export class IteratorQueue<T> {
     else reader.resolve({ done: false, value })
   }
 
-  /** Ends the iterator after the unread items. One read then fails with the error, if there is one. */
+  /**
+   * Ends the iterator once the buffered items have been read. If an error is given, the next read then rejects with it.
+   */
   end(error?: Error): void {
     if (this.isEnded) return
     this.isEnded = true
@@ -39,7 +41,7 @@ export class IteratorQueue<T> {
     else failing.reject(error)
   }
 
-  /** Drops all that is unread, an error too. */
+  /** Discards the buffered items and any pending error. */
   clear(): void {
     this.unread.length = 0
     this.#error = undefined

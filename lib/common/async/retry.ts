@@ -1,18 +1,20 @@
 import type { Timers } from './timers.js'
 import { sleep } from './wait.js'
 
-/** How a step is repeated. */
+/** Controls how an operation is retried. */
 export interface RetryPolicy {
   readonly timers: Timers
-  /** The first pause. Each further one is twice as long, up to `pauseMsMax`. */
+  /** The delay before the first retry. It doubles with each retry, up to `maxDelayMs`. */
   readonly delayMs: number
-  /** By default all pauses are equal. */
+  /** The maximum delay. It defaults to `delayMs`, which keeps the delay constant. */
   readonly maxDelayMs?: number
-  /** Receives each error before the pause. To give up, it throws the error for the caller. */
+  /**
+   * Called with each error before the delay. It can throw to stop retrying, and the caller then receives that error.
+   */
   readonly onError: (error: unknown) => void
 }
 
-/** Repeats a step until it succeeds, or the policy gives up. */
+/** Retries an operation until it succeeds or the policy gives up. */
 export async function retry<T>(step: () => Promise<T>, policy: RetryPolicy): Promise<T> {
   const { timers, delayMs, maxDelayMs = delayMs, onError } = policy
   for (let ms = delayMs; ; ms = Math.min(2 * ms, maxDelayMs)) {

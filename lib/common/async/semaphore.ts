@@ -6,17 +6,20 @@ interface Waiter {
 }
 
 /**
- * A weighted semaphore that admits its callers in the order of their arrival.
+ * A weighted semaphore that admits callers in FIFO order.
  *
- * It admits a caller while the holders are below both limits. So the last holder may exceed `weightMax`, and no weight
- * is too large to be admitted.
+ * A caller is admitted whenever the current holders are below both limits. The last holder may therefore exceed
+ * `maxWeight`, and no weight is too large to be admitted.
  */
 export class Semaphore {
   readonly #maxHolders: number
   readonly #maxWeight: number
   #holders = 0
   #weight = 0
-  /** A queue of two stacks: the oldest waiter is last in `#next`. Bounded by what the callers request at a time. */
+  /**
+   * The waiters, as a two-stack queue in which the oldest is last in `#outbox`. Bounded by the number of concurrent
+   * callers.
+   */
   #outbox: Waiter[] = []
   readonly #inbox: Waiter[] = []
 
@@ -29,7 +32,7 @@ export class Semaphore {
     return this.#holders === 0
   }
 
-  /** Runs `act` once there is room, and holds the semaphore until it has ended. */
+  /** Acquires the semaphore, runs `task`, and releases the semaphore when it settles. */
   async run<T>(task: () => Promise<T>, weight = 0): Promise<T> {
     const admission = this.acquire(weight)
     if (admission !== undefined) await admission
@@ -64,7 +67,7 @@ export class Semaphore {
     }
   }
 
-  /** Rejects the callers that wait. The holders are not affected. */
+  /** Rejects all waiting callers. Current holders aren't affected. */
   rejectWaiting(error: unknown): void {
     for (const { admission } of [...this.#outbox.splice(0), ...this.#inbox.splice(0)]) admission.reject(error)
   }

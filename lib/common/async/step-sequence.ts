@@ -2,12 +2,12 @@ import { awaited, type Clock } from '../time/clock.js'
 import { outsideRequest } from './context.js'
 import { deferred } from './wait.js'
 
-/** Returns the promises that the next step waits for. */
+/** A step, which returns the promises to wait for before the next step. */
 export type SequenceStep = () => readonly Promise<unknown>[] | void
 
-/** Runs steps one after another. Unlike an async function, it can be made to run all the rest at once. */
+/** Runs steps in order. Unlike an async function, it can be fast-forwarded to run all remaining steps synchronously. */
 export class StepSequence {
-  /** Settles like `last`. */
+  /** Settles when `finalStep` does, and rejects if it rejects. */
   readonly ended: Promise<void>
   readonly #steps: SequenceStep[]
   readonly #finalStep: () => Promise<unknown>
@@ -19,7 +19,7 @@ export class StepSequence {
   constructor(clock: Clock, steps: readonly SequenceStep[], finalStep: () => Promise<unknown>) {
     this.#steps = [...steps]
     this.#finalStep = finalStep
-    // In the caller's context, the steps would be aborted together with a handler that has begun them.
+    // Leave the caller's async context, or the steps would be aborted along with a handler that started them.
     void outsideRequest(() => this.#run()).finally(() => this.fastForward())
     this.ended = awaited(clock, this.#waitsEnded.promise).then(async () => {
       this.fastForward()
@@ -27,12 +27,12 @@ export class StepSequence {
     })
   }
 
-  /** Whether the waits are over, by themselves or through {@link cut}. */
+  /** Whether the sequence has stopped waiting, because all steps finished or {@link fastForward} was called. */
   get isDoneWaiting(): boolean {
     return this.#isDoneWaiting
   }
 
-  /** Runs the remaining steps now, without their waits, and then `last`. */
+  /** Runs the remaining steps immediately without waiting for their promises, and then runs `finalStep`. */
   fastForward(): void {
     if (this.#isDoneWaiting) return
     this.#isDoneWaiting = true
@@ -42,14 +42,14 @@ export class StepSequence {
     this.#waitsEnded.resolve()
   }
 
-  /** Calls `cleanup` when the waits are over. */
+  /** Calls `cleanup` when the sequence stops waiting. */
   onDoneWaiting(cleanup: () => void): void {
     if (this.#isDoneWaiting) cleanup()
     else this.#cleanups.push(cleanup)
   }
 
   async #run(): Promise<void> {
-    // A step may call the owner of this sequence, which must have stored it by then.
+    // Yield first, because a step may call back into the owner, which must have stored this sequence by then.
     await Promise.resolve()
     while (this.#steps.length > 0) {
       const waits = this.#steps.shift()?.()

@@ -1,10 +1,12 @@
 import { setLongTimeout, type Clock } from '../time/clock.js'
 import { deferred } from './wait.js'
 
-/** A time limit that several callers may set. The earliest end wins, also for the waits that have begun. */
+/**
+ * A deadline that several callers can shorten. The earliest deadline wins, even for waits that have already started.
+ */
 export class TimeLimit {
   readonly #clock: Clock
-  /** Functions that set the timers of {@link onEnd} anew. */
+  /** Functions that reschedule the timers of {@link onEnd} when the deadline changes. */
   readonly #reschedulers = new Set<() => void>()
   #endsAt = Infinity
 
@@ -20,7 +22,7 @@ export class TimeLimit {
     return this.leftMs === 0
   }
 
-  /** Ends the limit at most `ms` from now. */
+  /** Moves the deadline to `ms` from now, unless it is already earlier. */
   shorten(ms: number): void {
     const endsAt = this.#clock.now() + ms
     if (endsAt >= this.#endsAt) return
@@ -28,14 +30,17 @@ export class TimeLimit {
     for (const reschedule of this.#reschedulers) reschedule()
   }
 
-  /** Calls `run` once, from a timer, `extraMs` after the end (before it if negative). The result cancels. */
+  /**
+   * Calls `run` once, from a timer, `extraMs` after the deadline (or before it, if negative). Returns a function that
+   * cancels the timer.
+   */
   onEnd(run: () => void, extraMs = 0): () => void {
     let cancelTimer: (() => void) | undefined
     const reschedule = (): void => {
       cancelTimer?.()
       cancelTimer = setLongTimeout(this.#clock, this.#endsAt + extraMs - this.#clock.now(), () => {
         this.#reschedulers.delete(reschedule)
-        // A timer can fire a moment before the clock shows its time.
+        // A timer can fire slightly before the clock reaches its due time.
         this.#endsAt = Math.min(this.#endsAt, this.#clock.now() - extraMs)
         run()
       })
@@ -47,7 +52,7 @@ export class TimeLimit {
     }
   }
 
-  /** Resolves when all promises have settled either way, at the latest `extraMs` after the end. */
+  /** Resolves when all promises have settled, or `extraMs` after the deadline at the latest. */
   wait(promises: readonly Promise<unknown>[], extraMs = 0): Promise<void> {
     const { promise, resolve } = deferred()
     void Promise.allSettled(promises).then(() => resolve())

@@ -1,9 +1,9 @@
 import { setLongTimeout, type Clock, maxTimerDelayMs } from '../time/clock.js'
 
-/** The part of a clock that waiting needs. */
+/** The part of a clock that is needed for waiting. */
 export type Timers = Pick<Clock, 'after'>
 
-/** The timers of the system, which keep the process alive. For code that never runs in a simulation. */
+/** System timers that keep the process alive. Use them only in code that never runs in a simulation. */
 export const refSystemTimers: Timers = {
   after(ms, run) {
     const timer = setTimeout(run, ms)
@@ -11,15 +11,15 @@ export const refSystemTimers: Timers = {
   },
 }
 
-/** Keeps a real process alive; returns a function that ends that. */
+/** Keeps a real process alive until the returned function is called. */
 export function keepAlive(clock: Clock): () => void {
   const timer = clock.simulated === undefined ? setInterval(() => undefined, maxTimerDelayMs) : undefined
   return () => clearInterval(timer)
 }
 
 /**
- * Timers of a clock that keep a real process alive. Those of the clock itself let it end. A wait for Infinity sets no
- * timer, and needs {@link keepAlive}.
+ * Wraps a clock's timers so that they keep a real process alive, which they otherwise don't. An infinite wait sets no
+ * timer, so it needs {@link keepAlive} instead.
  */
 export function refTimers(clock: Clock): Timers {
   if (clock.simulated !== undefined) return clock
@@ -38,7 +38,7 @@ export function refTimers(clock: Clock): Timers {
   }
 }
 
-/** Calls `run` every `ms`; returns a function that ends it. */
+/** Calls `run` every `ms`, until the returned function is called. */
 export function every(timers: Timers, ms: number, run: () => void): () => void {
   const next = (): (() => void) =>
     setLongTimeout(timers, ms, () => {

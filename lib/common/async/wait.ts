@@ -1,4 +1,4 @@
-/** Waiting for a time or a promise. Any duration is valid, and no timer or listener stays behind. */
+/** Helpers that wait for a delay or a promise. They accept any duration, and never leak a timer or listener. */
 import { offAbort, onAbort } from './abort.js'
 import { setLongTimeout } from '../time/clock.js'
 import type { Timers } from './timers.js'
@@ -8,7 +8,7 @@ export function sleep(timers: Timers, ms: number, signal?: AbortSignal): Promise
   return raceTimeout(timers, ms, new Promise<never>(() => undefined), signal)
 }
 
-/** Settles like the promise. Resolves to undefined if `ms` pass first, or if the signal aborts. */
+/** Settles like the promise, but resolves to undefined if `ms` elapses or the signal is aborted first. */
 export function raceTimeout<T>(
   timers: Timers,
   ms: number,
@@ -32,7 +32,7 @@ export function raceTimeout<T>(
   })
 }
 
-/** Resolves when all steps have settled either way, at the latest after `ms`. */
+/** Resolves when all promises have settled, or after `ms` at the latest. */
 export async function settledWithin(timers: Timers, ms: number, steps: readonly Promise<unknown>[]): Promise<void> {
   await raceTimeout(timers, ms, Promise.allSettled(steps))
 }

@@ -3,23 +3,24 @@ import { TelepathineError } from '../errors.js'
 import { toLocalRealm } from './realms.js'
 
 /**
- * Most levels of MessagePack around a value. The readers of all releases have this limit. An array or object is one
- * level, a Set, Error or RegExp two, and a Map three.
+ * Maximum nesting depth of a value in MessagePack, which the decoders of all releases enforce. An array or object takes
+ * one level, a Set, Error or RegExp takes two, and a Map takes three.
  */
 export const maxDepth = 100
 
-/** Most steps from a value to a part. It ends a chain of `toJSON`, which adds no level. */
+/** Maximum length of the path to a nested value. It stops an endless chain of `toJSON` calls, which add no depth. */
 const maxPathLength = 4 * maxDepth
-/** A value that is at most so far above its limit is encoded, so that the error can name its size. */
+/**
+ * A value that exceeds its limit by at most this much is still encoded, so that the error can report its exact size.
+ */
 const maxExcessBytes = 1 << 16
-/** Parts are remembered from this size of the whole value on, so that small values cost nothing more. */
+/** Prepared parts are cached only once the whole value has reached this size, so that small values have no overhead. */
 const cacheFromBytes = 4_096
-/** Smaller parts are quick to check again. */
+/** Unchanged parts smaller than this aren't cached, because they are quick to check again. */
 const minCachedPartBytes = 256
-/** Most remembered parts. */
 const maxCachedParts = 1 << 16
 
-/** A Map for MessagePack, whose own maps represent objects. */
+/** Wraps the entries of a `Map` for encoding, because MessagePack's own map type is used for plain objects. */
 export class MapEntries {
   readonly list: readonly unknown[]
 
@@ -28,7 +29,7 @@ export class MapEntries {
   }
 }
 
-/** A part that passed the checks at `depth`, and so at each lesser one. */
+/** A nested value that passed the checks at `depth`, and is therefore also valid at any smaller depth. */
 interface CachedPart {
   readonly prepared: unknown
   readonly bytes: number
@@ -36,9 +37,11 @@ interface CachedPart {
 }
 
 /**
- * Returns a value in a form that the encoder writes and every reader reads. Copies only the parts that change.
+ * Converts a value to a form that the encoder can write and every release can decode. Only the parts that change are
+ * copied.
  *
- * @throws TelepathineError `ERR_VALUE` names the part that cannot be encoded; `ERR_TOO_LARGE` far above `bytesMax`
+ * @throws TelepathineError `ERR_VALUE`, naming the part that can't be encoded, or `ERR_TOO_LARGE` if the value is far
+ *   larger than `maxBytes`
  */
 export function prepare(value: unknown, maxBytes: number): unknown {
   if (typeof value === 'string' && value.length <= maxBytes) return wellFormed(value)
@@ -53,10 +56,16 @@ export function tooLargeError(bytes: number | string, maxBytes: number): Telepat
 class ValuePreparer {
   readonly #path: (string | number)[] = []
   readonly #maxBytes: number
-  /** A lower bound of the encoded size. It stops a value that refers to the same part many times. */
+  /**
+   * A lower bound on the encoded size. It ends the traversal early for a value that references the same part many
+   * times.
+   */
   #bytes = 0
   #parts: Map<object, CachedPart> | undefined
-  /** Within the `toJSON` of an Error and its like, releases took functions as undefined, and any object as plain. */
+  /**
+   * True inside the `toJSON` result of an Error or another built-in type. There, earlier releases encoded functions as
+   * undefined and any object as a plain object, so that is still accepted.
+   */
   #isLenient = false
 
   constructor(maxBytes: number) {
@@ -87,7 +96,7 @@ class ValuePreparer {
     }
   }
 
-  /** Prepares a part that occurs many times only once, so that the time does not grow with the encoded size. */
+  /** Prepares an object only once even if it occurs many times, so that the time doesn't grow with the encoded size. */
   #prepareCached(value: object, depth: number): unknown {
     const known = this.#parts?.get(value)
     if (known !== undefined && depth <= known.depth) {
@@ -150,7 +159,10 @@ class ValuePreparer {
     })
   }
 
-  /** The encoder finds the type of a typed array by the name of its class. It knows only the realm of `Uint8Array`. */
+  /**
+   * The encoder identifies a typed array by its class name, and recognizes only those from the same realm as
+   * `Uint8Array`.
+   */
   #prepareView(view: ArrayBufferView): ArrayBufferView {
     if (view.constructor === Buffer || view instanceof DataView) return view
     const kind = typeTag(view)
@@ -235,7 +247,7 @@ class ValuePreparer {
   }
 }
 
-/** The typed arrays that readers know. */
+/** The typed arrays that decoders support. */
 const typedArrays = [
   Uint8Array,
   Int8Array,
@@ -250,7 +262,7 @@ const typedArrays = [
   BigUint64Array,
 ]
 
-/** Whether the encoder would call the `toJSON` of a value with a built-in type: it does so for subclasses. */
+/** Whether a value of a built-in type has a `toJSON` that the encoder would call, which it does for subclasses. */
 function hasCustomToJSON(value: object): value is { toJSON(): unknown } {
   const { toJSON, constructor } = value as { toJSON?: unknown; constructor: unknown }
   return typeof toJSON === 'function' && !builtInToJSONs.includes(toJSON) && !builtInClasses.includes(constructor)
@@ -259,7 +271,10 @@ function hasCustomToJSON(value: object): value is { toJSON(): unknown } {
 const builtInToJSONs = [Date, Buffer].map(({ prototype }) => (prototype as { toJSON: unknown }).toJSON)
 const builtInClasses: readonly unknown[] = [Date, Set, Error, RegExp, ArrayBuffer, DataView]
 
-/** For a lone surrogate in a short text, the encoder writes bytes that are read as three replacement characters. */
+/**
+ * Replaces lone surrogates. In a short string, the encoder would write bytes that decode as three replacement
+ * characters.
+ */
 function wellFormed(text: string): string {
   return text.isWellFormed() ? text : text.toWellFormed()
 }
@@ -278,7 +293,7 @@ function toSafeString(value: unknown): string {
     case 'function':
       return ''
     case 'object':
-      // an object's own conversion may throw, or take any time
+      // Don't call the object's own `toString`, which may throw or take arbitrarily long.
       return value === null ? 'null' : `[object ${typeTag(value)}]`
     case 'string':
       return value

@@ -1,7 +1,10 @@
 /** Values from another realm, such as a `vm` context or Jest, for which `instanceof` fails. */
 import { types } from 'node:util'
 
-/** Returns an equal value of this realm for a built-in type of another; undefined for all other values. */
+/**
+ * Converts a value of a built-in type from another realm to its equivalent in this one. Returns undefined for all other
+ * values.
+ */
 export function toLocalRealm(value: object): object | undefined {
   if (types.isMap(value)) return new Map(value)
   // A subclass with its own `toJSON` is not converted, because the conversion would drop that method.

@@ -16,25 +16,30 @@ export const ext = {
   date: 0xff,
 }
 
-/** A text that begins with U+FEFF: where its head and its characters begin, and where it ends. */
+/** The location of a string that starts with U+FEFF: the offsets of its header, its content and its end. */
 export interface BomString {
   readonly head: number
   readonly start: number
   readonly end: number
 }
 
-/** Longer texts lose a leading U+FEFF in the decoder, which takes it for a byte order mark. */
+/** The decoder strips a leading U+FEFF from strings longer than this, because it takes it for a byte order mark. */
 const maxBomSafeBytes = 64
 let bomStrings: BomString[] | undefined
 const none: readonly BomString[] = []
 
-/** Returns the texts that would lose their mark; undefined unless the bytes are exactly one value within the limits. */
+/**
+ * Returns undefined unless `bytes` is exactly one value within the limits. Otherwise, returns the strings whose leading
+ * U+FEFF the decoder would strip.
+ */
 export function validate(bytes: Uint8Array): readonly BomString[] | undefined {
   bomStrings = undefined
   return skip(bytes, 0, 0) === bytes.length ? (bomStrings ?? none) : undefined
 }
 
-/** Where the characters begin, if the bytes between `start` and `end` are exactly one text; otherwise 0. */
+/**
+ * If the bytes from `start` to `end` are exactly one string, returns the offset of its content. Otherwise, returns 0.
+ */
 export function stringContentOffset(bytes: Uint8Array, start: number, end: number): number {
   const token = bytes[start] ?? 0
   const head = token === 0xd9 ? 2 : token === 0xda ? 3 : token === 0xdb ? 5 : (token & 0xe0) === 0xa0 ? 1 : 0
@@ -44,7 +49,7 @@ export function stringContentOffset(bytes: Uint8Array, start: number, end: numbe
 
 const malformed = -1
 
-/** The end of the value at `at`, or {@link malformed}. */
+/** Returns the offset after the value at `at`, or {@link malformed}. */
 function skip(bytes: Uint8Array, at: number, depth: number): number {
   const token = bytes[at]
   if (token === undefined || depth > maxDepth) return malformed
@@ -132,14 +137,16 @@ function skipItems(bytes: Uint8Array, at: number, count: number, depth: number):
   return at
 }
 
-/** An extension with its data. */
+/** Skips an extension and its payload. */
 function skipExtension(bytes: Uint8Array, at: number, size: number): number {
   const type = bytes[at]
   if (type !== ext.date && type !== ext.bigint && type !== ext.typedArray) return malformed
   return checkBounds(bytes, at + 1 + size)
 }
 
-/** An extension of one byte. Some stand alone; others turn the following value into a Set, Map, Error or RegExp. */
+/**
+ * Skips a one-byte extension. Some are complete values, and others tag the next value as a Set, Map, Error or RegExp.
+ */
 function skipTag(bytes: Uint8Array, at: number, depth: number): number {
   switch (bytes[at]) {
     case ext.undefined:
@@ -160,7 +167,7 @@ function checkBounds(bytes: Uint8Array, end: number): number {
   return end <= bytes.length ? end : malformed
 }
 
-/** Reads a big-endian number of `size` bytes; Infinity beyond the end. */
+/** Reads a big-endian number of `size` bytes. Returns Infinity if it extends past the end. */
 function readLength(bytes: Uint8Array, at: number, size: number): number {
   let n = 0
   for (let i = 0; i < size; i++) n = n * 256 + (bytes[at + i] ?? Infinity)

@@ -7,10 +7,10 @@ import { MapEntries, prepare, tooLargeError } from './preparation.js'
 import { ext, type BomString, stringContentOffset, validate } from './validation.js'
 
 /**
- * Encodes values as MessagePack. These types keep their type: strings, numbers, booleans, null, undefined, bigint,
- * Date, Buffer and typed arrays, arrays, plain objects, Map, Set, Error and RegExp. An instance of a class arrives as a
- * plain object, or as the result of its `toJSON`. Functions, symbols, promises, circular values and values nested
- * deeper than `depthMax` are refused. A lone surrogate becomes U+FFFD.
+ * Encodes values as MessagePack. These types are preserved: strings, numbers, booleans, null, undefined, bigint, Date,
+ * Buffer and typed arrays, arrays, plain objects, Map, Set, Error and RegExp. A class instance arrives as a plain
+ * object, or as the result of its `toJSON`. Functions, symbols, promises, circular values and values nested deeper than
+ * `maxDepth` are rejected. A lone surrogate becomes U+FFFD.
  */
 
 addExtension({
@@ -22,7 +22,8 @@ addExtension({
 
 const errorClasses = [Error, EvalError, RangeError, ReferenceError, SyntaxError, TypeError, URIError]
 
-// The decoder's own reader passes the message to AggregateError as its list of errors, and so loses message and cause.
+// Replace the built-in error decoder, which passes the message to `AggregateError` as its list of errors, and so loses
+// the message and cause.
 addExtension({
   type: ext.error,
   read: ({ 0: name, 1: message, 2: cause }: [string, string, unknown]) => {
@@ -38,22 +39,23 @@ const settings = {
   mapsAsObjects: true,
   moreTypes: true,
   useBigIntExtension: true,
-  // `prepare` has called each `toJSON`. The encoder would also call one that is no function.
+  // `prepare` has already called every `toJSON`. The encoder would also try to call one that isn't a function.
   useToJSON: false,
 }
 
 const packr = new Packr({ ...settings, copyBuffers: true })
-/** Decodes bytes as views. */
+/** A decoder that returns binary data as views instead of copies. */
 const viewPackr = new Packr({ ...settings, copyBuffers: false })
 
-/** Most free bytes that the encoder can leave before a value. */
+/** Maximum number of bytes that the encoder can reserve before a value. */
 const maxReservedBytes = 0xff
 
 /**
- * Encodes a value after `headBytes` free bytes. The result is valid until the next call, because it lies in the
- * encoder's buffer.
+ * Encodes a value, reserving `headBytes` before it. The result points into the encoder's buffer, so it is valid only
+ * until the next call.
  *
- * @throws TelepathineError `ERR_VALUE` names the part that cannot be encoded; `ERR_TOO_LARGE` above `bytesMax`
+ * @throws TelepathineError `ERR_VALUE`, naming the part that can't be encoded, or `ERR_TOO_LARGE` if the value exceeds
+ *   `maxBytes`
  */
 export function encodeValue(value: unknown, maxBytes: number, headBytes = 0): BorrowedBytes {
   const isShortString =
@@ -61,7 +63,10 @@ export function encodeValue(value: unknown, maxBytes: number, headBytes = 0): Bo
   return isShortString ? packString(value, maxBytes, headBytes) : pack(prepare(value, maxBytes), maxBytes, headBytes)
 }
 
-/** Longest text that {@link packText} takes, and where its characters begin: behind the free bytes and its head. */
+/**
+ * The longest string that {@link packString} accepts. Its content is written at `stringOffset`, after the reserved
+ * bytes and its header.
+ */
 const maxFastStringLength = 4_096
 const stringOffset = maxReservedBytes + 3
 const stringMemory = new ArrayBuffer(stringOffset + 3 * maxFastStringLength)
@@ -69,7 +74,7 @@ const stringScratch = Buffer.from(stringMemory)
 
 /** Encodes a string to the same bytes as the encoder does, in a third of the time. */
 function packString(text: string, maxBytes: number, headBytes: number): BorrowedBytes {
-  // `write` replaces lone surrogates with U+FFFD, so the text needs no preparation.
+  // `write` replaces lone surrogates with U+FFFD, so the string needs no preparation.
   const size = stringScratch.write(text, stringOffset)
   const start = stringOffset - (size < 0x20 ? 1 : size < 0x100 ? 2 : 3)
   const bytes = stringOffset - start + size
@@ -80,10 +85,10 @@ function packString(text: string, maxBytes: number, headBytes: number): Borrowed
   return lend(new Uint8Array(stringMemory, start - headBytes, headBytes + bytes))
 }
 
-/** A value that {@link encodeFields} encodes as it is. */
+/** A value that {@link encodeFields} can encode without preparation. */
 type Field = string | number | boolean | Uint8Array | undefined
 
-/** Like {@link encodeValue}, and faster, for a list of the library's own. */
+/** A faster {@link encodeValue} for the library's own field lists, which need no preparation. */
 export function encodeFields(fields: readonly Field[], maxBytes: number): BorrowedBytes {
   return pack(fields, maxBytes, 0)
 }
@@ -104,7 +109,10 @@ function pack(value: unknown, maxBytes: number, headBytes: number): BorrowedByte
 const lender = new Lender()
 let isEndScheduled = false
 
-/** In the self-check mode a loan also ends with the present run of code: any other may use the encoder. */
+/**
+ * Lends out the encoder's bytes. In self-check mode, the loan also ends in the next microtask, because any other code
+ * may use the encoder by then.
+ */
 function lend(bytes: Uint8Array): BorrowedBytes {
   if (checks.isOn && !isEndScheduled) {
     isEndScheduled = true
@@ -116,7 +124,9 @@ function lend(bytes: Uint8Array): BorrowedBytes {
   return lender.lend(bytes)
 }
 
-/** A result of {@link encodeValue} that stays valid: a copy, unless the encoder has released its buffer. */
+/**
+ * Makes a result of {@link encodeValue} safe to keep. It is copied, unless the encoder has already released its buffer.
+ */
 export function toOwnedBytes(borrowed: BorrowedBytes): Uint8Array {
   const bytes = asTransientBytes(borrowed)
   const { buffer } = bytes
@@ -133,7 +143,7 @@ export function decodeValue(bytes: BorrowedBytes, start = 0, end: number = bytes
   return unpack(packr, asTransientBytes(bytes), start, end)
 }
 
-/** Like {@link decodeValue}, and faster: buffers in the value are views of `bytes`, which must not change. */
+/** A faster {@link decodeValue} that returns buffers as views of `bytes`, which must not be modified afterward. */
 export function decodeViews(bytes: Uint8Array): unknown {
   return unpack(viewPackr, bytes, 0, bytes.length)
 }
@@ -143,8 +153,8 @@ function viewOf(bytes: Uint8Array, start: number, end: number): Buffer {
 }
 
 /**
- * Decodes UTF-8 without creating a Buffer, which costs as much as decoding a short text. The method is undocumented, so
- * a runtime may lack it.
+ * Decodes UTF-8 without creating a Buffer, which costs as much as decoding a short string. The method is undocumented,
+ * so a runtime may lack it.
  */
 const { utf8Slice } = Buffer.prototype as { utf8Slice?: (this: Uint8Array, start: number, end: number) => string }
 const canUseUtf8Slice = testUtf8Slice()
@@ -167,7 +177,7 @@ function decoderStripsBom(): boolean {
   return packr.unpack(Buffer.concat([Buffer.of(0xd9, 90), Buffer.from(text)])) !== text
 }
 
-/** Gives each of these texts a further U+FEFF, for the decoder to drop. */
+/** Prepends an extra U+FEFF to each of these strings, for the decoder to strip. */
 function duplicateBoms(source: Buffer, texts: readonly BomString[]): Buffer {
   const parts: Uint8Array[] = []
   let from = 0
@@ -183,7 +193,7 @@ function duplicateBoms(source: Buffer, texts: readonly BomString[]): Buffer {
 function unpack(decoder: Packr, bytes: Uint8Array, start: number, end: number): unknown {
   let cause: unknown
   try {
-    // `unpack` takes several times as long for a value that is only a text.
+    // Use a fast path for a value that is just a string, for which `unpack` takes several times as long.
     const at = stringContentOffset(bytes, start, end)
     if (at > 0) return decodeUtf8(bytes, at, end)
     const source = viewOf(bytes, start, end)

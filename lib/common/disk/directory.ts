@@ -12,12 +12,14 @@ export interface Directory {
   prepare(): Promise<void>
   list(): Promise<string[]>
   sizeOf(name: string): Promise<number>
-  /** For a process that is exiting. Undefined if the file can't be examined. */
+  /**
+   * Returns a file's size synchronously, for use during process exit. Returns undefined if the file can't be examined.
+   */
   sizeOfSync(name: string): number | undefined
   open(name: string): Promise<ReadableFile>
   /** Creates an empty file that only its owner can read. Fails if the name exists. */
   create(name: string): Promise<AppendableFile>
-  /** Creates and writes a file, and syncs it and its name without the event loop, for a process that is exiting. */
+  /** Synchronously creates, writes and syncs a file and its directory entry, for use during process exit. */
   writeSync(name: string, chunks: Iterable<Uint8Array>): void
   rename(from: string, to: string): Promise<void>
   remove(name: string): Promise<void>

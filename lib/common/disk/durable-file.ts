@@ -2,28 +2,27 @@ import { constants, fsync, futimes, type Stats } from 'node:fs'
 import { chmod, lchown, lutimes, open } from 'node:fs/promises'
 import { promisify } from 'node:util'
 
-/** A new file whose content must survive a crash of the machine. Most methods are those of a `FileHandle`. */
+/** A new file whose content must survive a machine crash. Most methods match those of `FileHandle`. */
 export interface DurableFile {
   writeFile(data: string | Uint8Array): Promise<void>
-  /** Unlike `writeFile`, it doesn't split large data, so an exit cannot come between two parts. */
+  /** Unlike `writeFile`, this doesn't split large data into several writes, so the process can't exit between them. */
   append(data: Uint8Array): Promise<void>
   chown(uid: number, gid: number): Promise<void>
   chmod(mode: number): Promise<void>
   utimes(accessedS: number, modifiedS: number): Promise<void>
   stat(): Promise<Stats>
-  /** Resolves when all that was written is on the disk. */
+  /** Resolves when everything written so far has been flushed to disk. */
   sync(): Promise<void>
   close(): Promise<void>
 }
 
-/** Whether the permission model of Node.js is enabled. */
 export function isPermissionModelEnabled(): boolean {
   return 'permission' in process
 }
 
 /**
- * Creates a file. Use it instead of `open` wherever `sync` or attributes are needed: the permission model of Node.js
- * denies those on an open file, and the handles of Yarn's Plug'n'Play lack some.
+ * Creates a file. Use it instead of `open` if you need `sync` or file attributes, because the Node.js permission model
+ * denies those operations on an open file, and Yarn Plug'n'Play handles lack some of them.
  */
 export async function createDurableFile(path: string, flags: 'w' | 'wx' | 'ax', mode: number): Promise<DurableFile> {
   const { O_WRONLY, O_CREAT, O_TRUNC, O_EXCL, O_APPEND, O_SYNC } = constants
@@ -43,7 +42,7 @@ export async function createDurableFile(path: string, flags: 'w' | 'wx' | 'ax', 
       chown: (uid, gid) => lchown(path, uid, gid),
       chmod: (bits) => chmod(path, bits),
       utimes: (accessedS, modifiedS) => lutimes(path, accessedS, modifiedS),
-      // with O_SYNC each write has waited for the disk
+      // With `O_SYNC`, every write has already been flushed to disk.
       sync: () => Promise.resolve(),
     }
   }

@@ -1,4 +1,7 @@
-/** A comment, a string, a colon, or a word such as a number. The ends are optional, so that no text is read twice. */
+/**
+ * Matches a comment, a string, a colon or a bare word such as a number. Closing delimiters are optional, so that no
+ * input is scanned twice.
+ */
 const token = new RegExp(
   [
     String.raw`//.*|/\*[^]*?(?:\*/|$)`,
@@ -9,23 +12,23 @@ const token = new RegExp(
 )
 
 const escape = /\\(?:u[\da-fA-F]{4}|x[\da-fA-F]{2}|\r\n|[^])/g
-/** Escapes that mean the same to a person who writes a path or a pattern. */
+/** Escapes that are intended as escapes even in a path or a regular expression. */
 const unambiguousEscape = /^\\(?:[\\"'/\r\n\u2028\u2029]|u\w{4})/
-/** Escapes that a text may mean. In a path they are the beginning of a name. */
+/** Escapes that may be intended in ordinary text, but in a Windows path are a separator and the start of a name. */
 const ambiguousEscape = /^\\(?:[nrt]|x\w\w)/
 const pathStart = /^(?:[A-Za-z]:|\.\.?)\\/
 const pathSettingName = /^(?:data|apps|deployKey|persistShared|socketdir)$/
-/** All peers must read these alike, whatever their release. */
+/** Settings that all peers must parse identically, regardless of their release. */
 const clusterWideSettingName = /^(?:network|cluster)$/
 
 /**
- * Rewrites the values in JSON or JSON5 that a parser would change without a word. Lines keep their numbers.
+ * Rewrites JSON or JSON5 values that a parser would silently alter. Line numbers are preserved.
  *
- * - A single backslash in a pattern or a Windows path stands for itself: `"^log\d+$"`, `"D:\data\new"`.
- * - An integer that a number cannot hold becomes a string.
- * - The values of `network` and `cluster` stay as they are, and are only noted.
+ * - A single backslash in a regular expression or a Windows path is taken literally: `"^log\d+$"`, `"D:\data\new"`.
+ * - An integer that a number can't represent exactly becomes a string.
+ * - The values of `network` and `cluster` are left unchanged, and only cause a warning.
  *
- * @param noted is called for the first value of each kind, with its line and a sentence that does not quote it
+ * @param onWarning called for the first value of each kind, with its line number and a message that doesn't quote it
  */
 export function escapeAmbiguousLiterals(text: string, onWarning: (line: number, note: string) => void): string {
   const notes = new Set<string>()
@@ -51,7 +54,7 @@ export function escapeAmbiguousLiterals(text: string, onWarning: (line: number, 
       return `"${found}"`
     }
     note(at, String.raw`a single backslash is read literally; write it as \\, as JSON requires`)
-    // a path on a server begins with two
+    // A UNC path starts with two backslashes, both of which must be kept.
     const doubled = found.replace(/^(["'])\\\\(?=[\w.-]+\\[^\\])/, String.raw`$1\\\\`)
     return doubled.replace(escape, (each) => (unambiguousEscape.test(each) ? each : `\\${each}`))
   })

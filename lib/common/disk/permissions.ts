@@ -1,7 +1,7 @@
 import { type Stats, statSync } from 'node:fs'
 import { dirname } from 'node:path'
 
-/** Who has denied this process access to a data directory, and how to get it. */
+/** Describes who owns a data directory that this process can't access, and how to grant access. */
 export interface PermissionHint {
   readonly owner: string
   readonly remedy: string
@@ -20,7 +20,7 @@ export function explainPermissionError(error: unknown, directory: string): Permi
   const bits = (mode & 0o7777).toString(8).padStart(3, '0')
   const owner = `${found.path} belongs to ${userName(ownerId)} and has mode ${bits}`
   const user = userName(uid)
-  // A recursive change to a parent, such as /var/lib, would do harm.
+  // Don't suggest a recursive change to a parent directory such as /var/lib, which would be harmful.
   if (!found.path.startsWith(directory)) {
     return { owner, remedy: `create ${directory}, and give this process's user, ${user}, access to it` }
   }
@@ -32,7 +32,7 @@ export function explainPermissionError(error: unknown, directory: string): Permi
   }
 }
 
-/** If a path is missing or hidden, access depends on the nearest directory above it. */
+/** Finds the path or its nearest visible ancestor, which determines access if the path is missing or hidden. */
 function nearestExisting(path: string): { path: string; stats: Stats } | undefined {
   try {
     return { path, stats: statSync(path) }

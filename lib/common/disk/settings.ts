@@ -8,12 +8,12 @@ import { throwRedacted } from '../secrets.js'
 import { warnOnce } from '../warnings.js'
 
 /**
- * Reads settings from a JSON file in the forms that people and editors save: with comments and trailing commas, with a
- * byte-order mark, in UTF-8 or UTF-16. A value in another encoding causes a process warning. So do
- * a single backslash and an integer with too many digits; see {@link asMeant}.
+ * Reads settings from a JSON file, tolerating comments, trailing commas, a byte order mark, and UTF-8 or UTF-16. A
+ * process warning is emitted for a value in another encoding, a single backslash or an integer with too many digits.
+ * See {@link escapeAmbiguousLiterals}.
  *
- * @param part selects the needed part; the rest may be damaged
- * @throws TelepathineError `ERR_OPTION` names file and line. Errors of the system are passed on.
+ * @param select picks the part that is needed; encoding errors in the rest are ignored
+ * @throws TelepathineError `ERR_OPTION`, with the file and line in its message. System errors are rethrown.
  */
 export async function readSettings(path: string, select = (content: unknown): unknown => content): Promise<unknown> {
   const bytes = await readBytes(path).catch(throwRedacted)
@@ -26,7 +26,7 @@ export async function readSettings(path: string, select = (content: unknown): un
   } catch (error) {
     throw isDamaged ? new TelepathineError('ERR_OPTION', notUTF8Message(bytes, path)) : error
   }
-  // a damaged comment does no harm
+  // Warn only if a selected value is affected. Invalid bytes in a comment are harmless.
   if (isDamaged && JSON.stringify(settings)?.includes('\uFFFD')) warnOnce(path, notUTF8Message(bytes, path))
   return settings
 }
@@ -39,10 +39,10 @@ function parse(given: string, path: string): unknown {
   try {
     return JSON.parse(text)
   } catch {
-    // what is not strictly JSON may still be clear
+    // The file isn't strict JSON, so try JSON5.
   }
   try {
-    // there is no `default` after ts-jest has converted this file without `esModuleInterop`
+    // `default` is missing if ts-jest has compiled this file without `esModuleInterop`.
     return (json5.default ?? json5).parse(text)
   } catch (error) {
     const why = (error as Error).message.replace(/^JSON5: /, '')

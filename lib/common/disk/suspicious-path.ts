@@ -1,6 +1,7 @@
 /**
- * Detects directory paths that are probably mistakes, such as `"/data"` from an env file, which misses the volume at
- * `/data`. Such a path is never corrected or rejected, because existing data is in the directory that it names.
+ * Detects directory paths that are probably wrong, such as `"/data"` with its quotes from an env file, which misses the
+ * volume at `/data`. Such a path is never corrected or rejected, because any existing data is in the directory that it
+ * names.
  */
 import { createHash } from 'node:crypto'
 import { resolve } from 'node:path'
@@ -16,11 +17,11 @@ const quoted = /^"|^'.*'(?:$|[\\/])|[\\/](["']).*\1$/s
 const warnedPaths = new Set<string>()
 
 /**
- * Returns the warning for a path that is probably a mistake.
+ * Returns a warning if a path is probably wrong.
  *
- * @param setting how the user knows the setting, such as `option persistShared`
+ * @param setting the setting's name as the user knows it, such as `option persistShared`
  * @param written the path before it is resolved or decoded
- * @param path the path that is used, if it differs from `written`
+ * @param path the path that is actually used, if it differs from `written`
  */
 export function getPathWarning(setting: string, written: string, path = written): Report | undefined {
   const issues = [
@@ -42,13 +43,13 @@ export function getPathWarning(setting: string, written: string, path = written)
   }
 }
 
-/** Reports the result of {@link mistakeInPath} to all peers, once for each setting and directory. */
+/** Reports the result of {@link getPathWarning} to all peers, once for each setting and directory. */
 export function warnIfSuspiciousPath(setting: string, written: string, path = written): void {
   const warning = getUnreportedPathWarning(setting, written, path)
   if (warning !== undefined) reportToAll(warning)
 }
 
-/** Like {@link mistakeInPath}, but skips a path that was passed to {@link markPathExplained}. */
+/** Like {@link getPathWarning}, but skips a path that was passed to {@link markPathReported}. */
 export function getUnreportedPathWarning(setting: string, written: string, path = written): Report | undefined {
   return warnedPaths.has(written) ? undefined : getPathWarning(setting, written, path)
 }
@@ -58,7 +59,10 @@ export function markPathReported(written: string): void {
   warnedPaths.add(written)
 }
 
-/** The absolute path for a log. It is redacted first, because resolving can make a misplaced secret unrecognizable. */
+/**
+ * Returns the absolute path for a log message. It is redacted first, because resolving can make a misplaced secret
+ * unrecognizable.
+ */
 export function displayPath(path: string): string {
   const known = redactRegistered(path)
   const value = trimAndUnquote(known)

@@ -2,22 +2,21 @@ import { createReadStream } from 'node:fs'
 import { redactedError } from '../arguments.js'
 import { minSecretLength } from '../secrets.js'
 
-/** Largest file that is read. */
 const maxFileBytes = 16 << 20
 
-/** Reads a key or certificates in PEM from a file; {@link plainPEM} normalises the text. */
+/** Reads a PEM key or certificates from a file. Use {@link normalizePEM} to normalize the result. */
 export async function readPEM(path: string): Promise<string> {
   const bytes = await readBytes(path)
-  // notes beside the key may have any encoding, while the key itself is ASCII
+  // Comments around the key may be in any encoding, but the key itself is ASCII.
   return decodeUTF16(bytes) ?? bytes.toString('latin1')
 }
 
 /**
- * Normalises a key or certificates in PEM for OpenSSL. Some editors save UTF-16, or end lines with a carriage return
- * alone. Files of variables hold one line with `\\\
- * ` or a blank for each line end. YAML indents.
+ * Normalizes a PEM key or certificates for OpenSSL. Some editors save UTF-16 or end lines with only a carriage return,
+ * env files put everything on one line with an escaped newline or a space for each line break, and YAML adds
+ * indentation.
  *
- * A text in which OpenSSL finds a block is returned unchanged. Lines that are commented out never count.
+ * Input in which OpenSSL can already find a block is returned unchanged. Commented-out lines are always ignored.
  */
 export function normalizePEM<T extends string | Uint8Array>(given: T): T | string {
   const decoded = typeof given === 'string' ? undefined : decodeUTF16(given)
@@ -35,20 +34,24 @@ export function normalizePEM<T extends string | Uint8Array>(given: T): T | strin
   return plain.length === 0 ? (decoded ?? given) : plain.join('')
 }
 
-/** A secret without surrounding quotes and blanks. If the rest would be too short, they are part of the secret. */
+/**
+ * Strips surrounding quotes and whitespace from a secret. If the rest would be too short, they are treated as part of
+ * it.
+ */
 export function trimSecret(secret: string, kind: keyof typeof minSecretLength): string {
   const bare = trimAndUnquote(secret)
   return bare.length < minSecretLength[kind] ? secret : bare
 }
 
 /**
- * A value without the characters that files, shells and editors add: a byte-order mark, blanks, line breaks, quotes.
+ * Strips the characters that files, shells and editors add around a value: a byte order mark, whitespace, line breaks
+ * and quotes.
  */
 export function trimAndUnquote(text: string): string {
   return text.trim().replace(/^(["'])(.*)\1$/s, '$2')
 }
 
-/** Reads a small file, such as one that a person wrote. */
+/** Reads a small file, such as a configuration file. */
 export async function readBytes(path: string): Promise<Buffer> {
   const chunks: Buffer[] = []
   for await (const chunk of createReadStream(path, { end: maxFileBytes }) as AsyncIterable<Buffer>) chunks.push(chunk)
@@ -57,7 +60,10 @@ export async function readBytes(path: string): Promise<Buffer> {
   throw redactedError('ERR_OPTION', `${path} must be at most ${maxFileBytes} bytes`)
 }
 
-/** Decodes UTF-16; undefined for other bytes. Such a text begins with a byte-order mark or an ASCII character. */
+/**
+ * Decodes UTF-16, or returns undefined for any other encoding. The content must start with a byte order mark or an
+ * ASCII character.
+ */
 export function decodeUTF16(bytes: Uint8Array): string | undefined {
   const [first, second] = bytes
   if (bytes.length < 2) return undefined

@@ -1,4 +1,7 @@
-/** Why a folder cannot be created or written. On a read-only disk, a recursive `mkdir` of Node.js reports ENOENT. */
+/**
+ * Explains why a directory can't be created or written. On a read-only disk, Node.js reports ENOENT for a recursive
+ * `mkdir`.
+ */
 export function explainWriteError(error: unknown): string {
   const { code, syscall } = error as NodeJS.ErrnoException
   const isReadOnly = code === 'EROFS' || (code === 'ENOENT' && syscall === 'mkdir')

@@ -1,11 +1,11 @@
 import { checks } from './checks.js'
 
 /**
- * Bytes in memory that their lender reuses, such as the buffer of the encoder. Read or copy them at once: before the
- * next call of the lender, and before any code of the user runs.
+ * Bytes in memory that their owner will reuse, such as the encoder's buffer. Read or copy them immediately, before the
+ * next call to their owner and before any user code runs.
  *
- * A `Uint8Array` is owned, and may be kept. It can serve as borrowed bytes, but not the other way round. This type has
- * no `slice`, because that of a `Buffer` does not copy.
+ * A `Uint8Array`, in contrast, is owned and may be kept. It can be passed as borrowed bytes, but not vice versa. This
+ * type omits `slice`, because `Buffer.slice` doesn't copy.
  */
 export interface BorrowedBytes {
   readonly [Symbol.toStringTag]: 'Uint8Array'
@@ -15,22 +15,25 @@ export interface BorrowedBytes {
   subarray(start?: number, end?: number): BorrowedBytes
 }
 
-/** Borrowed bytes as the argument of a function of the system that keeps nothing, or that returns a copy. */
+/**
+ * Casts borrowed bytes to a `Uint8Array`, for passing to a built-in function that doesn't retain them or that returns a
+ * copy.
+ */
 export function asTransientBytes(bytes: BorrowedBytes): Uint8Array {
   return bytes as Uint8Array
 }
 
-/** No value begins with this byte in MessagePack, and no record has it as its flags. */
+/** The byte that overwrites expired loans. It never starts a MessagePack value, and is never a record's flags byte. */
 const poison = 0xc1
 
 /**
- * Lends scratch memory. In the self-check mode it lends a copy instead, and overwrites that when the loan ends. So a
- * borrower that keeps bytes fails always, and not only when the next use happens to reach them.
+ * Lends scratch memory. In self-check mode, it lends a copy instead and overwrites it when the loan ends. Code that
+ * retains borrowed bytes then fails every time, rather than only when they happen to be reused.
  */
 export class Lender {
   #lent: Uint8Array | undefined
 
-  /** Ends the previous loan. */
+  /** Lends out bytes, ending the previous loan. */
   lend(bytes: Uint8Array): BorrowedBytes {
     if (!checks.isOn) return bytes
     const copy = new Uint8Array(bytes)

@@ -1,12 +1,13 @@
 /**
- * The self-check mode, for all peers of the process: tables verify all their invariants, and scratch memory is
- * overwritten after each use. Tests and the random search turn it on. It changes no result of a correct program.
+ * The switch for self-check mode, which applies to all peers in the process. In this mode, tables verify their
+ * invariants and scratch memory is overwritten after each use. Tests and the random search enable it. It doesn't affect
+ * the results of a correct program.
  */
 export const checks = { isOn: false }
 
 /**
- * Stops at a broken invariant, before it can spread to other peers. No input may be able to break one: invalid
- * messages throw `Malformed`, and invalid arguments a `TelepathineError`.
+ * Throws on a broken invariant, before the damage can spread to other peers. Input must never be able to trigger this:
+ * invalid messages throw `Malformed`, and invalid arguments throw a `TelepathineError`.
  */
 export function assert(holds: boolean, invariant: string): asserts holds {
   if (!holds) throw new Error(`bug in telepathine, broken invariant: ${invariant}`)
@@ -16,16 +17,16 @@ export function assert(holds: boolean, invariant: string): asserts holds {
 export interface CheckedTable {
   changesUntilCheck: number
   /**
-   * Verifies all invariants, and changes nothing.
+   * Verifies all invariants without modifying anything.
    *
-   * @returns the number of items that it had to look at
+   * @returns the number of items examined
    */
   check(): number
 }
 
 /**
- * Called after each complete change of a table. In the self-check mode it checks the table, the more rarely the larger
- * that is, so that the cost for each change stays constant.
+ * Call this after each complete change to a table. In self-check mode, it verifies the table. Larger tables are
+ * verified less often, so that the amortized cost per change is constant.
  */
 export function checkAfterChange(table: CheckedTable): void {
   if (checks.isOn && --table.changesUntilCheck < 0) table.changesUntilCheck = table.check()

@@ -1,8 +1,8 @@
-/** A histogram: counts how many values fall into each range. Its size does not grow with the values. */
+/** A histogram, which counts how many values fall into each bucket. It uses constant memory. */
 export class Distribution {
-  /** Inclusive upper bounds of the ranges, in rising order. Values beyond the last count in one more range. */
+  /** The inclusive upper bounds of the buckets, in ascending order. Larger values go into an extra overflow bucket. */
   readonly bounds: readonly number[]
-  /** Number of values in each range, including the one beyond the last bound. */
+  /** The number of values in each bucket, including the overflow bucket. */
   readonly counts: number[]
   /** Sum of the values. */
   sum = 0
@@ -17,7 +17,6 @@ export class Distribution {
     return this.counts.reduce((sum, count) => sum + count, 0)
   }
 
-  /** Adds a value. */
   add(value: number): void {
     let range = 0
     while (value > (this.bounds[range] ?? Infinity)) range++

@@ -7,16 +7,15 @@ export function mix32(h: number): number {
   return (h ^ (h >>> 16)) >>> 0
 }
 
-/** Continues a checksum over more bytes (FNV-1a). Changing any one byte changes the sum. */
+/** Updates an FNV-1a checksum with more bytes. Changing any single byte changes the checksum. */
 export function updateChecksum(checksum: number, bytes: BorrowedBytes, start = 0, end = bytes.length): number {
   for (let i = start; i < end; i++) checksum = Math.imul(checksum ^ (bytes[i] as number), 0x01000193)
   return checksum >>> 0
 }
 
-/** Initial value of a checksum. */
 export const initialChecksum = 0x811c9dc5
 
-/** 32-bit hash of a text (FNV-1a, then mixed), different for each `seed`. Not for cryptography. */
+/** Returns a seeded 32-bit hash of a string (FNV-1a, then mixed). Not suitable for cryptography. */
 export function hash32(text: string, seed: number): number {
   let h = 0x811c9dc5 ^ mix32(seed + 1)
   for (let i = 0; i < text.length; i++) h = Math.imul(h ^ text.charCodeAt(i), 0x01000193)

@@ -11,17 +11,17 @@ export interface Random {
   fork(label: string): Random
 }
 
-/** True with the given probability, 0 .. 1. */
+/** Returns true with the given probability, from 0 to 1. */
 export function randomChance(random: Random, chance: number): boolean {
   return chance > 0 && random.unit() < chance
 }
 
-/** A random item, or undefined. */
+/** Returns a random item, or undefined if there are none. */
 export function pick<T>(random: Random, items: readonly T[]): T | undefined {
   return items.length === 0 ? undefined : items[random.below(items.length)]
 }
 
-/** Shuffles the items in place (Fisher and Yates) and returns them. */
+/** Shuffles the items in place (Fisher-Yates) and returns them. */
 export function shuffle<T>(random: Pick<Random, 'below'>, items: T[]): T[] {
   for (let i = items.length - 1; i > 0; i--) {
     const j = random.below(i + 1)
@@ -33,8 +33,8 @@ export function shuffle<T>(random: Pick<Random, 'below'>, items: T[]): T[] {
 }
 
 /**
- * Repeatable source: `sfc32` (Chris Doty-Humphrey, PractRand), seeded with an integer of up to 53 bits. The same seed
- * gives the same sequence on every machine.
+ * Creates a deterministic generator, `sfc32` (Chris Doty-Humphrey, PractRand), seeded with an integer of up to 53 bits.
+ * The same seed gives the same sequence on every machine.
  */
 export function seededRandom(seed: number): Random {
   return sfc32(seed >>> 0, Math.floor(seed / 0x1_0000_0000) >>> 0, 0x9e3779b9, 1)

@@ -1,20 +1,20 @@
 /**
- * Kinds of rejected input, as metrics and channels name them. Peers cannot add others.
+ * The categories of rejected input, as named in metrics and diagnostics channels. Other peers can't add to this list.
  *
- * - `cluster`: another cluster, or another version of the protocol
- * - `security`: missing or wrong key or certificate; forged or replayed
- * - `protocol`: not a peer, such as HTTP without the option `http`
+ * - `cluster`: a different cluster or protocol version
+ * - `security`: a missing or wrong key or certificate, or a forged or replayed message
+ * - `protocol`: not a peer, such as HTTP without the `http` option
  * - `size`: over a size limit
- * - `slow`: began and did not continue in time
+ * - `slow`: started but didn't finish in time
  * - `limit`: too many connections or peers
- * - `blocked`: a seed that UDP reaches and TCP does not
+ * - `blocked`: a seed that is reachable over UDP but not TCP
  * - `malformed`: from a peer, but invalid
  */
 export type RejectionKind = 'cluster' | 'security' | 'protocol' | 'size' | 'slow' | 'limit' | 'blocked' | 'malformed'
 
 /**
- * Why input was rejected: its kind, or a case of a kind that has its own remedy. The code that rejects names it. Never
- * derive it from the reason's text, which contains names that users chose.
+ * Why input was rejected: either a kind, or a subcase that has its own remedy. The rejecting code must specify it.
+ * Never derive it from the reason string, which contains user-chosen names.
  */
 export type RejectionCause =
   | Exclude<RejectionKind, 'limit'>
@@ -29,7 +29,7 @@ export type RejectionCause =
 /** The result of a check that rejects its input. */
 export interface RejectionReason {
   readonly cause: RejectionCause
-  /** For the operator. */
+  /** A human-readable explanation for the operator. */
   readonly reason: string
 }
 

@@ -1,6 +1,6 @@
 import { crossings, thresholds } from './thresholds.js'
 
-/** Work of any size. It yields after each step, which costs about as much as handling one entry. */
+/** An interruptible task of any size. It yields after each step, which costs about as much as handling one entry. */
 export type Steps = Generator<undefined, void, undefined>
 
 interface Task {
@@ -10,16 +10,16 @@ interface Task {
 }
 
 /**
- * Spreads large tasks over turns of the event loop, so that none holds up the process. Tasks run one after the other,
- * in the order in which they were added. The owner calls {@link Slices.run} once in each turn until they are done.
+ * Spreads large tasks across event loop iterations, so that none blocks the process. Tasks run one at a time, in FIFO
+ * order. The owner calls {@link Slices.run} once per iteration until they are done.
  *
- * A task begins at once if no other waits, with the steps that the latest slice has left. So a small one is done when
- * `add` returns.
+ * If no other task is waiting, a new task starts immediately, using the steps left over from the latest slice. A small
+ * task is therefore finished by the time `add` returns.
  */
 export class Slices {
   #first: Task | undefined
   #last: Task | undefined
-  /** Number of waiting tasks, by their subject. */
+  /** The number of pending tasks for each subject. */
   readonly #subjects = new Map<string, number>()
   #stepsLeft = thresholds.sliceSteps
   #extraSteps = 0
@@ -28,19 +28,19 @@ export class Slices {
     return this.#first === undefined
   }
 
-  /** Whether a task about this subject waits. */
+  /** Whether a task with this subject is pending. */
   has(subject: string): boolean {
     return this.#subjects.has(subject)
   }
 
-  /** Adds a task. A function is a single step, which enlarges the next slice. */
+  /** Adds a task. A plain function is a single step, and adds one step to the next slice's budget. */
   add(work: Steps | (() => void), subject?: string): void {
     if (typeof work === 'function') this.extendNextSlice(1)
     this.append(work, subject)
     if (this.#first === this.#last) this.#runSteps()
   }
 
-  /** Adds a task that neither begins at once nor enlarges a slice. */
+  /** Adds a task without starting it or extending the next slice. */
   append(work: Steps | (() => void), subject?: string): void {
     const task = { work, subject, next: undefined }
     if (subject !== undefined) this.#subjects.set(subject, (this.#subjects.get(subject) ?? 0) + 1)
@@ -49,7 +49,10 @@ export class Slices {
     this.#last = task
   }
 
-  /** Input has caused further work. If tasks wait, the next slice grows by as much, so that work cannot pile up. */
+  /**
+   * Adds steps to the next slice's budget if tasks are pending. Call it when input creates more work, so that work
+   * can't pile up.
+   */
   extendNextSlice(steps: number): void {
     if (!this.isIdle) this.#extraSteps += steps
   }
@@ -62,7 +65,7 @@ export class Slices {
     this.#stepsLeft = Math.min(this.#stepsLeft, steps)
   }
 
-  /** Runs all tasks to their end. */
+  /** Runs all tasks to completion. */
   runToCompletion(): void {
     while (!this.isIdle) this.run()
   }
@@ -92,11 +95,11 @@ export class Slices {
   }
 }
 
-/** Handling so many bytes of one key counts as a further step. */
+/** Processing this many bytes of a key costs one additional step. */
 export const keyBytesPerStep = 256
 let charged = 0
 
-/** Counts further steps for the running step, so that expensive work ends its slice sooner. */
+/** Charges additional steps to the running step, so that expensive work ends its slice sooner. */
 export function chargeSteps(steps: number): void {
   charged += steps
 }
@@ -106,17 +109,19 @@ export function chargeKey(bytes: number): void {
   if (bytes >= keyBytesPerStep) chargeSteps(Math.floor(bytes / keyBytesPerStep))
 }
 
-/** All steps that were charged in this process. Only its rise during a step has a meaning. */
+/** Returns the total steps charged in this process. Only the increase during a step is meaningful. */
 export function chargedSteps(): number {
   return charged
 }
 
-/** Takes all remaining steps now. */
+/** Runs all remaining steps synchronously. */
 export function runToCompletion(steps: Steps): void {
   while (steps.next().done !== true);
 }
 
-/** Whether a search ends a step with this row. Looking at a row costs far less than changing it. */
+/**
+ * Whether a scan should yield after this row. Reading a row costs far less than changing it, so a step covers 16 rows.
+ */
 export function endsStep(row: number): boolean {
   return row % 16 === 15
 }

@@ -1,122 +1,141 @@
 /**
- * Inner thresholds that short runs never cross. The random search lowers them, as FoundationDB's simulation does with
- * its knobs; see `test/search/thresholds.ts`. They apply to all peers of the process, so change them only while
- * no peer exists. None is part of the wire format, and no receiver checks one.
+ * Internal thresholds that short runs would never reach. The random search lowers them, as FoundationDB's simulation
+ * does with its knobs (see `simulation/search/thresholds.ts`). They apply to all peers in the process, so change them
+ * only while no peer exists. None is part of the wire format, and no receiver enforces one.
  */
 export const thresholds = {
-  /** Entries that expire, are removed or are reported as removed in one turn of the event loop; see `slices.ts`. */
+  /**
+   * The number of entries that are expired, removed or reported as removed per event loop iteration. See `slices.ts`.
+   */
   sliceSteps: 1_000,
 
-  // ---- tables
+  // ---- Tables
 
-  /** A page of a column has 2 to this power cells; see `columns.ts`. */
+  /** The base-2 logarithm of the number of cells in a column page. See `columns.ts`. */
   pageBits: 16,
-  /** Fewer replaced entries are not worth a sweep of a log. */
+  /** Minimum number of replaced entries before a log is swept. */
   minReplacedEntries: 64,
-  /** Less deleted memory is not worth a compaction of a key index. */
+  /** Minimum amount of deleted memory before a key index is compacted. */
   minDeletedBytes: 1_024,
-  /** Rows that each change adds to a rehash or to a sweep of a log. With fewer than 8, a hash table could fill up. */
+  /**
+   * The number of rows by which each change advances a rehash or a log sweep. With fewer than 8, a hash table could
+   * fill up.
+   */
   maintenanceRows: 16,
-  /** Largest chunk that several values share. */
+  /** Maximum size of a memory chunk that several values share. */
   maxChunkBytes: 64 << 10,
-  /** Bounds on a block of events. */
+  /** Maximum number of events in a block, and maximum size of a block in bytes. */
   maxBlockEvents: 512,
   maxBlockBytes: 64 << 10,
-  /** Messages from this size on keep the values of their events, so that these are not copied. */
+  /**
+   * Events in a message of at least this size reference the message's memory, instead of having their values copied.
+   */
   minSharedBytes: 16 << 10,
 
-  // ---- scratch memory and caches
+  // ---- Scratch memory and caches
 
-  /** Largest buffer that a writer keeps after `lend`. */
+  /** The largest buffer that a writer retains after `lend`. */
   maxReusedBufferBytes: 64 << 10,
   /** Above this size the encoder's buffer is released after use. */
   maxScratchBytes: 1 << 20,
-  /** Identities of members that the peers of one process share. */
+  /** Maximum number of member identities in the cache that all peers in a process share. */
   maxIdentities: 1 << 15,
 
-  // ---- sending
+  // ---- Sending
 
-  /** Size of a message over a connection. Frames up to this size are not split, so batches keep their order. */
+  /**
+   * The size of a broadcast or transfer message on a connection. Frames of this size aren't split, so batches stay in
+   * order.
+   */
   broadcastBatchBytes: 60 << 10,
   transferBatchBytes: 16 << 10,
-  /** Most bytes that a transfer sends of each unknown log before the others begin. */
+  /** Maximum number of bytes that a transfer sends from each unknown log before it starts on the other logs. */
   initialLogBytes: 512,
-  /** Bound on parallel transfers. Further partners ask again later. */
+  /** Maximum number of concurrent transfers. Additional partners retry later. */
   maxTransfers: 32,
   /**
-   * Backlog from which a connection counts as congested: less urgent messages wait or take another route. Transfers
-   * pause at half of it, so the marks at which a transport reports `drained` follow from it.
+   * The backlog at which a connection is considered congested, so that less urgent messages wait or take another route.
+   * Transfers pause at half of it, so the transport's high- and low-water marks are derived from it.
    */
   highWaterMarkBytes: 256 << 10,
-  /** Up to this many live peers, the origin sends its datagrams to each of them itself. */
+  /** With up to this many live peers, a writer sends its datagrams directly to each of them. */
   maxDirectPeers: 64,
-  /** Marks that record when own updates were sent, for flow control. */
+  /** Maximum number of records of when local updates were sent, which are used for flow control. */
   maxUpdateMarks: 400,
-  /** Most entries under one signature. The wire format allows no more than 256. */
+  /** Maximum number of entries covered by one signature. The wire format allows at most 256. */
   maxSignedBatch: 256,
 
-  // ---- repair and membership
+  // ---- Repair and membership
 
-  /** Bounds on the sections that wait for earlier entries. */
+  /** Maximum number and total size of the sections that are buffered until earlier entries arrive. */
   maxParkedSections: 256,
   maxParkedBytes: 1 << 20,
-  /** Bound on the recent changes that are remembered. */
+  /** Maximum number of recent changes to remember. */
   maxRecentChanges: 256,
-  /** Logs listed in a heartbeat: recent changes, so that a peer notices what it missed. */
+  /** Maximum number of recently changed logs listed in a heartbeat, which lets a peer notice updates that it missed. */
   maxHeartbeatLogs: 8,
-  /** Own summaries that are remembered. */
+  /** Maximum number of this peer's own summaries to remember. */
   maxSummaries: 64,
-  /** Bound on the exchanges in progress, and on the differences to look into. */
+  /** Maximum number of exchanges in progress, and of detected gaps waiting to be repaired. */
   maxExchanges: 256,
-  /** Unknown peers contacted between two regular exchanges. The bound matters because a sender can claim any name. */
+  /**
+   * Maximum number of unknown peers to contact between two regular exchanges. The limit matters because a sender can
+   * claim any name.
+   */
   maxUnknownPeers: 16,
-  /** Dead members contacted in one check. */
+  /** Maximum number of dead members to contact in one check. */
   maxDeadProbes: 16,
-  /** Bound on the forgotten incarnations that are remembered. Late messages cannot bring these back. */
+  /** Maximum number of forgotten incarnations to track, so that late messages can't bring them back. */
   maxForgottenMembers: 4_096,
-  /** Bound on the oversized entries of one log that are remembered. Beyond it, later entries are not relayed. */
+  /** Maximum number of oversized entries to track per log. Beyond it, later entries aren't relayed. */
   maxOmissions: 4_096,
-  /** Peers that are asked at a time: by a peer that leaves, and by one that has slept. */
+  /** Maximum number of peers that are queried concurrently by a peer that is leaving or has resumed after a suspend. */
   maxQueriedPeers: 64,
 
-  // ---- shared tables
+  // ---- Shared tables
 
-  /** Most keys of a table in its small form; see `small-table-keys.ts`. */
+  /** Maximum number of keys that a table stores in its compact form. See `SmallTableKeys`. */
   maxSmallTableKeys: 32,
-  /** Fewer abandoned rows of small tables are not worth a new pool. */
+  /** Minimum number of abandoned small-table rows before their pool is rebuilt. */
   minAbandonedRows: 1_024,
-  /** Most shares of a counter that a read sums. A counter with more keeps its sum. */
+  /** Maximum number of counter shares that are summed on each read. A counter with more shares caches its total. */
   maxSummedShares: 4,
   /** How long a log keeps a record, so that it can repair a lost broadcast. */
   recordRetentionMs: 1_500,
-  /** About the most fingerprints in one request for entries. The source holds them until it has answered. */
+  /**
+   * Approximate maximum number of fingerprints in one request for entries. The source keeps them in memory until it has
+   * responded.
+   */
   maxFingerprints: 100_000,
-  /** Most entries that are examined in one tick for release 1.1.0, so that none stalls the process. */
+  /**
+   * Maximum number of entries examined per tick for compatibility with release 1.1.0, so that no tick stalls the
+   * process.
+   */
   maxLegacyCopies: 2_000,
 
-  // ---- persistence
+  // ---- Persistence
 
-  /** A frame ends once its entries reach this size. Damage to a file loses whole frames. */
+  /** A file frame is closed once its entries reach this size. File corruption loses whole frames. */
   persistFrameBytes: 32 << 10,
-  /** About how much of a file is read or written in one turn of the event loop. */
+  /** Approximately how much of a file is read or written per event loop iteration. */
   persistChunkBytes: 128 << 10,
   /** A file is compacted when it exceeds twice the size of its snapshot by this much. */
   persistSlackBytes: 1 << 20,
-  /** Fewer changed keys are always appended, instead of being saved as a new snapshot. */
+  /** If fewer keys than this have changed, they are always appended instead of being saved as a new snapshot. */
   minUnsavedKeys: 16_384,
 
-  // ---- calls
+  // ---- Calls
 
-  /** First size of a table of calls; a power of two. */
+  /** The initial capacity of a call table. It must be a power of two. */
   minSerialSlots: 16,
-  /** Most serials in one message. */
+  /** Maximum number of serials in one message. */
   maxListedSerials: 8_192,
-  /** Bounds on the unacknowledged bytes of large values for one peer. */
+  /** Minimum and maximum size of the window for unacknowledged bytes of large values sent to one peer. */
   minWindowBytes: 256 << 10,
   maxWindowBytes: 1 << 20,
-  /** Bytes of a large value that are joined in one turn of the event loop. */
+  /** Maximum number of bytes of a large value that are reassembled per event loop iteration. */
   maxAssembledBytes: 256 << 10,
-  /** Names of services whose bytes are cached. */
+  /** Maximum number of service names whose encoded bytes are cached. */
   maxServiceNames: 1_024,
 }
 

@@ -6,7 +6,7 @@ export interface Bucketed {
   nextTimed: Bucketed | undefined
 }
 
-/** A bucket and its items form a ring, in the order in which they came. */
+/** A bucket and its items form a circular linked list, in insertion order. */
 class Bucket implements Bucketed {
   previousTimed: Bucketed = this
   nextTimed: Bucketed = this
@@ -20,24 +20,24 @@ class Bucket implements Bucketed {
 }
 
 /**
- * Orders items roughly by time. Items with close times share a bucket, and a heap orders the buckets. So a hundred
- * thousand items with one lifetime need one heap operation per bucket.
+ * Orders items approximately by time. Items with similar times share a bucket, and a heap orders the buckets, so
+ * 100,000 items with the same TTL need only one heap operation per bucket.
  *
- * A Set of items would cost more than the links. Under churn it replaces its tables. An old table keeps the next one,
- * and all the items that were in it, from being collected early.
+ * Items are linked intrusively because a `Set` would cost more. Under churn, a `Set` replaces its internal tables, and
+ * each old table prevents the next one, and all the items that it held, from being garbage-collected early.
  */
 export class TimeBuckets<T extends Bucketed> {
   readonly #widthMs: number
   readonly #buckets = new Map<number, Bucket>()
   readonly #heap: Bucket[] = []
-  /** The bucket used last. It is kept when empty, or each call in a series would create a new bucket. */
+  /** The most recently used bucket. It is kept even when empty, or each call in a series would create a new bucket. */
   #latest: Bucket | undefined
 
   constructor(widthMs: number) {
     this.#widthMs = widthMs
   }
 
-  /** When the first bucket ends, or Infinity. */
+  /** The end time of the earliest bucket, or Infinity if there is none. */
   get firstEnd(): number {
     const first = this.#firstBucket()
     return first === undefined ? Infinity : first.number * this.#widthMs
@@ -59,7 +59,7 @@ export class TimeBuckets<T extends Bucketed> {
     bucket.previousTimed = item
   }
 
-  /** Does nothing with an item that is in no bucket. */
+  /** Removes an item. Does nothing if it isn't in a bucket. */
   remove(item: T): void {
     const { previousTimed: previous, nextTimed: next } = item
     if (previous === undefined || next === undefined) return
@@ -126,7 +126,7 @@ export class TimeBuckets<T extends Bucketed> {
     if (last !== bucket) this.#siftIntoHeap(last, bucket.at)
   }
 
-  /** Puts a bucket into the heap, above or below a free place. */
+  /** Inserts a bucket into the heap at index `free`, sifting it up or down as needed. */
   #siftIntoHeap(bucket: Bucket, free: number): void {
     const heap = this.#heap
     let at = free

@@ -17,14 +17,14 @@ export interface Clock {
   /** Calls `run` once after pending input has been read. Returns a function that cancels the callback. */
   soon(run: () => void): () => void
   /**
-   * For virtual time: the program may await this promise instead of advancing the clock, so the clock must advance by
-   * itself. Returns the promise to wait for.
+   * For virtual time only. Signals that the application may await this promise without advancing the clock, so the
+   * clock must advance automatically. Returns the promise to wait for.
    *
    * @internal
    */
   awaited?(promise: Promise<void>): Promise<void>
   /**
-   * For virtual time: the process that this clock belongs to.
+   * For virtual time only. The simulated process that this clock belongs to.
    *
    * @internal
    */
@@ -32,25 +32,25 @@ export interface Clock {
 }
 
 /**
- * A process in a simulation, for what it has open beside its peer.
+ * A simulated process, for resources that it has open in addition to its peer.
  *
  * @internal
  */
 export interface SimulatedProcess {
-  /** A clock of the process whose timers may outlast the peer. */
+  /** The process's clock, whose timers may outlive the peer. */
   readonly clock: Clock
-  /** A clock of the simulation itself, which no crash, stall or skew affects. */
+  /** The simulation's own clock, which isn't affected by crashes, stalls or skew. */
   readonly outside: Clock
-  /** Calls `run` when the process is killed; at once if it is dead. */
+  /** Calls `run` when the process is killed, or immediately if it is already dead. */
   onCrash(run: () => void): void
   /** A directory on the machine's in-memory disk, which outlives the process. */
   directory(path: string): Directory
 }
 
-/** Longest delay that one timer of the system can hold, about 25 days. A longer one would end at once. */
+/** The longest delay that a system timer supports, about 25 days. A longer timer would fire immediately. */
 export const maxTimerDelayMs = 2 ** 31 - 1
 
-/** Like {@link Clock.after}, also beyond {@link delayMsMax}. Infinity is never. */
+/** Like {@link Clock.after}, but supports delays longer than {@link maxTimerDelayMs}. With Infinity, it never fires. */
 export function setLongTimeout(clock: Pick<Clock, 'after'>, ms: number, run: () => void): () => void {
   if (ms === Infinity) return () => undefined
   if (ms <= maxTimerDelayMs) return clock.after(Math.max(0, ms), run)
@@ -60,12 +60,13 @@ export function setLongTimeout(clock: Pick<Clock, 'after'>, ms: number, run: () 
   return () => cancel()
 }
 
-/** A clock that has not advanced for so long is driven by a test, which waits. */
+/** If a custom clock hasn't advanced for this long, it is assumed to be driven by a test that is now waiting. */
 const frozenClockMs = 250
 
 /**
- * A promise that takes time on a clock, for a program to wait for; see {@link Clock.awaited}. A test may await it
- * instead of advancing its own clock. The result then resolves early.
+ * Wraps a promise that depends on a clock's timers, so that the application can safely await it (see
+ * {@link Clock.awaited}). If a test awaits it instead of advancing its custom clock, the returned promise resolves
+ * early.
  */
 export function awaited(clock: Clock, promise: Promise<void>): Promise<void> {
   if (clock === systemClock) return promise
@@ -84,7 +85,7 @@ export function awaited(clock: Clock, promise: Promise<void>): Promise<void> {
   })
 }
 
-/** Some fake timers replace the export too. */
+/** Captured at load time, because some fake timer libraries also replace the module's export. */
 const realTimeout = systemTimeout
 
 /** Whether a test has replaced the timers behind this clock. They may never fire. */
@@ -106,10 +107,10 @@ function countRealTimers(): number {
   return resources.filter((type) => type === 'Timeout').length
 }
 
-/** Smallest jump of the wall clock that may be a suspend. Smaller ones are adjustments. */
+/** The smallest wall clock jump that may indicate a suspend. Smaller jumps are treated as clock adjustments. */
 const minSuspendMs = 500
 
-/** Minimum interval between reads of the wall clock, which cost as much as all the rest. */
+/** The minimum interval between wall clock reads, which cost as much as the rest of `now()`. */
 const wallCheckIntervalMs = 20
 
 /** The clocks that a {@link SuspendAwareTime} combines, each in ms. */
@@ -123,11 +124,11 @@ export interface TimeSources {
 }
 
 /**
- * A monotonic time that includes the time while the machine was suspended. Without that, a key that expired while a
- * laptop slept would reappear for its remaining lifetime.
+ * A monotonic clock that includes the time during which the machine was suspended. Otherwise, a key that expired while
+ * a laptop was asleep would reappear for its remaining TTL.
  *
- * A jump of the wall clock shows that a suspend is possible. The time since boot then tells it from a clock that was
- * set.
+ * A jump in the wall clock indicates a possible suspend. The time since boot then distinguishes a suspend from a clock
+ * change.
  */
 export class SuspendAwareTime {
   readonly #sources: TimeSources
@@ -169,7 +170,7 @@ const time = new SuspendAwareTime({
   sinceBoot: () => uptime() * 1_000,
 })
 
-/** The clock of the system. A timer of `after` may serve many requests, so it keeps the async context of none. */
+/** The system clock. A timer from `after` may serve many requests, so it runs outside any request's async context. */
 export const systemClock: Clock = {
   now: () => time.now(),
   wall: () => Date.now(),

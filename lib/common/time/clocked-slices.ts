@@ -1,7 +1,10 @@
 import { Slices, type Steps } from '../pure/slices.js'
 import type { Clock } from './clock.js'
 
-/** Runs {@link Slices} by a clock, one in each turn of the event loop. It serves owners that have no tick. */
+/**
+ * Drives {@link Slices} from a clock, running one slice per event loop iteration. It is for components that have no
+ * tick of their own.
+ */
 export class ClockedSlices {
   readonly #clock: Pick<Clock, 'soon'>
   readonly #stepsPerSlice: number
@@ -13,7 +16,7 @@ export class ClockedSlices {
     this.#stepsPerSlice = stepsPerSlice
   }
 
-  /** Runs a task after the earlier ones. It never begins within this call. */
+  /** Queues a task behind the earlier ones. It never starts synchronously. */
   add(work: Steps | (() => void)): void {
     this.#slices.append(work)
     this.#schedule()
@@ -24,16 +27,19 @@ export class ClockedSlices {
     this.add(toSteps(items, callback))
   }
 
-  /** Resolves in a later turn, after the earlier tasks. */
+  /** Resolves in a later event loop iteration, after the earlier tasks have finished. */
   next(): Promise<void> {
     return new Promise((resolve) => this.add(resolve))
   }
 
-  /** Runs an asynchronous step for each item. The first slice begins at once, each other when the last has ended. */
+  /**
+   * Maps items with an async callback, in concurrent batches. The first batch starts immediately, and each later one
+   * starts after the previous one has finished.
+   */
   async map<T, R>(items: readonly T[], callback: (item: T) => Promise<R>): Promise<R[]> {
     const results: R[] = []
     for (let at = 0; at < items.length; at += this.#stepsPerSlice) {
-      // Without this wait, steps that need no I/O would all run in one turn and block the event loop.
+      // Without this wait, callbacks that need no I/O would all run in one iteration and block the event loop.
       if (at > 0) await this.next()
       results.push(...(await Promise.all(items.slice(at, at + this.#stepsPerSlice).map(callback))))
     }

@@ -3,15 +3,15 @@ import { type Clock, maxTimerDelayMs } from './clock.js'
 
 /** An item with a deadline. {@link Deadlines} links it into a list. */
 export interface Timed {
-  /** On the clock of the {@link Deadlines}; Infinity for never. */
+  /** The deadline, on the clock of the {@link Deadlines}, or Infinity if there is none. */
   readonly dueAt: number
   previousTimed: Timed | undefined
   nextTimed: Timed | undefined
 }
 
 /**
- * Reports items whose deadline has passed, with one timer of a clock for all. Most calls end long before their
- * deadline, so adding and removing are cheap.
+ * Reports items whose deadline has passed, using a single timer for all of them. It is optimized for adding and
+ * removing, because most calls finish long before their deadline.
  */
 export class Deadlines<T extends Timed> {
   readonly #clock: Clock
@@ -20,7 +20,7 @@ export class Deadlines<T extends Timed> {
   #wakeAt = Infinity
   #cancelTimer: (() => void) | undefined
 
-  /** @param bucketMs the width of a bucket, an integer; each run of the timer scans whole buckets */
+  /** @param bucketMs the width of a bucket, as an integer; the timer always scans whole buckets */
   constructor(clock: Clock, onDue: (item: T) => void, bucketMs = 256) {
     this.#items = new TimeBuckets(bucketMs)
     this.#clock = clock
@@ -66,7 +66,7 @@ export class Deadlines<T extends Timed> {
     })
     due.sort((a, b) => a.dueAt - b.dueAt)
     for (const item of due) {
-      // an item before it may have removed it
+      // The callback for an earlier item may have removed this one.
       if (item.nextTimed === undefined) continue
       this.remove(item)
       this.#onDue(item)

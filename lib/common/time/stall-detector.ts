@@ -4,26 +4,27 @@ import type { TimerCoalescer } from './timer-coalescer.js'
 const tickMs = 500
 /** Other peers declare a process dead after about two seconds of silence, and close their connections to it. */
 const stallThresholdMs = 1_750
-/** Recovery counts timers, not time: the process reads its input between any two of them. */
+/** Recovery is measured in timer ticks rather than time, because the process reads its input between any two ticks. */
 const recoveryTicks = 10
 const recoveryTickMs = 10
 
 /**
- * Notices that this process has stood still. Its connections then look open until it has read their ends, and messages
- * written to them are lost. Senders wait for {@link StallWatch.recovery} first.
+ * Detects that this process has stalled. After a stall, connections that were closed remotely still look open until the
+ * close is read, and messages written to them are lost. Senders therefore wait for {@link StallDetector.recovery}
+ * first.
  */
 export class StallDetector {
   readonly #pulse: TimerCoalescer
   readonly #clock: Clock
   readonly #onStall: (() => void) | undefined
-  /** When the watch last ticked; Infinity while it is stopped. */
+  /** The time of the last tick, or Infinity while the detector is stopped. */
   #tickedAt = Infinity
   #ticksLeft = 0
   #recovery: Promise<void> | undefined
   #resolveRecovery: (() => void) | undefined
   #cancelTimer: (() => void) | undefined
 
-  /** @param stalled called when a stall is noticed */
+  /** @param onStall called when a stall is detected */
   constructor(pulse: TimerCoalescer, onStall?: () => void) {
     this.#onStall = onStall
     this.#pulse = pulse
@@ -34,7 +35,7 @@ export class StallDetector {
     this.#schedule()
   }
 
-  /** Stops the watch, and releases the senders that wait for a recovery. */
+  /** Stops the detector, and releases any senders that are waiting for recovery. */
   stop(): void {
     this.#cancelTimer?.()
     this.#tickedAt = Infinity
@@ -44,7 +45,7 @@ export class StallDetector {
   /** Shortly after a stall, returns a promise that resolves when sending is safe again. Otherwise undefined. */
   recovery(): Promise<void> | undefined {
     if (this.#clock.now() - this.#tickedAt < stallThresholdMs) return this.#recovery
-    // A further stall does not prolong a recovery: a process that is always busy would never send.
+    // Another stall doesn't extend the recovery, or a process that is always busy would never send.
     if (this.#recovery === undefined) this.#ticksLeft = recoveryTicks
     this.#recovery ??= new Promise((resolve) => (this.#resolveRecovery = resolve))
     this.#schedule()

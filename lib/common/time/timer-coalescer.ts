@@ -1,6 +1,9 @@
 import type { Clock } from './clock.js'
 
-/** A check may run this much earlier or later than asked. A heartbeat at the default interval falls into that span. */
+/**
+ * A timer may fire this much earlier or later than requested. At the default interval, a heartbeat always falls within
+ * that window.
+ */
 const slackMs = 280
 
 interface CoalescedTimer {
@@ -11,19 +14,19 @@ interface CoalescedTimer {
 }
 
 /**
- * Runs periodic checks when the peer is awake anyway, so that they do not wake an idle process. A check gets a timer
- * only if no {@link Pulse.beat} is promised in time, because even a cancelled timer wakes Node.js.
+ * Runs periodic checks when the peer is awake anyway, so that they don't wake an idle process. A real timer is set only
+ * if no {@link TimerCoalescer.notifyAwake} call is expected in time, because even a cancelled timer wakes Node.js.
  */
 export class TimerCoalescer {
   readonly clock: Clock
-  /** The time of the latest beat. A check that a beat runs still sees the previous beat. */
+  /** The time of the latest wake-up. Callbacks that run during a wake-up still see the previous time. */
   lastAwakeAt = -Infinity
   readonly #timers = new Set<CoalescedTimer>()
-  /** No check may run before this time. */
+  /** No timer is due before this time. */
   #earliestAt = Infinity
-  /** The checks without a timer need a beat by this time. */
+  /** The callbacks without a real timer need a wake-up by this time. */
   #wakeNeededBy = Infinity
-  /** The next beat comes at this time, or earlier. */
+  /** The latest time at which the next wake-up will happen. */
   #nextWakeAt = Infinity
 
   constructor(clock: Clock) {
@@ -40,7 +43,10 @@ export class TimerCoalescer {
     return () => this.#cancel(timer)
   }
 
-  /** Calls `run` about every `ms`, until the returned function is called. An early or late run keeps the rhythm. */
+  /**
+   * Calls `run` about every `ms`, until the returned function is called. An early or late run doesn't shift the
+   * schedule.
+   */
   every(ms: number, run: () => void): () => void {
     const timers = ms > 2 * slackMs ? this : this.clock
     let dueAt = this.clock.now() + ms
@@ -54,14 +60,14 @@ export class TimerCoalescer {
     return () => cancel()
   }
 
-  /** The peer is awake. It promises the next beat for `nextAt` at the latest. */
+  /** Runs the timers that are due, because the peer is awake. The caller promises to call again by `nextAt`. */
   notifyAwake(now: number, nextAt = Infinity): void {
     this.#nextWakeAt = nextAt
     if (now >= this.#earliestAt || nextAt > this.#wakeNeededBy) this.#runDue(now)
     this.lastAwakeAt = now
   }
 
-  /** Withdraws the promise of a next beat. */
+  /** Stops expecting another wake-up, and sets real timers for all pending callbacks. */
   stop(): void {
     this.#nextWakeAt = Infinity
     for (const timer of this.#timers) this.#schedule(timer, this.clock.now())

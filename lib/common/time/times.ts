@@ -2,15 +2,17 @@ import { describeValue, invalidArgument } from '../arguments.js'
 import { type ErrorCode, TelepathineError } from '../errors.js'
 import { warnOnce } from '../warnings.js'
 
-/** Since 1973, unix time in milliseconds has been above this. A smaller number is a duration or unix seconds. */
+/**
+ * Unix time in milliseconds has exceeded this value since 1973, so a smaller number is a duration or a time in seconds.
+ */
 const minTimestampMs = 1e11
-/** A longer duration means "for ever", like Infinity and Number.MAX_SAFE_INTEGER. */
+/** A number above this is a duration that means "forever", like Infinity and `Number.MAX_SAFE_INTEGER`. */
 const maxTimestampMs = 1e13
 
 /**
- * Checks a time in unix milliseconds, which may have passed. Infinity is valid.
+ * Validates a Unix timestamp in milliseconds. It may be in the past, or Infinity.
  *
- * @param wall the present time; a user's own clock may count from elsewhere
+ * @param wall the current time, which on a custom clock may have a different epoch
  * @throws TelepathineError with `code`
  */
 export function checkTimestamp(name: string, value: unknown, wall: number, code: ErrorCode): number {
@@ -18,7 +20,10 @@ export function checkTimestamp(name: string, value: unknown, wall: number, code:
   throw new TelepathineError(code, invalidTimestampMessage(name, value))
 }
 
-/** As {@link checkMoment}, for an argument where a release took any number. A small one has passed, with a warning. */
+/**
+ * Like {@link checkTimestamp}, for an argument that accepted any number in an earlier release. A number that is too
+ * small is treated as a past time, with a warning.
+ */
 export function checkTimestampLeniently(name: string, value: unknown, wall: number, code: ErrorCode): number {
   if (typeof value !== 'number' || Number.isNaN(value)) return checkTimestamp(name, value, wall, code)
   if (!isTimestamp(value, wall))
@@ -30,9 +35,9 @@ export function checkTimestampLeniently(name: string, value: unknown, wall: numb
 export type PointInTime = Date | number | string
 
 /**
- * Reads a Date, unix milliseconds, or ISO 8601. A time of day needs its zone.
+ * Parses a `Date`, Unix milliseconds or an ISO 8601 string. A time of day must include its time zone.
  *
- * @throws TelepathineError `ERR_OPTION`, also for Infinity and for a number in another unit
+ * @throws TelepathineError `ERR_OPTION` for any other value, including Infinity and a number in another unit
  */
 export function parseTimestamp(name: string, value: unknown, wall: number): number {
   const ms = value instanceof Date ? value.getTime() : typeof value === 'string' ? parseISO(value) : value
@@ -44,7 +49,10 @@ export function parseTimestamp(name: string, value: unknown, wall: number): numb
   )
 }
 
-/** `Date.parse` alone takes nearly any text with a number, and moves 30 February into March. */
+/**
+ * Parses strictly, because `Date.parse` accepts almost any string that contains a number, and rolls February 30 over
+ * into March.
+ */
 function parseISO(text: string): number {
   const [, day = ''] = /^(\d{4}-\d\d-\d\d)(T\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d))?$/.exec(text) ?? []
   return new Date(day).getUTCDate() === Number(day.slice(-2)) ? Date.parse(text) : NaN
@@ -64,7 +72,10 @@ export function checkDuration(name: string, value: unknown, code: ErrorCode): nu
   )
 }
 
-/** As {@link checkDuration}, for an argument where a release took any length. Years cause a warning. */
+/**
+ * Like {@link checkDuration}, for an argument that accepted any duration in an earlier release. A value that looks like
+ * a timestamp only causes a warning.
+ */
 export function checkDurationLeniently(name: string, value: unknown): number {
   if (!looksLikeTimestamp(value)) return checkDuration(name, value, 'ERR_OPTION')
   warnOnce(`long ${name}`, `${name} is a duration in milliseconds, got ${value}, which looks like a timestamp`)
@@ -72,8 +83,8 @@ export function checkDurationLeniently(name: string, value: unknown): number {
 }
 
 /**
- * Converts a value that compares like a duration, such as `'20'` from the environment, with a warning. Other values
- * stay as they are. For arguments where a release did not check the type.
+ * Coerces a value such as `'20'` from the environment to a duration, with a warning. Values that can't be coerced are
+ * returned unchanged. It is for arguments whose type wasn't checked in an earlier release.
  */
 export function coerceDuration(name: string, value: unknown): unknown {
   if (typeof value === 'number' || typeof value === 'symbol') return value

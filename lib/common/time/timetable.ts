@@ -4,18 +4,18 @@ import { checkTimestamp } from './times.js'
 /** When a schedule runs: a cron expression with five to seven fields, an interval in milliseconds or a single time. */
 export type ScheduleTimes = string | number | Date
 
-/** When a schedule is due, as it is stored. */
+/** When a schedule runs, in the form in which it is stored. */
 export type ScheduleSpec =
-  /** `written` is the user's expression, if `cron` spells it differently. */
+  /** `written` is the user's original expression, if it differs from the normalized `cron`. */
   | { readonly cron: string; readonly timeZone: string; readonly written?: string }
   | { readonly everyMs: number }
   | { readonly atMs: number }
 
-/** The times of a schedule, in unix milliseconds. */
+/** The times at which a schedule runs, in Unix milliseconds. */
 export interface Timetable {
-  /** The first time after this one; undefined after the last. */
+  /** Returns the first run after the given time, or undefined if there are no more. */
   next(afterMs: number): number | undefined
-  /** The last time before this one. */
+  /** Returns the last run before the given time. */
   previous(beforeMs: number): number | undefined
 }
 
@@ -23,10 +23,10 @@ const minIntervalMs = 1_000
 const maxIntervalMs = 365 * 86_400_000
 
 /**
- * Checks when a schedule is due.
+ * Validates a schedule and converts it to its stored form.
  *
- * @param timeZone of a cron expression; default UTC, as it must not depend on the machine
- * @param wall the present time
+ * @param timeZone the time zone of a cron expression; it defaults to UTC, because it must not depend on the machine
+ * @param wall the current time
  * @throws TelepathineError `ERR_OPTION`
  */
 export async function parseSchedule(value: unknown, timeZone: unknown, wall: number): Promise<ScheduleSpec> {
@@ -49,7 +49,7 @@ export async function parseSchedule(value: unknown, timeZone: unknown, wall: num
 
 async function parseCron(written: string, timeZone: string, wall: number): Promise<ScheduleSpec> {
   checkTimeZone(timeZone)
-  // a date in a string would be a time of day in some zone
+  // Reject a date string, which would be interpreted as a local time in some time zone.
   if (/^\s*\d{4}-/.test(written))
     throw invalidArgument('schedule', written, 'a cron expression; pass a Date for a single time')
   const cron = expandCronSteps(written)
@@ -71,7 +71,10 @@ async function parseCron(written: string, timeZone: string, wall: number): Promi
 /** The highest value of each field, from the seconds to the year. */
 const fieldMaxima = [59, 59, 23, 31, 12, 6, 9_999]
 
-/** Spells steps such as `0/15` as ranges, `0-59/15`. Peers of 1.1.0 would issue no schedule beside the short form. */
+/**
+ * Expands steps such as `0/15` to ranges such as `0-59/15`. If a schedule used the short form, peers on 1.1.0 wouldn't
+ * run any schedules.
+ */
 function expandCronSteps(cron: string): string {
   let at = cron.trim().split(/\s+/).length === 5 ? 1 : 0
   return cron.replaceAll(/\S+/g, (field) => {
@@ -88,7 +91,7 @@ function checkTimeZone(timeZone: string): void {
   }
 }
 
-/** Cron expressions by themselves and their time zones, as their parsing takes time. */
+/** Caches timetables by time zone and cron expression, because parsing is slow. */
 const timetableCache = new Map<string, Timetable>()
 const maxCachedTimetables = 1_000
 
@@ -101,7 +104,7 @@ export async function createTimetable(when: ScheduleSpec): Promise<Timetable> {
     }
   }
   if ('everyMs' in when) {
-    // the same times in all processes, whenever they began
+    // Align to the epoch, so that all processes compute the same times regardless of when they started.
     const { everyMs } = when
     return {
       next: (afterMs) => (Math.floor(afterMs / everyMs) + 1) * everyMs,
@@ -113,7 +116,7 @@ export async function createTimetable(when: ScheduleSpec): Promise<Timetable> {
   let timetable = timetableCache.get(key)
   if (timetable === undefined) {
     const { Cron } = await import('croner')
-    // as in Vixie cron, lists and ranges are times of day: summer time neither skips nor repeats them
+    // As in Vixie cron, lists and ranges are fixed times of day, which daylight saving time neither skips nor repeats.
     const times = new Cron(cron, { timezone: timeZone, paused: true, fixedTimeRule: 'no-wildcard' })
     timetable = {
       next: (afterMs) => times.nextRun(new Date(afterMs))?.getTime(),

@@ -5,12 +5,12 @@ import { formatBytes, formatTime, formatLag, formatRate } from '../data/format.j
 import { useFeed } from '../data/hooks.js'
 import { Panel } from './text.js'
 
-/** A line of a chart, drawn from one field of the samples. */
+/** A line in a chart, drawn from one field of the samples. */
 interface Series {
-  /** The index of the series' field in a sample. The first field is the time. */
+  /** The index of this series' field within a sample. Index 0 is the time. */
   readonly field: number
   readonly title: string
-  /** A CSS variable of style.css. */
+  /** The name of a CSS variable defined in style.css. */
   readonly colour: string
 }
 
@@ -29,11 +29,14 @@ const throughputSeries: readonly Series[] = [
   { field: 3, title: 'failed', colour: '--line-2' },
 ]
 
-/** Distances between the lines of a grid. Fractions would give several lines the same rounded label. */
+/**
+ * The allowed intervals between grid lines. They are integers, because fractions would give several lines the same
+ * rounded label.
+ */
 const valueSteps = Array.from({ length: 13 }, (_, power) => [1, 2, 5].map((digit) => digit * 10 ** power)).flat()
 const secondSteps = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 1_800, 3_600, 21_600, 86_400]
 
-/** The bytes that this peer sends, by traffic class. */
+/** A chart of the bytes that this peer sends, by traffic class. */
 export function Traffic() {
   const { history } = useFeed('history', 'status').mirror
   return (
@@ -41,7 +44,7 @@ export function Traffic() {
   )
 }
 
-/** The time from `set` at the owner of a key until the key arrives here. */
+/** A chart of the latency from `set` on a key's owner until the key arrives at this peer. */
 export function Lag() {
   const { history } = useFeed('history', 'status').mirror
   return (
@@ -55,7 +58,7 @@ export function Lag() {
   )
 }
 
-/** The attempts that the workers of a job name end; see `JobSample`. */
+/** A chart of the completed and failed attempts per second for one job name (see `JobSample`). */
 export function Throughput({ name }: { readonly name: string }) {
   const history = useFeed('history').jobSamples.get(name) ?? []
   return (
@@ -122,7 +125,7 @@ function Chart({ title, unit, lines, format, history }: ChartProps) {
   )
 }
 
-/** Changes whenever the colours do. uPlot has to draw the chart again then. */
+/** Returns a number that changes whenever the color theme does, so that uPlot can redraw the chart. */
 function useThemeVersion(): number {
   const [count, setCount] = useState(0)
   useEffect(() => {
@@ -146,7 +149,7 @@ function buildPlotOptions(
   onHover: (index: number | null) => void,
 ): UPlot.Options {
   const style = getComputedStyle(document.documentElement)
-  // a canvas needs the colour itself, and only an element's computed style resolves a variable with light-dark()
+  // A canvas needs a concrete color, and `light-dark()` in a variable is only resolved in an element's computed style.
   const colour = (name: string): string => {
     container.style.color = `var(${name})`
     return getComputedStyle(container).color
@@ -191,7 +194,7 @@ function buildPlotOptions(
   }
 }
 
-/** The indices of the samples between two gaps. A line does not show them, so they get a dot. */
+/** Returns the indices of samples that have a gap on both sides. A line can't show them, so they are drawn as dots. */
 function findIsolatedSamples({ data }: UPlot, series: number): number[] {
   const has = (at: number): boolean => typeof data[series]?.[at] === 'number'
   return [...data[0].keys()].filter((at) => has(at) && !has(at - 1) && !has(at + 1))

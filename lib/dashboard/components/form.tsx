@@ -4,7 +4,7 @@ import { escapeInvisible } from '../data/format.js'
 import { useFeed, useShared } from '../data/hooks.js'
 import { type RequestResult, request } from '../data/request.js'
 
-/** Whether this page may write to the peer. If not, `why` tells users the reason. */
+/** Returns whether this page has write access to the peer. If it doesn't, `reason` explains why to the user. */
 export function useWriteAccess(): { readonly mayWrite: boolean; readonly reason: string } {
   const { mirror } = useFeed('status')
   const { writes, mayWrite = false } = mirror.self ?? {}
@@ -15,7 +15,10 @@ export function useWriteAccess(): { readonly mayWrite: boolean; readonly reason:
   return { mayWrite, reason }
 }
 
-/** A form with one button, and the answer to its last request. Absent while the page is read-only. */
+/**
+ * A form with a single submit button, which shows the result of its last request. Renders nothing while the page is
+ * read-only.
+ */
 export function ActionForm({
   label,
   about,
@@ -25,7 +28,7 @@ export function ActionForm({
   readonly label: string
   /** Distinguishes forms with the same label, for screen readers. */
   readonly about?: string
-  /** Sends the request. `field` returns the input with a given name. */
+  /** Sends the request. `field` returns the value of the input with the given name. */
   readonly act: (field: (name: string) => string) => Promise<RequestResult>
   readonly children: ComponentChildren
 }) {
@@ -52,7 +55,10 @@ export function ActionForm({
   )
 }
 
-/** Returns a function that makes the `act` of a {@link Form} without inputs. Calls `done` after each success. */
+/**
+ * Returns a factory for the `act` prop of an {@link ActionForm} that has no inputs. `done` is called after each
+ * successful request.
+ */
 export function useActions(done?: () => void) {
   const { feed } = useShared()
   return (method: string, path: string, json?: unknown) => async (): Promise<RequestResult> => {
@@ -63,7 +69,7 @@ export function useActions(done?: () => void) {
   }
 }
 
-/** A text input of a {@link Form}. */
+/** A text input for an {@link ActionForm}. */
 export function Field({
   name,
   label,
@@ -88,7 +94,10 @@ export function readFormFields({ currentTarget }: SubmitEvent): (name: string) =
   }
 }
 
-/** The control that takes the token and forgets it. Without a token, it shows whether the page may write. */
+/**
+ * The control for entering or clearing the access token. If the peer has no token, it only shows whether the page is
+ * writable.
+ */
 export function TokenControl() {
   const { feed } = useShared()
   const { mirror, status, wasTokenRejected } = useFeed('status')

@@ -7,15 +7,15 @@ import { countedStates, queuesLink } from '../data/queue-health.js'
 import { buildPath } from '../data/request.js'
 import { Text } from './text.js'
 
-/** The lists that a job can be in. */
+/** The states by which jobs can be listed. */
 export const jobStates = [...countedStates, 'finished'] as const
 
 export type JobState = (typeof jobStates)[number]
 
-/** Longest text of a job to show, in characters. */
+/** Maximum length of a job's input, result, progress or error in a list, in characters. */
 export const maxPreviewLength = 1_000
 
-/** Jobs in one state, with buttons that change them. Calls `reload` after such a change. */
+/** Lists jobs in one state, with action buttons. Calls `reload` after a successful action. */
 export function JobList({
   jobs,
   state,
@@ -29,7 +29,7 @@ export function JobList({
   return (
     <ul class="letters" aria-label={state === 'dead' ? 'Dead letters' : `${state} jobs`}>
       {jobs.map((job, at) => (
-        // a finished job has its own state
+        // A finished job has its own `state`, which overrides the list's.
         <JobItem key={job.token} job={{ state, ...job } as JobStatusRow} isOpen={at === 0} reload={reload} />
       ))}
     </ul>
@@ -38,11 +38,11 @@ export function JobList({
 
 interface JobProps {
   readonly job: JobStatusRow
-  /** Whether its stack is unfolded at first. */
+  /** Whether the job's stack trace is initially expanded. */
   readonly isOpen: boolean
 }
 
-/** A job with the buttons that its state allows. */
+/** A job, with the action buttons that apply to its state. */
 export function JobItem({ job, isOpen, reload }: JobProps & { readonly reload: () => void }) {
   const act = useActions(reload)
   const { token, state } = job
@@ -69,7 +69,7 @@ export function JobItem({ job, isOpen, reload }: JobProps & { readonly reload: (
 
 function JobSummary({ job, isOpen }: JobProps) {
   const now = useNow()
-  // a newer job must not fold the stack that the user reads
+  // Keep the initial value, so that a newer job doesn't collapse a stack trace that the user is reading.
   const [wasOpen] = useState(isOpen)
   const { token, state, from, enqueuedAt, finishedAt, key, isLarge, progress, dueAt, error } = job
   const what = state === 'done' ? 'result' : 'input'

@@ -6,19 +6,19 @@ export interface Column<Row> {
   readonly id: string
   readonly title: string
   readonly cell: (row: Row) => ComponentChildren
-  /** The value to sort by. Undefined if the column cannot be sorted. */
+  /** Returns the value to sort a row by. Undefined if the column isn't sortable. */
   readonly sortBy?: (row: Row) => number | string
 }
 
-/** Properties of a {@link List}. */
+/** Props for a {@link List}. */
 export interface ListProps<Row> {
   readonly label: string
   readonly columns: readonly Column<Row>[]
   readonly rows: readonly Row[]
   readonly getKey: (row: Row) => string
-  /** Text in place of rows, if there are none. */
+  /** The text to show when there are no rows. */
   readonly empty: string
-  /** The CSS class that sets the widths of the columns. */
+  /** The CSS class that sets the column widths. */
   readonly className: string
   readonly selectedKey?: string | undefined
   readonly onSelect?: (row: Row) => void
@@ -32,12 +32,12 @@ export interface Sorting {
   readonly isDescending: boolean
 }
 
-/** Height of a row in pixels, as in style.css. */
+/** The row height in pixels, which must match style.css. */
 const rowHeight = 28
-/** Rows rendered above and below the visible ones, so that scrolling shows no gap. */
+/** Number of extra rows rendered above and below the visible ones, so that scrolling doesn't reveal a gap. */
 const overscanRows = 6
 
-/** A table of any length. Only visible rows are in the document. */
+/** A virtualized table. Only the visible rows are in the DOM, so it can be any length. */
 export function List<Row>(props: ListProps<Row>) {
   const { label, columns, rows, getKey, empty, className, selectedKey, onSelect, sorting, onSort } = props
   const scroller = useRef<HTMLDivElement>(null)

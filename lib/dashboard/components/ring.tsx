@@ -4,20 +4,20 @@ import { formatCount, formatList } from '../data/format.js'
 import { useFeed, useShared } from '../data/hooks.js'
 import { StateShape } from './text.js'
 
-/** Width and height of the drawing, and the radius of the ring in it. */
+/** `size` is the width and height of the drawing, and `radius` is the radius of the ring. */
 const size = 400
 const radius = 138
-/** Up to this many peers, the ring shows all names. Beyond, it shows those of the selected peer and of problems. */
+/** Up to this many peers, every peer is labeled. Above that, only the local, selected and unhealthy peers are. */
 const maxFullyLabeledPeers = 32
 const maxProblemLabels = 14
 const maxLabelLength = 22
 const lineHeight = 13
-/** Upper bound of the width of a character in a name. */
+/** An upper bound on the width of a character in a label. */
 const characterWidth = 7
-/** With more suspicions than this, their lines are faint. */
+/** If there are more suspicions than this, their lines are drawn faintly. */
 const maxStrongChords = 60
 
-/** A peer's place in the drawing. */
+/** A peer's position in the drawing. */
 interface PeerPosition {
   readonly peer: PeerRow
   readonly angle: number
@@ -26,8 +26,8 @@ interface PeerPosition {
 }
 
 /**
- * The peers in ring order. A halo grows with phi around each peer that this one observes. Lines lead from an observer
- * to the peer that it suspects or declared dead.
+ * Draws the peers in ring order. Each peer that the local peer observes has a halo that grows with phi. A line connects
+ * an observer to each peer that it suspects or has declared dead.
  */
 export function Ring() {
   const { mirror } = useFeed('peers', 'rumours', 'status')
@@ -112,7 +112,7 @@ function positionOnRing(peer: PeerRow, angle: number): PeerPosition {
   return { peer, angle, x: Math.round(x * 10) / 10, y: Math.round(y * 10) / 10 }
 }
 
-/** The peers whose names the ring shows. */
+/** Returns the names of the peers that get a label. */
 function peersToLabel(peers: readonly PeerRow[], self: string | undefined, chosen: string | undefined): string[] {
   if (peers.length <= maxFullyLabeledPeers) return peers.map(({ key }) => key)
   const problems = peers.filter(({ state }) => state === 'suspect' || state === 'dead').map(({ key }) => key)
@@ -120,7 +120,7 @@ function peersToLabel(peers: readonly PeerRow[], self: string | undefined, chose
   return [...first, ...(problems.length <= maxProblemLabels ? problems : [])]
 }
 
-/** Places the names beside their peers, without overlaps. */
+/** Positions the labels next to their peers so that they don't overlap. */
 function layOutLabels(positions: readonly PeerPosition[], dot: number) {
   const distance = radius + dot + 11
   const labels = positions.map(({ peer, angle }) => {
@@ -129,7 +129,7 @@ function layOutLabels(positions: readonly PeerPosition[], dot: number) {
     return { peer, anchor, x: size / 2 + distance * sine, y: size / 2 - distance * Math.cos(angle) + 3.5 }
   })
   for (const side of ['start', 'end']) {
-    // names move towards the middle of each side, where there is room
+    // Move overlapping labels toward the vertical center of each side, where there is more room.
     for (const direction of [1, -1]) {
       const half = labels.filter(({ anchor, y }) => anchor === side && y < size / 2 === (direction === 1))
       half.sort((a, b) => (a.y - b.y) * direction)
@@ -146,7 +146,7 @@ function truncateLabel(text: string): string {
   return text.length > maxLabelLength ? `${text.slice(0, maxLabelLength - 1)}…` : text
 }
 
-/** The line from an observer to the peer that it suspects or declared dead. */
+/** A line from an observer to the peer that it suspects or has declared dead. */
 function Chord({
   update,
   positions,

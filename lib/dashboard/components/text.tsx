@@ -2,7 +2,7 @@ import type { ComponentChildren } from 'preact'
 import type { PeerRow } from '../../http/live/protocol.js'
 import { escapeInvisible } from '../data/format.js'
 
-/** Shows a text from the network. It isolates the text direction and escapes invisible characters. */
+/** Displays an untrusted string from the network. It isolates the text direction and escapes invisible characters. */
 export function Text({ of, className = '' }: { readonly of: string; readonly className?: string }) {
   return (
     <bdi class={className} title={of.length > 24 ? escapeInvisible(of) : undefined}>
@@ -11,7 +11,7 @@ export function Text({ of, className = '' }: { readonly of: string; readonly cla
   )
 }
 
-/** The state of a peer as a shape, a word and a colour. */
+/** Shows a peer's state as an icon, a word and a color. */
 export function PeerStateBadge({ of: state }: { readonly of: PeerRow['state'] }) {
   return (
     <span class={`state ${state}`}>
@@ -20,7 +20,7 @@ export function PeerStateBadge({ of: state }: { readonly of: PeerRow['state'] })
   )
 }
 
-/** The shape of a state, for readers who cannot distinguish the colours. */
+/** An icon for a peer state, for users who can't distinguish the colors. */
 export function StateIcon({ state }: { readonly state: PeerRow['state'] }) {
   return (
     <svg class="glyph" viewBox="-6 -6 12 12" aria-hidden="true">
@@ -29,7 +29,7 @@ export function StateIcon({ state }: { readonly state: PeerRow['state'] }) {
   )
 }
 
-/** The shape of a state inside an SVG drawing, centred on the origin. */
+/** The SVG shape for a peer state, centered on the origin. */
 export function StateShape({ state, size }: { readonly state: PeerRow['state']; readonly size: number }) {
   const s = size
   if (state === 'alive') return <circle r={s} class="shape alive" />
@@ -59,7 +59,7 @@ export function Panel(props: {
   )
 }
 
-/** The name of a row that opens to show further rows. */
+/** A button with a row's name, which expands or collapses its child rows. */
 export function ExpandButton(props: {
   readonly name: string
   readonly isOpen: boolean

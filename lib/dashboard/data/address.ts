@@ -1,7 +1,10 @@
-/** The root of the peer's routes: the folder of this page. A proxy can serve it below any path. */
+/**
+ * The base URL of the peer's routes. It is derived from the page's URL, because a proxy can serve the page under any
+ * path.
+ */
 const base = new URL(location.pathname.endsWith('/') ? '.' : `${location.pathname}/`, location.href)
 
-/** The full address of a route. */
+/** Returns the absolute URL of a route. */
 export function routeURL(path: string, protocol: 'http' | 'ws' = 'http'): URL {
   const address = new URL(path.replace(/^\//, './'), base)
   if (protocol === 'ws') address.protocol = address.protocol === 'https:' ? 'wss:' : 'ws:'
@@ -9,13 +12,13 @@ export function routeURL(path: string, protocol: 'http' | 'ws' = 'http'): URL {
 }
 
 /**
- * Finds out why the feed does not connect. A page cannot see the answer to a refused WebSocket, so this sends an
- * ordinary request to the same route.
+ * Finds out why the feed can't connect. A page can't see the response to a rejected WebSocket handshake, so this sends
+ * an ordinary request to the same route.
  */
 export async function diagnoseConnection(): Promise<string> {
   try {
     const response = await fetch(routeURL('/live'), { method: 'POST', cache: 'no-store', redirect: 'error' })
-    // only the peer answers with 405, so ordinary requests reach it
+    // A 405 comes from the peer itself, which means that ordinary requests do reach it.
     if (response.status === 405) return 'A proxy between this page and the peer does not forward WebSockets.'
     const { error } = (await response.json()) as { error?: { message?: string } }
     return `The peer rejected the connection: ${error?.message ?? `status ${response.status}`}.`

@@ -3,7 +3,7 @@ import type { Mirror } from '../../http/live/mirror.js'
 import { formatTime, plural, formatList, escapeInvisible } from './format.js'
 import { type QueueFinding, queueFindings } from './queue-health.js'
 
-/** The health of a cluster, in sentences for operators. The most severe problem comes first. */
+/** A summary of a cluster's health, as sentences for operators. The most severe problem comes first. */
 export interface Diagnosis {
   readonly level: 'good' | 'warn' | 'bad'
   readonly lines: readonly string[]
@@ -14,15 +14,18 @@ interface PageDiagnosis extends Diagnosis {
   readonly findings: readonly QueueFinding[]
 }
 
-/** Peers that failed within this time may have failed for the same reason. */
+/** Peers that fail within this window may have a common cause. */
 const failureWindowMs = 10_000
-/** Smallest such group worth reporting: a number of peers, and a share of the cluster. */
+/**
+ * A group of failures is only reported if it has at least `minGroupSize` peers and makes up `minGroupFraction` of the
+ * cluster.
+ */
 const minGroupSize = 3
 const minGroupFraction = 0.1
-/** Longest list of sentences of one kind. */
+/** Maximum number of sentences about each kind of problem. */
 const maxSentences = 3
 
-/** The diagnosis of the peer that the page shows. Undefined before the first snapshot. */
+/** Diagnoses the cluster and queue from the feed's data. Returns undefined before the first snapshot. */
 export function diagnoseMirror({
   self,
   peers,
@@ -41,7 +44,7 @@ export function diagnoseMirror({
     : { ...cluster, findings }
 }
 
-/** Diagnoses a cluster from the tables of one peer, named `self`. */
+/** Diagnoses a cluster from the tables of the peer named `self`. */
 export function diagnose(
   self: string,
   peers: readonly PeerRow[],
@@ -62,7 +65,7 @@ export function diagnose(
     ...(suspects.length > maxSentences ? [`${suspects.length - maxSentences} more peers are suspected.`] : []),
     ...peers
       .flatMap(({ key, state, muteSince }) => {
-        // peers of earlier releases do not send `muteSince`
+        // Peers on earlier releases don't send `muteSince`.
         if (state !== 'alive' || !muteSince) return []
         return `${escapeInvisible(key)} has not responded on its connection since ${formatTime(muteSince)}.`
       })
@@ -75,7 +78,7 @@ export function diagnose(
   return { level: 'good', lines: [`${known.length} of ${known.length} peers alive, no suspicions.`] }
 }
 
-/** The first problem of each kind. The details of a peer list all of its own. */
+/** Describes the first problem of each kind. A peer's details panel lists all of its problems. */
 function problemLines(self: string, problems: readonly ProblemRow[]): string[] {
   const firsts = problems.filter(({ kind }, at) => problems.findIndex((other) => other.kind === kind) === at)
   return firsts.map(({ peer, kind, cause, remedy }) => {
@@ -109,7 +112,7 @@ function deadLines(known: readonly PeerRow[], dead: readonly PeerRow[]): string[
   return lines
 }
 
-/** The largest set of peers that failed within `groupMs`, the earliest first. */
+/** Returns the largest group of peers that failed within `failureWindowMs` of each other, in order of failure. */
 function largestGroup(dead: readonly PeerRow[]): readonly PeerRow[] {
   const sorted = [...dead].sort((a, b) => a.since - b.since)
   let best: readonly PeerRow[] = []
@@ -127,7 +130,7 @@ function suspectLine(peer: string, self: string, rumours: readonly MembershipUpd
   return `${escapeInvisible(peer)} is suspected${names.length > 0 ? ` by ${formatList(names, 2)}` : ''}.`
 }
 
-/** What other peers report about this one. */
+/** Describes any suspicions or death declarations that other peers have reported about this peer. */
 function selfLines(self: string, rumours: readonly MembershipUpdateRow[]): string[] {
   return (
     [
@@ -142,12 +145,12 @@ function selfLines(self: string, rumours: readonly MembershipUpdateRow[]): strin
   })
 }
 
-/** The host in a peer's name. */
+/** Returns the host part of a peer's name. */
 export function hostOf(name: string): string {
   return name.slice(0, name.lastIndexOf(':'))
 }
 
-/** Returns a function that shortens these names: to the port if all share one host. */
+/** Returns a function that formats these peer names, shortening them to the port if they all have the same host. */
 export function shortNames(names: readonly string[]): (name: string) => string {
   const isOneHost = new Set(names.map(hostOf)).size <= 1
   return (name) => escapeInvisible(isOneHost ? name.slice(hostOf(name).length) : name)

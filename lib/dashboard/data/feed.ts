@@ -13,9 +13,9 @@ import { routeURL, diagnoseConnection } from './address.js'
 
 const maxEntries = 2_000
 const maxKeys = 1_000
-/** Samples of each queue: five minutes. */
+/** Maximum number of samples per job name, which covers five minutes. */
 const maxJobSamples = 150
-/** Delay before the page connects again. It doubles with each attempt, up to the maximum. */
+/** Delay before reconnecting. It doubles with each attempt, up to `maxRetryDelayMs`. */
 const initialRetryDelayMs = 250
 const maxRetryDelayMs = 5_000
 
@@ -25,31 +25,33 @@ export type Topic = TableName | 'status' | 'history' | 'keys' | 'stream'
 /** The state of the connection. `denied` means that reading needs a token, and none or a wrong one was sent. */
 export type ConnectionStatus = 'connecting' | 'live' | 'lost' | 'denied'
 
-/** Figures of one job name at one time. The rates are per second, over all its workers. */
+/** The metrics for one job name at one point in time. Rates are per second, summed over all its workers. */
 export type JobSample = readonly [at: number, waiting: number, done: number, failed: number]
 
-/** The connection to the peer and the data from it. Connects again by itself, with the same search and filter. */
+/**
+ * The dashboard's connection to the peer, and the data received over it. It reconnects automatically, keeping the same
+ * search and filter.
+ */
 export class Feed {
   readonly mirror = new Mirror()
   status: ConnectionStatus = 'connecting'
-  /** Time of the last message, by `performance.now()`. 0 before the first. */
+  /** When the last message arrived, as a `performance.now()` value, or 0 if none has. */
   receivedAt = 0
-  /** The latest last. At most `entriesMax`. */
+  /** Up to `maxEntries` activity entries, oldest first. */
   activity: ActivityEntry[] = []
-  /** Number of activity entries that the peer left out because there were too many. */
+  /** Number of activity entries that the peer dropped because there were too many. */
   missed = 0
-  /** The keys of the search by {@link keyId}, the latest change last. At most `keysMax`. */
+  /** Up to `maxKeys` search results, indexed by {@link keyId}, with the most recently changed last. */
   readonly keys = new Map<string, KeyRow>()
-  /** By job name, since the page was opened, the latest last. At most `jobSamplesMax` each. */
+  /** Up to `maxJobSamples` samples per job name, oldest first, collected since the page was opened. */
   readonly jobSamples = new Map<string, readonly JobSample[]>()
-  /** Number of keys that match the search. Undefined until the peer has answered. */
+  /** Number of keys that match the search. Undefined until the peer has responded. */
   found: number | undefined
   token: string | undefined
-  /** Whether the peer refused the last token. */
   wasTokenRejected = false
-  /** Why the first connection failed, for users. Undefined until that is known. */
+  /** A user-facing explanation of why the first connection failed. Undefined until the cause is known. */
   connectionError: string | undefined
-  /** Whether each match has a row. Otherwise only the peer can count them. */
+  /** Whether `keys` contains every match. If not, the total count has to come from the peer. */
   #hasAllKeys = false
   #id = 0
   #subscription: LiveSubscription = { stream: {}, keys: null }
@@ -63,19 +65,21 @@ export class Feed {
     this.#connect()
   }
 
-  /** The time by the peer's clock, unix ms. Stops while there is no connection. */
+  /** Returns the current time on the peer's clock, as Unix time in ms. It doesn't advance while disconnected. */
   now(): number {
     return this.status === 'live' ? this.mirror.at + (performance.now() - this.receivedAt) : this.mirror.at
   }
 
-  /** Calls `listener` when the topic has changed, at most once per frame. Returns a function that removes it. */
+  /**
+   * Calls `listener` when the topic changes, at most once per animation frame. Returns a function that unsubscribes.
+   */
   listen(topic: Topic, listener: () => void): () => void {
     const listeners = this.#listeners.get(topic) ?? new Set()
     this.#listeners.set(topic, listeners.add(listener))
     return () => listeners.delete(listener)
   }
 
-  /** Begins a search among the keys of all peers. Null ends it. */
+  /** Starts a search over the keys of all peers. Pass null to end it. */
   search(keys: KeyQuery | null): void {
     if (keys) this.found = undefined
     else this.keys.clear()
@@ -87,7 +91,7 @@ export class Feed {
     this.#subscribe({ stream })
   }
 
-  /** Connects again with this token, or without one. */
+  /** Reconnects with the given token, or without one if it is undefined. */
   authorize(token: string | undefined): void {
     this.token = token
     this.wasTokenRejected = false
@@ -121,7 +125,7 @@ export class Feed {
     this.#socket = undefined
     this.#notify('status')
     if (code === LiveClose.unauthorized && this.token !== undefined) {
-      // the peer may let the page read without a token
+      // Retry without the token, because the peer may allow anonymous reads.
       this.token = undefined
       this.wasTokenRejected = true
       return this.#connect()
@@ -187,7 +191,7 @@ export class Feed {
 
   #sampleQueues(): void {
     const { queue, queues, workers, at } = this.mirror
-    // while the engine is silent, the rows are out of date
+    // The rows are stale while the queue engine is unresponsive.
     if (queue?.silentSince !== null) return
     for (const name of this.jobSamples.keys()) if (!queues.has(name)) this.jobSamples.delete(name)
     const rates = new Map<string, readonly [done: number, failed: number]>()
@@ -214,7 +218,7 @@ export class Feed {
   }
 }
 
-/** Identifies a key of a peer or of something shared. Their names contain no NUL. */
+/** Returns a unique ID for a key and its owner. Owner names never contain NUL. */
 export function keyId({ peer, key }: { readonly peer: string; readonly key: string }): string {
   return `${peer}\0${key}`
 }

@@ -1,7 +1,7 @@
-/** Narrow no-break space between a number and its unit. */
+/** The narrow no-break space that separates a number from its unit. */
 const narrowSpace = '\u202f'
 
-/** `1.2 kB` */
+/** Formats a size in bytes, such as `1.2 kB`. */
 export function formatBytes(value: number): string {
   const units = ['B', 'kB', 'MB', 'GB', 'TB']
   let unit = 0
@@ -13,29 +13,29 @@ export function formatBytes(value: number): string {
   return `${unit === 0 || left >= 99.5 ? Math.round(left) : left.toFixed(1)}${narrowSpace}${units[unit]}`
 }
 
-/** `12,345` */
+/** Formats a number with thousands separators, such as `12,345`. */
 export function formatCount(value: number): string {
   return value.toLocaleString('en-US')
 }
 
-/** A rate per second: `0.40`, `12`, `1,234`. */
+/** Formats a per-second rate, such as `0.40`, `12` or `1,234`. */
 export function formatRate(value: number): string {
   return value === 0 || value >= 10 ? formatCount(Math.round(value)) : value.toFixed(value < 1 ? 2 : 1)
 }
 
-/** A measured duration: `3.2 ms`, `1.5 s`. */
+/** Formats a measured duration, such as `3.2 ms` or `1.5 s`. */
 export function formatDuration(ms: number): string {
   if (ms < 10) return `${ms.toFixed(1)}${narrowSpace}ms`
   if (ms < 1_000) return `${Math.round(ms)}${narrowSpace}ms`
   return ms < 100_000 ? `${(ms / 1_000).toFixed(1)}${narrowSpace}s` : formatAge(ms)
 }
 
-/** A duration between two clocks with a resolution of 1 ms: `<1 ms`, `3 ms`. */
+/** Formats a delay measured between two clocks with 1 ms resolution, such as `<1 ms` or `3 ms`. */
 export function formatLag(ms: number): string {
   return ms < 1 ? `<1${narrowSpace}ms` : formatDuration(ms < 10 ? Math.round(ms) : ms).replace('.0', '')
 }
 
-/** An age: `5 s`, `3 min`, `2 h 5 min`, `4 d`. */
+/** Formats an age, such as `5 s`, `3 min`, `2 h 5 min` or `4 d`. */
 export function formatAge(ms: number): string {
   const seconds = Math.max(0, Math.floor(ms / 1_000))
   if (seconds < 60) return `${seconds}${narrowSpace}s`
@@ -47,27 +47,27 @@ export function formatAge(ms: number): string {
   return `${Math.floor(hours / 24)}${narrowSpace}d`
 }
 
-/** `13:05:07` */
+/** Formats a time of day, such as `13:05:07`. */
 export function formatTime(at: number): string {
   return new Date(at).toLocaleTimeString('en-GB')
 }
 
-/** `13:05:07.250` */
+/** Formats a time of day with milliseconds, such as `13:05:07.250`. */
 export function formatPreciseTime(at: number): string {
   return `${formatTime(at)}.${String(Math.floor(at) % 1_000).padStart(3, '0')}`
 }
 
-/** `2026-03-01 13:05:07` */
+/** Formats a date and time, such as `2026-03-01 13:05:07`. */
 export function formatDateTime(at: number): string {
   return `${new Date(at).toLocaleDateString('sv-SE')} ${formatTime(at)}`
 }
 
-/** A number with its noun: `1 peer`, `3 peers`. */
+/** Formats a number with a singular or plural noun, such as `1 peer` or `3 peers`. */
 export function plural(n: number, one: string, many = `${one}s`): string {
   return `${formatCount(n)} ${n === 1 ? one : many}`
 }
 
-/** The first names of a list: `a, b and 3 more`. */
+/** Lists up to `limit` names and counts the rest, as in `a, b and 3 more`. */
 export function formatList(names: readonly string[], limit = 3): string {
   if (names.length <= limit) {
     return names.length < 2 ? (names[0] ?? '') : `${names.slice(0, -1).join(', ')} and ${names.at(-1)}`
@@ -75,25 +75,25 @@ export function formatList(names: readonly string[], limit = 3): string {
   return `${names.slice(0, limit).join(', ')} and ${names.length - limit} more`
 }
 
-/** A sort key with padded numbers, so that 9 sorts before 10. */
+/** Returns a sort key in which numbers are zero-padded, so that 9 sorts before 10. */
 export function naturalSortKey(name: string): string {
   return name.replace(/\d+/g, (digits) => digits.padStart(6, '0'))
 }
 
-/** Compares names for `sort`; see {@link sortable}. */
+/** Compares names in natural order (see {@link naturalSortKey}). */
 export function compareNames(a: string, b: string): number {
   return naturalSortKey(a) < naturalSortKey(b) ? -1 : 1
 }
 
 /**
- * Escapes invisible characters and those that change the text direction. With them, a name from the network could look
- * like another name.
+ * Escapes characters that are invisible or change the text direction, because they could make a name from the network
+ * look like another name.
  */
 export function escapeInvisible(text: string): string {
   return text.replace(invisiblePattern, (character) => `\\u{${(character.codePointAt(0) ?? 0).toString(16)}}`)
 }
 
-/** As {@link visible}, for a text of several lines. */
+/** Like {@link escapeInvisible}, but preserves line breaks. */
 export function escapeInvisibleLines(text: string): string {
   return text.split('\n').map(escapeInvisible).join('\n')
 }

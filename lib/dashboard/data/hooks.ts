@@ -9,7 +9,7 @@ export interface SharedState {
   /** The peer whose details are open. */
   readonly selectedPeer: string | undefined
   readonly selectPeer: (peer: string | undefined) => void
-  /** Shows the keys of a peer. */
+  /** Opens the State view with a peer's keys. */
   readonly showKeys: (peer: string) => void
 }
 
@@ -21,11 +21,11 @@ export function useShared(): SharedState {
   return shared
 }
 
-/** Returns the feed, and renders the component again when one of these topics changes. */
+/** Returns the feed, and re-renders the component when one of these topics changes. */
 export function useFeed(...topics: readonly Topic[]): Feed {
   const { feed } = useShared()
   const [, rerender] = useReducer<number, undefined>((n) => n + 1, 0)
-  // `useEffect` would subscribe after the paint, and the view would miss a change in between
+  // `useEffect` would only subscribe after paint, so the view could miss a change in between.
   useLayoutEffect(() => {
     const unsubscribers = topics.map((topic) => feed.listen(topic, () => rerender(undefined)))
     return () => {
@@ -35,12 +35,13 @@ export function useFeed(...topics: readonly Topic[]): Feed {
   return feed
 }
 
-/** Time from an answer to the next request. */
+/** Delay between a response and the next request. */
 const pollIntervalMs = 2_000
 
 /**
- * The last JSON answer to a GET request, which is repeated unless the peer refuses its options. Also returns a function
- * that repeats it at once, and the error of the last request. An answer that `isFinal` ends the repetition too.
+ * Polls a path with GET requests. Returns the latest JSON response, a function that reloads immediately, and the error
+ * from the last request, if any. Polling stops if the peer rejects the request's options, or if `isFinal` returns true
+ * for a response.
  */
 export function usePolling<T>(
   path: string,
@@ -71,7 +72,7 @@ export function usePolling<T>(
   return problem === undefined ? [value, reload] : [value, reload, problem]
 }
 
-/** The time by the peer's clock, updated once a second. Unix ms. */
+/** Returns the current time on the peer's clock, as Unix time in ms. It updates once per second. */
 export function useNow(): number {
   const { feed } = useShared()
   const [now, setNow] = useState(feed.now())
@@ -82,7 +83,7 @@ export function useNow(): number {
   return Math.max(now, feed.mirror.at)
 }
 
-/** The fragment of the page's address, without `#`. */
+/** Returns the fragment of the page's URL, without the `#`. */
 export function useHash(): string {
   const [hash, setHash] = useState(location.hash.slice(1))
   useLayoutEffect(() => {

@@ -1,33 +1,36 @@
-/** What the counts of a queue mean for an operator. */
+/** Turns a queue's job counts into health findings for operators. */
 import type { QueueRow, QueueState } from '../../http/live/protocol.js'
 import { formatCount, escapeInvisible } from './format.js'
 
-/** The lists of a name that have a count. */
+/** The job states for which the feed reports a count. */
 export const countedStates = ['waiting', 'delayed', 'running', 'dead'] as const
 type CountedState = (typeof countedStates)[number]
 
-/** A sentence about trouble, and the address of its view. */
+/** A sentence that describes a queue problem, with a link to the relevant view. */
 export interface QueueFinding {
   readonly text: string
   readonly link: string
 }
 
-/** Most names with a sentence of one kind. */
+/** Maximum number of findings of each kind. */
 const maxNames = 3
 
-/** The address of the view `queues`, with a list of jobs or with one job. */
+/** Returns a link to the Queues view, optionally showing a list of jobs or a single job. */
 export function queuesLink(choice: { name?: string; state?: string; token?: string } = {}): string {
   const query = new URLSearchParams(choice).toString()
   return query === '' ? '#queues' : `#queues?${query}`
 }
 
-/** The jobs of some names in one state: `120`, or `10,000+` for a lower bound. */
+/** Formats the total number of jobs in one state across the rows, such as `120`, or `10,000+` for a lower bound. */
 export function formatTotal(rows: readonly QueueRow[], state: CountedState): string {
   const isLowerBound = rows.some(({ atLeast = '' }) => atLeast.includes(state))
   return `${formatCount(rows.reduce((sum, row) => sum + (row[state] ?? 0), 0))}${isLowerBound ? '+' : ''}`
 }
 
-/** The names in trouble, the worst first. Without a worker, the jobs that JetStream counts as running wait too. */
+/**
+ * Returns the job names that have dead letters or no worker, worst first. If there is no worker, jobs that JetStream
+ * reports as running are treated as waiting.
+ */
 export function findUnhealthyQueues(rows: readonly QueueRow[]): { dead: QueueRow[]; unserved: QueueRow[] } {
   return {
     dead: rows.filter(({ dead }) => dead).sort((a, b) => (b.dead ?? 0) - (a.dead ?? 0)),
@@ -38,7 +41,7 @@ export function findUnhealthyQueues(rows: readonly QueueRow[]): { dead: QueueRow
   }
 }
 
-/** Empty for a healthy queue. The age of a job alone is no finding, as a backlog may be intended. */
+/** Returns the queue's problems, if any. Old jobs alone aren't reported, because a backlog may be intentional. */
 export function queueFindings(queue: QueueState | null, rows: readonly QueueRow[]): QueueFinding[] {
   const { dead, unserved } = findUnhealthyQueues(rows)
   return [

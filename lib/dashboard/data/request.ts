@@ -1,10 +1,10 @@
 import { routeURL } from './address.js'
 import type { Feed } from './feed.js'
 
-/** The answer to a {@link request}. */
+/** The result of a {@link request}. */
 export interface RequestResult {
   readonly isOk: boolean
-  /** The body, or a message for users. */
+  /** The response body, or a user-facing message. */
   readonly text: string
 }
 
@@ -38,7 +38,7 @@ function parseErrorMessage(text: string): string {
   }
 }
 
-/** Parses an input as JSON. Any other input is a string. */
+/** Parses user input as JSON, or returns it as a string if it isn't valid JSON. */
 export function parseInput(text: string): unknown {
   try {
     return JSON.parse(text)
@@ -47,7 +47,9 @@ export function parseInput(text: string): unknown {
   }
 }
 
-/** Joins segments to a path, with any characters in them. A lone surrogate, which has no encoding, becomes U+FFFD. */
+/**
+ * Percent-encodes the segments and joins them into a URL path. A lone surrogate can't be encoded, so it becomes U+FFFD.
+ */
 export function buildPath(...segments: readonly string[]): string {
   return `/${segments.map((segment) => encodeURIComponent(segment.replaceAll(/\p{Surrogate}/gu, '\ufffd'))).join('/')}`
 }

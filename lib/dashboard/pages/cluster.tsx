@@ -9,7 +9,7 @@ import { Peers } from './peers.js'
 import { Ring } from '../components/ring.js'
 import { Panel } from '../components/text.js'
 
-/** The view `cluster`. */
+/** The Cluster view. */
 export function ClusterView() {
   return (
     <main class="cluster">
@@ -49,7 +49,7 @@ function Health() {
   )
 }
 
-/** The key figures of the cluster. */
+/** The cluster's headline statistics. */
 function ClusterStats() {
   const { mirror } = useFeed('peers', 'history', 'workers', 'shared', 'status')
   const peers = [...mirror.peers.values()]
@@ -86,7 +86,7 @@ function ClusterStats() {
   )
 }
 
-/** The key figures of the queue. Each leads to the name that contributes most. */
+/** The queue's headline statistics. Each one links to the job name that contributes most to it. */
 function QueueStats() {
   const { queue, queues } = useFeed('queues', 'status').mirror
   const now = useNow()

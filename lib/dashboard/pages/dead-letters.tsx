@@ -7,12 +7,12 @@ import { JobList, maxPreviewLength } from '../components/job-item.js'
 import { buildPath, request } from '../data/request.js'
 import { Text } from '../components/text.js'
 
-/** The peer ends a list without pages after so many. */
+/** Maximum number of dead letters that the peer returns in an unpaginated list. */
 const maxDeadLetters = 100
 
 /**
- * The newest dead letters of one job name, for an engine without lists. Reading them is work for its server, so they
- * are loaded only when their number changes.
+ * The newest dead letters for one job name, on engines that don't support paginated lists. Reading them is expensive
+ * for the engine's server, so they are only reloaded when their count changes or the user refreshes.
  */
 export function NewestDeadLetters({ row: { key: name, dead } }: { readonly row: QueueRow }) {
   const { feed } = useShared()
@@ -22,7 +22,7 @@ export function NewestDeadLetters({ row: { key: name, dead } }: { readonly row: 
   const wanted = `${dead} ${round}`
   const reload = (): void => setRound(round + 1)
   useEffect(() => {
-    // one request at a time, however fast jobs fail
+    // Only send one request at a time, however fast jobs are failing.
     if (isBusy || found?.of === wanted) return
     setBusy(true)
     void request(feed, 'GET', `${buildPath('queues', name)}?order=newest&preview=${maxPreviewLength}`).then(
@@ -60,12 +60,15 @@ function truncationNotice(listed: number, dead: number | null): string {
   return listed < maxDeadLetters ? '' : `Showing the newest ${listed} of up to 10,000 scanned. There may be more. `
 }
 
-/** Which dead letters of a name to discard. */
+/** Selects which of a job name's dead letters to discard. */
 interface DiscardFilter {
   readonly before?: number
 }
 
-/** Discards all dead letters of a name, or the old ones, after it has shown their number and asked. */
+/**
+ * Controls for discarding all of a job name's dead letters, or only the older ones. Shows the count and asks for
+ * confirmation first.
+ */
 export function DiscardAll({ name, done }: { readonly name: string; readonly done: () => void }) {
   const { feed } = useShared()
   const [step, setStep] = useState<{ text: string; toConfirm?: DiscardFilter; isBusy?: true; isError?: true }>({

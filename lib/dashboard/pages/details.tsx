@@ -3,7 +3,9 @@ import { useFeed, useNow, useShared } from '../data/hooks.js'
 import { Phi } from './peers.js'
 import { PeerStateBadge, Text } from '../components/text.js'
 
-/** Only such names become links: they come from other peers and may contain anything. */
+/**
+ * Only peer names that match this pattern become links, because names come from other peers and can contain anything.
+ */
 const addressPattern = /^(\[[0-9a-f:.]+\]|[a-z0-9][a-z0-9.-]*):\d{1,5}$/i
 
 /** The details of the selected peer. */

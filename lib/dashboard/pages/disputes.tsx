@@ -3,23 +3,25 @@ import { plural, formatList, formatAge, escapeInvisible } from '../data/format.j
 import { useFeed, useNow, useShared } from '../data/hooks.js'
 import { Panel, PeerStateBadge, Text } from '../components/text.js'
 
-/** A peer that was suspected, declared dead or refuted a suspicion in the last minute. */
+/** A peer that, in the last minute, was suspected, was declared dead, or refuted a suspicion. */
 interface Dispute {
   readonly about: string
   readonly peer: PeerRow | undefined
-  /** The messages about it, the latest first. */
+  /** The membership messages about this peer, newest first. */
   readonly rumours: readonly MembershipUpdateRow[]
-  /** Whether another peer holds a worse opinion of it than this one, and it has not refuted that. */
+  /**
+   * Whether another peer reports a worse state for it than the local peer sees, and that report hasn't been refuted.
+   */
   readonly isOpen: boolean
 }
 
 const maxDisputes = 40
-/** Names shown for each opinion. */
+/** Maximum number of peer names shown per verdict. */
 const maxListedPeers = 3
 
 const severity = { alive: 0, left: 0, suspect: 1, dead: 2 } as const
 
-/** Compares what peers reported about each other in the last minute with what this peer believes. */
+/** Compares what peers reported about each other in the last minute with the local peer's view. */
 export function Disputes() {
   const { mirror } = useFeed('rumours', 'peers', 'status')
   const now = useNow()
@@ -75,7 +77,7 @@ function DisputeItem({ about, peer, rumours, isOpen, now }: Dispute & { readonly
 
 const verdictLabels = { dead: 'declared dead by', suspect: 'suspected by', alive: 'refuted the suspicion' } as const
 
-/** The peers that hold the same opinion, and when the last one reported it. */
+/** Shows the peers that reported the same verdict, and when the latest of them did so. */
 function VerdictLine({
   verdict,
   updates,
@@ -104,7 +106,7 @@ function VerdictLine({
   )
 }
 
-/** Open disputes first, then the latest. */
+/** Groups membership messages by subject. Open disputes come first, and then the most recent. */
 function findDisputes(rumours: readonly MembershipUpdateRow[], peers: ReadonlyMap<string, PeerRow>): Dispute[] {
   const about = new Map<string, MembershipUpdateRow[]>()
   for (const update of rumours) about.set(update.about, [...(about.get(update.about) ?? []), update])

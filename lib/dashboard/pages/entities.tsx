@@ -4,15 +4,15 @@ import { compareNames, formatCount, plural } from '../data/format.js'
 import { List, type Column } from '../components/list.js'
 import { ExpandButton, Panel, Text } from '../components/text.js'
 
-/** A row of the table: a type with all its hosts, or one of these hosts. */
+/** A table row, which represents either an entity type across all its hosts, or a single host. */
 interface EntityTableRow {
   readonly type: string
-  /** Undefined in the row of the whole type. */
+  /** The host's name, or undefined in the summary row for a type. */
   readonly peer?: string
   readonly hosts: readonly EntityRow[]
 }
 
-/** The panel with the counts of entities, by type and host. */
+/** A panel with entity counts, by type and host. */
 export function EntityPanel({ rows }: { readonly rows: readonly EntityRow[] }) {
   const [closed, setClosed] = useState<ReadonlySet<string>>(new Set())
   const types = new Map<string, EntityRow[]>()

@@ -7,16 +7,16 @@ import { List, type Column } from '../components/list.js'
 import { buildPath, request, parseInput } from '../data/request.js'
 import { Panel, Text } from '../components/text.js'
 
-/** The filter of the events view. The page keeps it while another view is open. */
+/** The filter of the Events view. It is preserved while another view is open. */
 export interface EventsQuery {
   readonly text: string
   readonly kinds: readonly ActivityKind[]
 }
 
-/** Time without typing before the filter changes. */
+/** How long to wait after the last keystroke before applying the filter. */
 const debounceMs = 150
 
-/** What the page calls the kind `rumour`; the others go by their names. */
+/** Returns the label for an activity kind. `rumour` is shown as "suspicion", and other kinds are shown by name. */
 const kindLabel = (kind: ActivityKind): string => (kind === 'rumour' ? 'suspicion' : kind)
 
 const columns: readonly Column<ActivityEntry>[] = [
@@ -42,7 +42,7 @@ const columns: readonly Column<ActivityEntry>[] = [
   },
 ]
 
-/** The view `events`: a live list of all that this peer learns, the latest first. */
+/** The Events view: a live list of all the activity that this peer sees, newest first. */
 export function EventsView({
   query,
   onChange,
@@ -55,7 +55,7 @@ export function EventsView({
   const isFirst = useRef(true)
   const { text, kinds } = query
   useEffect(() => {
-    // the first filter is the one that the feed already has
+    // Skip the first render, because the feed already has this filter.
     if (isFirst.current) return void (isFirst.current = false)
     const timer = setTimeout(() => feed.filter({ text, kinds }), debounceMs)
     return () => clearTimeout(timer)

@@ -6,10 +6,10 @@ import { readFormFields, useWriteAccess } from '../components/form.js'
 import { JobItem } from '../components/job-item.js'
 import { Text } from '../components/text.js'
 
-/** Longest input or result of a single job, in characters. */
+/** Maximum length of a job's input or result in the details panel, in characters. */
 const maxValueLength = 20_000
 
-/** Opens the job with a token. */
+/** A search form that opens a job by its token. */
 export function JobSearch() {
   const submit = (event: SubmitEvent): void => {
     event.preventDefault()
@@ -32,7 +32,7 @@ export function JobSearch() {
   )
 }
 
-/** What became of one job. */
+/** A panel with one job's status and outcome. */
 export function JobDetails({ token, close }: { readonly token: string; readonly close: () => void }) {
   const { mayWrite, reason } = useWriteAccess()
   return (
@@ -50,7 +50,10 @@ export function JobDetails({ token, close }: { readonly token: string; readonly 
   )
 }
 
-/** Only a job on its way is polled: RabbitMQ reads all dead letters to find any other. */
+/**
+ * Whether polling can stop. Only unfinished jobs are polled, because RabbitMQ has to scan all dead letters to look up
+ * any other job.
+ */
 function isSettled({ state }: JobStatusRow): boolean {
   return state !== 'waiting' && state !== 'delayed' && state !== 'running'
 }

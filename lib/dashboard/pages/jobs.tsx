@@ -10,15 +10,15 @@ import { countedStates, queuesLink, formatTotal } from '../data/queue-health.js'
 import { buildPath } from '../data/request.js'
 import { Text } from '../components/text.js'
 
-/** Jobs on a page. */
+/** Number of jobs per page. */
 const pageSize = 20
 
-/** The list that a name opens with. */
+/** Returns the state whose list is shown first when a job name is opened. */
 export function defaultJobState(row: QueueRow): JobState {
   return countedStates.findLast((each) => (row[each] ?? 0) > 0) ?? 'running'
 }
 
-/** The jobs of one name: their throughput, and a list for each state. Pauses and resumes the name. */
+/** The panel for one job name, with its throughput, a job list for each state, and a pause button. */
 export function Jobs({
   row,
   wanted,
@@ -100,9 +100,9 @@ export function Jobs({
   )
 }
 
-/** The jobs in one state, a page at a time. */
+/** A paginated list of the jobs in one state. */
 function PagedJobList({ row, state }: { readonly row: QueueRow; readonly state: JobState }) {
-  // where each page after the first begins, up to the shown one
+  // The start cursors of the pages after the first, up to the current page.
   const [cursors, setCursors] = useState<readonly string[]>([])
   const listOptions = state === 'dead' ? 'order=newest' : 'bounded=true'
   const query = `state=${state}&limit=${pageSize}&preview=${maxPreviewLength}&${listOptions}`
@@ -111,7 +111,8 @@ function PagedJobList({ row, state }: { readonly row: QueueRow; readonly state: 
   if (problem?.startsWith('ERR_OPTION') === true) {
     return state === 'dead' ? <NewestDeadLetters row={row} /> : <p>This queue engine cannot list {state} jobs.</p>
   }
-  // a folder would search the delayed jobs of all other names in vain
+  // Hide the next page if all delayed jobs are shown, because an embedded queue would needlessly scan the delayed jobs
+  // of every other name.
   const next =
     state === 'delayed' && cursors.length === 0 && page?.jobs.length === row.delayed && page.jobs.length < pageSize
       ? undefined

@@ -5,10 +5,10 @@ import { useFeed, useNow, useShared } from '../data/hooks.js'
 import { List, sortRows, type Column, type Sorting } from '../components/list.js'
 import { PeerStateBadge, Text } from '../components/text.js'
 
-/** The order of states in the list: problems first. */
+/** The sort order of peer states, which puts unhealthy peers first. */
 const severity = { suspect: 0, dead: 1, alive: 2, left: 3 } as const
 
-/** The list of all peers, those with problems first. */
+/** The list of all peers, with unhealthy peers first by default. */
 export function Peers() {
   const { mirror } = useFeed('peers', 'status')
   const { selectedPeer, selectPeer } = useShared()
@@ -94,7 +94,7 @@ export function Peers() {
   )
 }
 
-/** The suspicion level of a peer. Its bar is full at the threshold `max`, where the peer is suspected. */
+/** Shows a peer's suspicion level. The bar is full at `max`, the threshold at which the peer is suspected. */
 export function Phi({ phi, max = 8 }: { readonly phi: number | null; readonly max?: number | undefined }) {
   if (phi === null)
     return (

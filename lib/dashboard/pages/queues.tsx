@@ -10,13 +10,16 @@ import { List, sortRows, type Column, type Sorting } from '../components/list.js
 import { Schedules } from './schedules.js'
 import { Panel, Text } from '../components/text.js'
 
-/** Size of the small chart of waiting jobs. */
+/** Size of the sparkline that shows the number of waiting jobs. */
 const [width, height] = [120, 18]
-/** Samples that fill its width, at least: one minute. */
+/** Minimum number of samples that the sparkline's width represents, which is one minute. */
 const minSamples = 30
 const noJobs = { waiting: 0, delayed: 0, running: 0, dead: 0, unreadable: 0, isPaused: false, perSecond: null }
 
-/** The view `queues`: the jobs in the queue of this peer, and its dead letters. `query` selects a name or a job. */
+/**
+ * The Queues view, which shows the jobs and dead letters in this peer's queue. `query` selects a job name or a single
+ * job.
+ */
 export function QueuesView({ query }: { readonly query: URLSearchParams }) {
   const { mirror, jobSamples } = useFeed('queues', 'history', 'status')
   const [sorting, setSorting] = useState<Sorting>({ id: 'queue', isDescending: false })
@@ -25,7 +28,7 @@ export function QueuesView({ query }: { readonly query: URLSearchParams }) {
   const { queue, queues } = mirror
   const columns = buildColumns(jobSamples, useNow())
   const rows = sortRows(queues.values(), columns, sorting, ({ key }) => key)
-  // A name without jobs and workers has no row, but may have outcomes.
+  // A job name with no jobs or workers has no row, but may still have outcomes.
   const row = chosen === undefined || queue === null ? undefined : (queues.get(chosen) ?? { ...noJobs, key: chosen })
   const empty =
     queue === null
@@ -66,7 +69,7 @@ export function QueuesView({ query }: { readonly query: URLSearchParams }) {
   )
 }
 
-/** Warns that the queue engine does not answer, and how old its figures are. */
+/** Warns that the queue engine isn't responding, and shows how old the data is. */
 function QueueAlert() {
   const { silentSince = null } = useFeed('queues').mirror.queue ?? {}
   const now = useNow()
@@ -79,7 +82,7 @@ function QueueAlert() {
   )
 }
 
-/** Warns of peers that serve the same names from another queue. */
+/** Warns about peers that serve the same job names from a different queue. */
 function SplitQueueAlert({ rows }: { readonly rows: readonly QueueRow[] }) {
   const split = rows.filter(({ otherQueues = '' }) => otherQueues !== '')
   if (split.length === 0) return null
@@ -148,7 +151,7 @@ function buildColumns(history: ReadonlyMap<string, readonly JobSample[]>, now: n
   ]
 }
 
-/** A small chart, with the latest value at the right. */
+/** A small line chart, with the latest value on the right. */
 function Sparkline({ values }: { readonly values: readonly number[] }) {
   const peak = Math.max(...values, 0)
   const step = width / (Math.max(values.length, minSamples) - 1)

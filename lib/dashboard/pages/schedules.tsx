@@ -5,7 +5,7 @@ import { useNow, usePolling } from '../data/hooks.js'
 import { buildPath } from '../data/request.js'
 import { Text } from '../components/text.js'
 
-/** The schedules in the queue of this peer. Absent without schedules. */
+/** Lists the schedules in this peer's queue. Renders nothing if there are none. */
 export function Schedules() {
   const [schedules = [], reload] = usePolling<readonly ScheduleRow[]>('/schedules')
   if (schedules.length === 0) return null
@@ -18,7 +18,7 @@ export function Schedules() {
   )
 }
 
-/** A schedule, with buttons that run and pause it. */
+/** A schedule, with buttons to run or pause it. */
 function ScheduleItem({ schedule, reload }: { readonly schedule: ScheduleRow; readonly reload: () => void }) {
   const act = useActions(reload)
   const now = useNow()

@@ -16,17 +16,17 @@ import { List, sortRows, type Column, type Sorting } from '../components/list.js
 import { buildPath, request, parseInput } from '../data/request.js'
 import { Panel, Text } from '../components/text.js'
 
-/** The search of the state view. The page keeps it while another view is open. */
+/** The search in the State view. It is preserved while another view is open. */
 export interface StateQuery {
   readonly text: string
-  /** A peer, or something shared; see `SharedRow`. Empty: all. */
+  /** The owner to search: a peer, a shared data structure (see `SharedRow`), or an empty string for all. */
   readonly peer: string
 }
 
-/** Time without typing before a search begins. */
+/** How long to wait after the last keystroke before searching. */
 const debounceMs = 150
 
-/** The view `state`: the keys of all peers, and what they share. */
+/** The State view, which shows the keys of all peers and shared data structures. */
 export function StateView({
   query,
   onChange,
@@ -144,7 +144,7 @@ function formatMatchCount(shown: number, found: number): string {
   return found > shown ? `${formatCount(shown)} of ${formatCount(found)}` : formatCount(shown)
 }
 
-/** The selected key with its whole value. */
+/** Shows the selected key with its full value. */
 function KeyDetails({ row, close }: { readonly row: KeyRow; readonly close: () => void }) {
   const { feed } = useShared()
   const { mayWrite } = useWriteAccess()
@@ -204,17 +204,17 @@ function KeyDetails({ row, close }: { readonly row: KeyRow; readonly close: () =
   )
 }
 
-/** The name of a shared map, if it owns the key. */
+/** Returns the map's name if the owner is a shared map, or undefined otherwise. */
 function parseMapName(owner: string): string | undefined {
   return owner.startsWith('map ') ? owner.slice(4) : undefined
 }
 
-/** Whether an owner is no peer. */
+/** Whether an owner is a shared data structure rather than a peer. */
 function isShared(owner: string): boolean {
   return owner === 'counters' || /^(map|presence) /.test(owner)
 }
 
-/** The path of a key, a presence list, or the counters. */
+/** Returns the HTTP path from which to fetch a row's value: its key, its presence list, or all counters. */
 function valuePath({ peer, key }: KeyRow): string {
   const map = parseMapName(peer)
   if (map !== undefined) return buildPath('maps', map, key)
@@ -222,7 +222,7 @@ function valuePath({ peer, key }: KeyRow): string {
   return peer === 'counters' ? buildPath('counters') : buildPath('presence', peer.slice('presence '.length))
 }
 
-/** Sets a key of a shared map, or of the peer that serves the page. */
+/** A form that sets a key in a shared map or, without `map`, on the peer that serves the page. */
 function SetForm({ map }: { readonly map: string | undefined }) {
   const { feed } = useShared()
   return (
@@ -242,7 +242,7 @@ function SetForm({ map }: { readonly map: string | undefined }) {
   )
 }
 
-/** Reads the value of a row from the answer to a request for {@link pathTo}. */
+/** Extracts a row's value from the response to a request for {@link valuePath}. */
 function parseValueResponse(
   text: string,
   { peer, key }: KeyRow,
@@ -263,7 +263,7 @@ function parseValueResponse(
   }
 }
 
-/** Formats a value for reading. */
+/** Formats a value for display. */
 function formatValue(value: unknown): string {
   return typeof value === 'string' ? value : (JSON.stringify(value, undefined, 2) ?? 'not found')
 }

@@ -8,20 +8,20 @@ import { buildPath, request, parseInput } from '../data/request.js'
 import { ExpandButton, Panel, Text } from '../components/text.js'
 import { EntityPanel } from './entities.js'
 
-/** Prefix of the services of worker apps. */
+/** The prefix of worker apps' service names. */
 const appPrefix = 'apps/'
 
-/** A row of the table: a service with all its workers, or one of these workers. */
+/** A table row, which represents either a service across all its workers, or a single worker. */
 interface ServiceTableRow {
   readonly id: string
   readonly service: string
-  /** Undefined in the row of the whole service. */
+  /** The worker's name, or undefined in the summary row for a service. */
   readonly peer: string | undefined
   readonly workers: readonly WorkerRow[]
   readonly apps: readonly AppRow[]
 }
 
-/** The view `work`: services, worker apps and entities with their figures. */
+/** The Work view, which shows services, worker apps and entities with their metrics. */
 export function WorkView() {
   const { mirror } = useFeed('workers', 'apps', 'entities', 'status')
   const [open, setOpen] = useState<ReadonlySet<string>>(new Set())
@@ -174,7 +174,7 @@ function buildColumns(
   ]
 }
 
-/** The state of an app at one peer, or a summary of all peers that have it. */
+/** Shows an app's state on one peer, or a summary across all peers that have it. */
 function AppState({ peer, apps }: ServiceTableRow) {
   const [first] = apps
   if (!first) return null
@@ -221,7 +221,7 @@ function buildServiceRows(workers: readonly WorkerRow[], apps: readonly AppRow[]
   }))
 }
 
-/** The rows of a service's peers: those that serve it, and those that are to run its app. */
+/** Returns a row for each peer that serves the service or is supposed to run its app. */
 function buildPeerRows({ service, workers, apps }: ServiceTableRow): ServiceTableRow[] {
   const peers = new Set([...workers, ...apps].map(({ peer }) => peer).filter((peer) => peer !== ''))
   return [...peers].sort(compareNames).map((peer) => {
@@ -230,7 +230,7 @@ function buildPeerRows({ service, workers, apps }: ServiceTableRow): ServiceTabl
   })
 }
 
-/** Forms that send a task to a service, and that start or stop an app. */
+/** Forms for sending a task to a service, and for starting or stopping an app. */
 function Actions({ service }: { readonly service: string }) {
   const { feed } = useShared()
   const { mayWrite, reason } = useWriteAccess()

@@ -24,7 +24,7 @@ import {
 import { getRouteIndex, type ShardRouter } from './routes.js'
 import type { Placement } from '../placement.js'
 
-/** A request of this size fits in one message, even if its token is replaced. */
+/** A request up to this size fits in one message, even if its ownership token is replaced. */
 const maxSmallRequestBytes = maxFragmentBytes - 16
 
 export interface EntityCallerDeps {
@@ -33,7 +33,7 @@ export interface EntityCallerDeps {
   readonly routes: ShardRouter
   readonly placement: Placement
   readonly type: string
-  /** Returns an id that is unique in the cluster. */
+  /** Returns an ID that is unique in the cluster. */
   readonly newId: () => string
 }
 
@@ -114,9 +114,9 @@ export class EntityCaller {
     let route = routes.getCached(routeIndex)
     let token = route?.token ?? 0
     const fields: CallRequest = [RequestKind.call, token, key, method, chain, ...args]
-    // a call that waits needs a copy, as the caller may change objects meanwhile
+    // Encode the arguments now if the call may have to wait, because the caller could mutate them in the meantime.
     let request = route !== undefined && areSmallPrimitives(args) ? fields : EncodedValue.of(fields, maxPayloadBytes)
-    // a large input travels in pieces, which later calls would overtake unless they share its key
+    // A large input is sent in fragments, so later calls would overtake it unless they use the same routing key.
     const isLarge = request instanceof EncodedValue && request.bytes.length > maxSmallRequestBytes
     const select = isLarge || (this.#ordered.size > 0 && this.#ordered.has(key)) ? { key } : undefined
     if (select !== undefined) this.#countOrdered(key, 1)
@@ -149,7 +149,8 @@ export class EntityCaller {
         if (reply[0] !== ReplyKind.movedReply) throw replyToError(reply, route.peer)
         routes.invalidate(routeIndex, route)
         this.checkRunning('inFlight')
-        // Retries pause, because an owner that cannot open the entity would otherwise be asked in a busy loop.
+        // Delay additional retries, because an owner that can't open the entity would otherwise be called in a busy
+        // loop.
         if (attempt > 1) delayMs = getRetryDelayMs(clock.now() - startedAt)
       }
     } finally {
@@ -164,7 +165,7 @@ export class EntityCaller {
     else this.#ordered.set(key, count)
   }
 
-  /** The error of a request, with the entity in place of the internal name of its service. */
+  /** Rewrites a request's error message to name the entity instead of the internal service. */
   #withEntityName(error: unknown, key: string, method: string): unknown {
     const service = JSON.stringify(this.service)
     if (!(error instanceof CallError) || !error.message.includes(service)) return error
@@ -176,7 +177,7 @@ export class EntityCaller {
   }
 }
 
-/** Whether the arguments cannot change, and leave room in one message for the other fields. */
+/** Whether all arguments are immutable primitives, and are small enough to fit in one message with the other fields. */
 function areSmallPrimitives(args: readonly unknown[]): boolean {
   let bytes = 0
   for (const value of args) {

@@ -32,7 +32,7 @@ export class EntityListener<Event> implements EntityEvents<Event> {
   readonly #options: ListenOptions
   readonly #ended = new AbortController()
   readonly #events: AsyncGenerator<Event, undefined>
-  /** Why the next read fails. */
+  /** The error that the next read throws. */
   #error: CallError | undefined
 
   constructor(deps: EntityClientDeps, key: string, options: ListenOptions) {
@@ -48,7 +48,7 @@ export class EntityListener<Event> implements EntityEvents<Event> {
       if (stream !== undefined) ready.resolve()
       else ready.reject(this.#error ?? new CallError('ERR_STOPPED', 'the listener was closed before it connected'))
     })
-    // most programs never await `ready`, so its rejection must not count as unhandled
+    // Most applications never await `ready`, so prevent an unhandled rejection.
     ready.promise.catch(() => undefined)
     this.ready = ready.promise
     this.#events = this.#read(first)
@@ -87,7 +87,7 @@ export class EntityListener<Event> implements EntityEvents<Event> {
     }
   }
 
-  /** Resolves to a stream that the owner has confirmed; to undefined if the listener ends first. */
+  /** Resolves to a stream once the owner has confirmed it, or to undefined if the listener ends first. */
   #connect(): Promise<ValueStream | undefined> {
     const { clock, caller, calls, routes } = this.#deps
     const { signal } = this.#ended
@@ -107,7 +107,7 @@ export class EntityListener<Event> implements EntityEvents<Event> {
           return undefined
         }
         const request: EntityRequest = [RequestKind.listen, this.#key, route.token]
-        // The stream ends when its host falls silent, because the entity then moves and the listener must follow.
+        // End the stream when its host is declared dead, because the entity then moves and the listener must follow it.
         const stream = caller.stream(calls.service, request, { target: route.peer, signal }, 'silence')
         if ((await readNext(stream)) === true) return stream
         routes.invalidate(routeIndex, route)
@@ -128,7 +128,7 @@ export class EntityListener<Event> implements EntityEvents<Event> {
   }
 }
 
-/** Undefined when the stream has ended or failed. */
+/** Resolves to the stream's next value, or undefined if the stream has ended or failed. */
 function readNext(stream: ValueStream): Promise<unknown> {
   return stream.next().then(
     ({ value }) => value as unknown,

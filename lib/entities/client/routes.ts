@@ -9,10 +9,13 @@ import { getRetryDelayMs } from '../retry-delay.js'
 import { type Placement, shardCount, shardOf } from '../placement.js'
 import { RequestKind, type EntityRequest, getServiceNames } from '../wire.js'
 
-/** A host that does not answer in this time is asked again, or the next proposed one. */
+/** If a host doesn't respond within this time, the lookup is retried on whichever host is then assigned the shard. */
 const locateTimeoutMs = 2_000
 
-/** Calls made inside a method have separate routes, because a closing shard may still accept such calls. */
+/**
+ * Returns a key's index in the route cache. Calls made inside a method have separate routes, because a closing shard
+ * may still accept such calls.
+ */
 export function getRouteIndex(key: string, isNested = false): number {
   return shardOf(key) + (isNested ? shardCount : 0)
 }
@@ -23,15 +26,15 @@ export interface Route {
   readonly token: number
 }
 
-/** A call or a listener that needs an owner. */
+/** A request from a call or listener to find a shard's owner. */
 export interface RouteRequest {
   /** Waiting calls resume in this order, so that none overtakes an earlier one. */
   readonly serial: number
   readonly dueAt: number
   readonly signal: AbortSignal | undefined
-  /** The handler whose abort ends the wait. */
+  /** The calling handler. Aborting it ends the wait. */
   readonly parent?: HandlerContext | undefined
-  /** Pause before the search, unless one is under way. */
+  /** The delay before starting the lookup. It is ignored if a lookup is already in flight. */
   readonly delayMs: number
 }
 
@@ -42,21 +45,21 @@ interface Waiter extends Timed {
 }
 
 /**
- * Finds the owners of shards, and remembers them. Calls wait here until their owner is known: one search serves them
- * all, and a call that fails meanwhile was certainly not begun.
+ * Looks up and caches the owners of shards. Calls wait here until their owner is known, and all calls for a shard share
+ * one lookup. A call that fails while waiting has definitely not started.
  */
 export class ShardRouter {
-  /** Whether this peer stops, and so waits for no host that has yet to come. */
+  /** Whether this peer is shutting down, in which case calls don't wait for a new host to appear. */
   isLeaving = false
   readonly #port: PeerPort
   readonly #caller: Caller
   readonly #type: string
   readonly #placement: Placement
   readonly #routes: (Route | undefined)[] = Array.from({ length: 2 * shardCount }, () => undefined)
-  /** The calls that wait for a route, by lane, while the search for that lane runs. */
+  /** The calls that are waiting for each lookup in flight, by route index. */
   readonly #waiters = new Map<number, Set<Waiter>>()
   readonly #deadlines: Deadlines<Waiter>
-  /** Functions that end the pauses of searches. */
+  /** Callbacks that wake owner lookups that are sleeping between attempts. */
   readonly #wakeCallbacks = new Set<() => void>()
 
   constructor(port: PeerPort, caller: Caller, type: string, placement: Placement) {
@@ -80,7 +83,7 @@ export class ShardRouter {
     if (this.#routes[routeIndex] === route) this.#routes[routeIndex] = undefined
   }
 
-  /** @throws CallError by rejection `ERR_TIMEOUT`, `ERR_ABORTED`, `ERR_STOPPED` */
+  /** @throws Rejects with a `CallError`: `ERR_TIMEOUT`, `ERR_ABORTED` or `ERR_STOPPED`. */
   find(routeIndex: number, { serial, dueAt, signal, delayMs, parent }: RouteRequest): Promise<Route> {
     return new Promise((resolve, reject) => {
       const isFirst = !this.#waiters.has(routeIndex)
@@ -139,14 +142,15 @@ export class ShardRouter {
     while (waiters.size > 0) {
       const proposed = this.#placement.getAssignedHost(routeIndex % shardCount)
       let response = await this.#requestRoute(proposed, routeIndex)
-      // while views differ, the owner may not be the proposed host
+      // While peers have different views of the cluster, the actual owner may not be the assigned host.
       if (typeof response === 'string' && response !== proposed && waiters.size > 0)
         response = await this.#requestRoute(response, routeIndex)
       if (waiters.size === 0) break
       if (typeof response === 'object') {
         while (waiters.size > 0) {
           for (const waiter of [...waiters].sort((a, b) => a.serial - b.serial)) waiter.found(response)
-          // The waiters resume in a microtask. A new call that found the route earlier would overtake them.
+          // The waiters resume in a microtask, so cache the route only afterward. Otherwise, a new call could overtake
+          // them.
           await Promise.resolve()
         }
         this.#routes[routeIndex] = response
@@ -172,7 +176,7 @@ export class ShardRouter {
     })
   }
 
-  /** Resolves to the route, or to another peer to ask. */
+  /** Asks a peer for a shard's owner. Resolves to the route, to the name of another peer to ask, or to undefined. */
   async #requestRoute(peer: string | undefined, routeIndex: number): Promise<Route | string | undefined> {
     if (peer === undefined) return undefined
     const request: EntityRequest = [RequestKind.locate, routeIndex % shardCount, routeIndex >= shardCount]

@@ -8,7 +8,10 @@ import { ReplyKind, RequestKind, type AdminMethod, type EntityReply, type Entity
 import { replyToError, isHostUnreachable } from './calls.js'
 import type { EntityClientDeps } from './listener.js'
 
-/** Resolves to a page of keys. Its `next` is its last key in base64url, which any URL or shell can carry. */
+/**
+ * Resolves to a page of keys. The `next` cursor is the page's last key in base64url, which is safe to use in URLs and
+ * shells.
+ */
 export async function listKeys(deps: EntityClientDeps, after: string, limit: number): Promise<EntityKeys> {
   const { clock, calls, routes, placement } = deps
   const routeRequest = {
@@ -29,7 +32,7 @@ export async function listKeys(deps: EntityClientDeps, after: string, limit: num
   }
 }
 
-/** Resolves to undefined if no host was reached. */
+/** Tries the hosts one at a time. Resolves to undefined if none could be reached. */
 async function listFromOneHost(deps: EntityClientDeps, request: EntityRequest): Promise<string[] | undefined> {
   const { placement } = deps
   let failure: unknown
@@ -42,8 +45,8 @@ async function listFromOneHost(deps: EntityClientDeps, request: EntityRequest): 
 }
 
 /**
- * Asks all hosts twice. One round can miss a moving shard, if its new host answers before the move and its old host
- * after it.
+ * Asks all hosts twice. A single round can miss a moving shard if its new host responds before the move and its old
+ * host responds after it.
  */
 async function listFromAllHosts(deps: EntityClientDeps, request: EntityRequest): Promise<string[] | undefined> {
   const askAll = () => Promise.all(deps.placement.servers.map(({ peer }) => requestKeys(deps, peer, request)))
@@ -62,7 +65,8 @@ async function requestKeys(
     reply = await caller.request<EntityReply>(calls.service, request, { target })
   } catch (error) {
     if (isHostUnreachable(error) || (error instanceof CallError && error.code === 'ERR_PEER_LOST')) return undefined
-    // Releases that don't support this request have no dedicated error code, but their message can no longer change.
+    // Releases that don't support this request have no dedicated error code, so match their message, which can no
+    // longer change.
     throw error instanceof CallError && error.message.includes('unknown request of entities:')
       ? hostTooOldError(target)
       : error
@@ -72,7 +76,7 @@ async function requestKeys(
   throw replyToError(reply, target)
 }
 
-/** Reads or deletes a state through its owner. */
+/** Reads or deletes an entity's state by calling its owner. */
 export async function callOwner(
   { calls }: EntityClientDeps,
   key: string,

@@ -10,7 +10,7 @@ import type { Ownership } from '../store/store.js'
 /** How long a method may keep running after it is aborted, and how long a move or a hook may take. */
 export const defaultGraceMs = 30_000
 
-/** What all entities of one host share. */
+/** The dependencies that all entities on one host share. */
 export interface HostDeps {
   readonly peer: string
   readonly clock: Clock
@@ -18,7 +18,7 @@ export interface HostDeps {
   readonly settings: EntitiesSettings
   readonly maxPayloadBytes: number
   readonly maxHeldBytes: number
-  /** Whether callers receive the stacks of errors. */
+  /** Whether to include stack traces in errors sent to callers. */
   readonly stacks: boolean
   readonly counts: { open: number; waiting: number; listeners: number }
   /** The size of the waiting calls' arguments, by key. */
@@ -26,29 +26,32 @@ export interface HostDeps {
   /** The open entities, by the earliest time their idle timeout can expire. */
   readonly idleTimers: Pick<Deadlines<Timed & { closeIfIdle(): void }>, 'add' | 'remove'>
   readonly slices: ClockedSlices
-  /** Knows whether methods have blocked the event loop. */
+  /** Used to yield after methods have blocked the event loop. */
   readonly runner: Pick<HandlerRunner, 'yieldIfBlocked'>
-  /** Receives errors of hooks that no caller gets. */
+  /** Reports a hook error that no caller receives. */
   readonly report: (thrown: unknown) => void
-  /** Receives errors of methods, for the logger. */
+  /** Logs the stack trace of a method error. */
   readonly logStack: (thrown: unknown) => void
   readonly warn: (cause: string, remedy: string) => void
   /** Reports that the host stopped waiting for a running method or hook. */
   readonly reportAbandoned: (what: 'method' | 'hook') => void
-  /** An entity that is kept open has closed. */
+  /** Called when an entity with `keepOpen()` in effect has closed. */
   readonly onKeptEntityClosed: () => void
 }
 
-/** A shard, as its entities see it. */
+/** The interface through which entities access their shard. */
 export interface ShardContext {
   readonly host: HostDeps
   readonly ownership: Ownership
   /** Whether the shard is being released or was lost, in which case each entity closes after its current call. */
   readonly isClosing: boolean
-  /** Whether the keeper must compare the open entities with the stored list of kept entities. */
+  /** Whether the keep-open manager must compare the open entities with the stored keep-open list. */
   needsKeepOpenScan: boolean
   publish(key: string, event: Uint8Array): void
-  /** Events of this key may be missing: its listeners connect again and call `onMissed`. */
+  /**
+   * Ends this key's event streams because events may have been missed. Its listeners then reconnect and call
+   * `onMissed`.
+   */
   endStreams(key: string): void
   closed(key: string): void
 }

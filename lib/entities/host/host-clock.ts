@@ -1,9 +1,9 @@
 import type { Clock } from '../../common/time/clock.js'
 
-/** The clock of one host. Its timers all end with the host, so none outlasts the peer. */
+/** A clock for one host. All its timers are canceled when the host stops, so none of them outlives the peer. */
 export class HostClock implements Clock {
   readonly #clock: Clock
-  /** Undefined after the end. */
+  /** The cancel functions of the pending timers, or undefined after {@link end} has been called. */
   #cancels: Set<() => void> | undefined = new Set()
 
   constructor(clock: Clock) {
@@ -26,7 +26,7 @@ export class HostClock implements Clock {
     return this.#track((fire) => this.#clock.soon(fire), run)
   }
 
-  /** No timer fires from now on. */
+  /** Cancels all pending timers, and ignores any that are set later. */
   end(): void {
     for (const cancel of this.#cancels ?? []) cancel()
     this.#cancels = undefined

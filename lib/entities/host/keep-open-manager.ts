@@ -5,9 +5,12 @@ import { Invocation } from '../invocation.js'
 import { noResult } from './replies.js'
 import type { Shard } from './shard.js'
 
-/** Longest time between two reads of the kept shards. Each read also retries the openings that have failed. */
+/**
+ * The maximum interval between scans for shards with keep-open entities. Each scan also retries the entities that
+ * failed to open.
+ */
 const scanIntervalMs = 5_000
-/** Delay after a wake-up, so that a burst of wake-ups causes one read. */
+/** The delay after a wake-up, so that a burst of wake-ups causes only one scan. */
 const debounceMs = 10
 /** Maximum concurrent store operations: enough to batch requests, but few enough for calls to interleave. */
 const maxConcurrentOperations = 128
@@ -18,17 +21,18 @@ export interface KeepOpenManagerDeps {
   readonly clock: Clock
   readonly store: EntityStore
   readonly isAssigned: (shard: number) => boolean
-  /** Resolves to the shard if this host owns it, or gets it now. */
+  /** Resolves to the shard if this host owns it or can claim it now. */
   readonly locate: (shard: number) => Promise<Shard | string | undefined>
 }
 
 /**
- * Opens the entities that are kept open, without a call. Removes the marks of keys and shards that are no longer kept.
+ * Opens the entities that have `keepOpen()` in effect, without waiting for a call. It also removes outdated keep-open
+ * markers from keys and shards.
  */
 export class KeepOpenManager {
   readonly #deps: KeepOpenManagerDeps
   readonly #semaphore = new Semaphore({ maxHolders: maxConcurrentOperations })
-  /** The shards whose entities the keeper is opening. */
+  /** The shards whose entities are currently being opened. */
   readonly #scanningShards = new Set<Shard>()
   #dueAt = Infinity
   #wokenAt = 0
@@ -40,7 +44,7 @@ export class KeepOpenManager {
     this.#deps = deps
   }
 
-  /** The hosts have changed, or a kept entity has closed. */
+  /** Schedules a scan. Called when the hosts have changed or a keep-open entity has closed. */
   wake(): void {
     this.#wokenAt = this.#deps.clock.now()
     this.#schedule(debounceMs)
@@ -64,7 +68,7 @@ export class KeepOpenManager {
     })
   }
 
-  /** Backs off: the pause is a tenth of the time since the last wake-up. */
+  /** Retries with backoff. The delay is a tenth of the time since the last wake-up. */
   #retry(): void {
     this.#schedule(Math.min(Math.max(debounceMs, (this.#deps.clock.now() - this.#wokenAt) / 10), scanIntervalMs))
   }
@@ -77,7 +81,10 @@ export class KeepOpenManager {
     else this.#retry()
   }
 
-  /** Resolves to whether this host owns each kept shard that is proposed for it. */
+  /**
+   * Claims the shards that are assigned to this host and have keep-open entities. Resolves to whether it now owns all
+   * of them.
+   */
   async #claimAll(): Promise<boolean> {
     const { store, isAssigned, locate } = this.#deps
     const claim = async (index: number): Promise<boolean> => {
@@ -103,7 +110,10 @@ export class KeepOpenManager {
     this.#scanningShards.delete(shard)
   }
 
-  /** Only the read of the state counts as a step, so a slow `open` hook holds up no other shard. */
+  /**
+   * Opens one entity. Only reading its state counts toward the concurrency limit, so a slow `open` hook doesn't delay
+   * other shards.
+   */
   async #open(shard: Shard, key: string): Promise<void> {
     if (shard.instances.get(key)?.isKept === true) return
     await shard.host.slices.next()
@@ -115,7 +125,7 @@ export class KeepOpenManager {
       if (!isInUse) await Promise.race([loaded, opened])
       return [opened]
     })
-    // The shard needs another visit: to retry a failed opening, or to remove its mark if no kept entity is left.
+    // Scan the shard again, either to retry a failed open or to remove its marker if it has no keep-open entities left.
     if ((await outcome) !== noResult || shard.instances.get(key)?.isKept !== true) shard.needsKeepOpenScan = true
   }
 

@@ -2,8 +2,8 @@ import type { Report } from '../../common/warnings.js'
 import { type HostAdvert, noQueue, type Placement, standbyMarker } from '../placement.js'
 
 /**
- * The warning of a host that has met hosts with another queue. The order of their starts decides which ones serve, so
- * the warning calls neither queue the right one.
+ * Creates the warning for a host that has seen hosts with a different queue. Startup order decides which hosts serve
+ * the entities, so the warning doesn't claim that either queue is the right one.
  */
 export function otherQueueWarning(
   name: string,

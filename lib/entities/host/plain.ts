@@ -1,4 +1,6 @@
-/** Copies, compares and freezes decoded values. Plain objects, arrays and primitives need no codec for that. */
+/**
+ * Copies, compares and freezes decoded values. For plain objects, arrays and primitives, this avoids using the codec.
+ */
 
 type Fields = Record<string, unknown>
 
@@ -16,7 +18,7 @@ export function clonePlain(plain: unknown): unknown {
   return copy
 }
 
-/** Whether any value equals a plain one, also in the order of its fields. */
+/** Whether `value` is deeply equal to the plain value `plain`, including the order of their keys. */
 export function equalsPlain(plain: unknown, value: unknown): boolean {
   if (typeof plain !== 'object' || plain === null) return Object.is(plain, value)
   if (Array.isArray(plain)) {
@@ -36,7 +38,7 @@ function isPlainObject(value: object): value is Fields {
   return Object.getPrototypeOf(value) === Object.prototype
 }
 
-/** Freezes any decoded value with all that it contains, so that a change throws instead of getting lost. */
+/** Recursively freezes a decoded value, so that modifying it throws instead of being silently lost. */
 export function deepFreeze(value: unknown, onMutation: () => never): unknown {
   if (typeof value !== 'object' || value === null || ArrayBuffer.isView(value)) return value
   const isCollection = value instanceof Map || value instanceof Set

@@ -8,14 +8,14 @@ import type { HostDeps } from './deps.js'
 
 export type Outcome = EntityReply | EncodedValue | string | number | boolean | null
 
-/** The outcome of a turn that has succeeded without a result. */
+/** The outcome of an invocation that succeeded without returning a value. */
 export const noResult = EncodedValue.of(undefined, Infinity)
 
 /** @throws TelepathineError `ERR_VALUE`, `ERR_TOO_LARGE` */
 export function resultReply({ maxPayloadBytes }: HostDeps, result: unknown): Outcome {
   if (typeof result === 'number' || typeof result === 'boolean' || result === null) return result
   if (result === undefined) return noResult
-  // A string cannot change, so it needs no encoded copy if it is sure to fit the limit.
+  // A string is immutable, so it doesn't have to be encoded now if it is certain to fit within the limit.
   if (typeof result === 'string' && 3 * result.length + 5 <= maxPayloadBytes) return result
   return EncodedValue.of(typeof result === 'object' ? [ReplyKind.result, result] : result, maxPayloadBytes)
 }

@@ -17,7 +17,10 @@ import { type Outcome, outcomeSize } from './replies.js'
 
 const readsBeforeCaching = 3
 const maxEventBytes = 8 << 20
-/** Most bytes of results and events that wait for one write. Beyond it, the next call waits for that write. */
+/**
+ * The maximum total size of the results and events that may wait for one write, in bytes. Above it, the next call waits
+ * for that write.
+ */
 const maxCommitBytes = 4 << 20
 /** Memory overhead of a call that is waiting for a write, excluding its result. */
 const callOverheadBytes = 1_024
@@ -25,46 +28,48 @@ const callOverheadBytes = 1_024
 const outOfContextRemedy =
   'wrap a callback that the method awaits in AsyncResource.bind(); in a timer, call the entity with { detached: true }'
 
-/** One write of a state, with the events and results that must wait for it. */
+/** One write of the state, together with the events and results that must wait for it. */
 interface Commit {
   readonly events: Uint8Array[]
   bytes: number
-  /** Resolves when the write has ended: to its failure, or to undefined. */
+  /** Resolves when the write has finished: to the failure reply if it failed, and otherwise to undefined. */
   readonly done: Deferred<EntityReply | undefined>
 }
 
 /**
- * The state of an open entity. It is kept encoded, and each turn decodes a copy. So neither a failed turn nor a kept
- * reference can change it, and it reads the same before and after a move.
+ * The state of an open entity. It is kept in encoded form, and each invocation decodes its own copy. As a result,
+ * neither a failed invocation nor a retained reference can change it, and it looks the same before and after a move.
  *
- * Turns keep running while a write is in flight, and are batched into the next write. Results and events wait until the
- * state they saw is stored. If the write fails, they all fail and the state is discarded.
+ * Invocations keep running while a write is in flight, and their changes are batched into the next write. Results and
+ * events wait until the state that they saw is stored. If the write fails, they all fail and the state is discarded.
  */
 export class EntityState {
   readonly key: string
   readonly shard: ShardContext
   readonly entity: Entity = new EntityView(this)
-  /** The turn whose code runs or awaits. */
+  /** The invocation whose method or hook is currently in progress. */
   running: Invocation | undefined
-  /** Whether the state accepts no further changes. */
+  /** Whether the state no longer accepts changes. */
   isLost = false
-  /** Why the signal has aborted. */
+  /** The reason why the entity is closing. It is set when the signal is aborted. */
   closeReason: CloseReason | undefined
   readonly #instance: { lose(): void }
   #controller: AbortController | undefined
-  /** The state after the last turn, which may not be stored yet; undefined for the initial state. */
+  /** The state after the last invocation, which may not be stored yet. Undefined for the initial state. */
   #latest: StoredState | undefined
   #bytes: Uint8Array
   #stored: LoadedState
   #writing: Commit | undefined
   #next: Commit | undefined
   #failure: EntityReply | undefined
-  /** Reads since the last change. */
+  /** The number of reads since the last change. */
   #reads = 0
-  /** The decoded state, if it is plain and is read again and again. Only copies of it leave this class. */
+  /**
+   * The decoded state, which is cached if it is plain data and is read repeatedly. Only copies of it leave this class.
+   */
   #cachedValue: unknown
 
-  /** @throws what `state()` throws */
+  /** @throws any error that the definition's `state()` function throws */
   constructor(shard: ShardContext, key: string, loaded: LoadedState, instance: { lose(): void }) {
     this.key = key
     this.shard = shard
@@ -93,12 +98,12 @@ export class EntityState {
     return this.#latest?.isKept === true || this.#stored.state?.isKept === true
   }
 
-  /** Resolves when all changes so far are stored, or have failed. Undefined if no write is under way. */
+  /** Resolves once all changes so far have been stored or have failed. Undefined if no write is in flight. */
   get pendingWrite(): Promise<unknown> | undefined {
     return (this.#next ?? this.#writing)?.done.promise
   }
 
-  /** Backpressure: set while too many bytes are waiting for a write. Resolves when another turn may fit. */
+  /** Set while too many bytes are waiting for a write. Resolves once there may be room for another invocation. */
   get backpressure(): Promise<unknown> | undefined {
     return ((this.#next ?? this.#writing)?.bytes ?? 0) < maxCommitBytes ? undefined : this.#writing?.done.promise
   }
@@ -107,7 +112,7 @@ export class EntityState {
     return !this.isLost && this.shard.ownership.isValid()
   }
 
-  /** Aborts the signal. The first reason counts. */
+  /** Aborts the signal. Returns the close reason, which is the one from the first call. */
   end(closeReason: CloseReason): CloseReason {
     if (closeReason === 'lost') this.isLost = true
     this.closeReason ??= closeReason
@@ -127,7 +132,7 @@ export class EntityState {
     return this.#encode(this.shard.host.definition.state(this.key))
   }
 
-  /** Migrates state from an older version, and records the result as a change made by `turn`. */
+  /** Migrates state from an older version, and records the result as a change made by `invocation`. */
   async migrate(invocation: Invocation): Promise<void> {
     const { version, migrate } = this.shard.host.definition
     const from = this.#latest?.version ?? version
@@ -137,7 +142,10 @@ export class EntityState {
     invocation.copy = { value }
   }
 
-  /** @throws TelepathineError `ERR_OPTION` if a callback has changed its copy, as that change would be lost */
+  /**
+   * @throws TelepathineError `ERR_OPTION` if code outside the method's async context has modified its copy of the
+   *   state, because that change would be lost
+   */
   checkOutOfContextState({ outOfContextState }: Invocation): void {
     if (outOfContextState === undefined) return
     if (!outOfContextState.isWritten && this.#isUnchanged(outOfContextState.value)) {
@@ -154,7 +162,8 @@ export class EntityState {
   }
 
   /**
-   * Takes the changes and events of a turn, and begins to store them. Returns the failure if the changes are refused.
+   * Applies an invocation's changes and events, and starts storing them. Returns a failure reply if the changes are
+   * rejected.
    */
   apply({ copy, initial, isKept = this.#latest?.isKept === true, events }: Invocation): EntityReply | undefined {
     const { version } = this.shard.host.definition
@@ -188,7 +197,7 @@ export class EntityState {
     return undefined
   }
 
-  /** Sends an event once the present state is stored. */
+  /** Sends an event once the current state has been stored. */
   publish(event: Uint8Array): void {
     const commit = this.#next ?? this.#writing
     if (commit === undefined) return this.shard.publish(this.key, event)
@@ -196,7 +205,10 @@ export class EntityState {
     commit.bytes += event.length
   }
 
-  /** The outcome of a turn that has just ended, once the present state is stored; or the failure of the write. */
+  /**
+   * Returns the outcome of an invocation that has just finished, once the current state has been stored. If the write
+   * fails, returns that failure instead.
+   */
   whenStored(outcome: Outcome): Outcome | Promise<Outcome> {
     const commit = this.#next ?? this.#writing
     if (commit === undefined) return this.#failure ?? outcome
@@ -255,7 +267,10 @@ export class EntityState {
     return this.#cachedValue !== undefined && equalsPlain(this.#cachedValue, value)
   }
 
-  /** Compares with a fresh copy, as decoding and encoding need not give the same bytes. */
+  /**
+   * Compares the value with a freshly decoded copy, because decoding and encoding again may not reproduce the same
+   * bytes.
+   */
   #isUnchanged(value: unknown): boolean {
     if (this.#equalsCached(value)) return true
     const fresh = toOwnedBytes(encodeValue(this.read(), Infinity))
@@ -271,7 +286,7 @@ export class EntityState {
    * Buffer would keep its whole pool in memory.
    */
   #encode(value: unknown, known?: Uint8Array): Uint8Array {
-    // a state that was stored under a higher limit stays readable
+    // State that was stored under a higher limit must remain readable.
     const maxBytes = Math.max(this.shard.host.settings.maxStateBytes, known?.length ?? 0)
     const bytes = asTransientBytes(encodeValue(value, maxBytes))
     return known !== undefined && Buffer.compare(bytes, known) === 0 ? known : new Uint8Array(bytes)
@@ -286,7 +301,10 @@ function newCommit(): Commit {
   return { events: [], bytes: 0, done: deferred() }
 }
 
-/** A state as methods and hooks see it. Code belongs to the running turn if it has that turn's async context. */
+/**
+ * The `entity` object that methods and hooks receive. Code belongs to the running invocation if it runs in that
+ * invocation's async context.
+ */
 class EntityView implements Entity {
   readonly #state: EntityState
 

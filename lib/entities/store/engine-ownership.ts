@@ -10,11 +10,11 @@ import type { Semaphore } from '../../common/async/semaphore.js'
 export interface EngineDeps {
   readonly clock: Clock
   readonly values: EngineValues
-  /** Shared by all types of a peer. */
+  /** Limits the size of the writes in flight. All entity types on a peer share it. */
   readonly writes: Semaphore
   readonly groups: ReturnType<typeof getGroupNames>
   readonly events: StoreEvents
-  /** Receives errors of the engine that no caller gets. */
+  /** Reports an engine error that no caller receives. */
   readonly failed: (error: unknown) => void
 }
 
@@ -23,26 +23,32 @@ const keysPerPage = 100
 const noState: LoadedState = { revision: 0, state: undefined }
 
 /**
- * A shard that the engine lists as owned by this host. Once a later owner has loaded a state, this owner can't change
- * it, even if it believes that its lease is still valid:
+ * A shard that the engine lists as owned by this host. Once a later owner has loaded an entity's state, this owner
+ * can't change it, even if it believes that its lease is still valid. Three rules ensure this:
  *
- * - Loading rewrites the value of another owner, so a write with an earlier revision fails. It rewrites this owner's
- *   value only after a write of unknown outcome, which may still arrive.
- * - The value has its writer's token, so an earlier owner that loads late notices the later owner.
- * - A key without a value has neither a revision nor a token. So the first state is written over a placeholder, after a
- *   look at the shard's owner. A later owner either came before that look, or finds the placeholder.
+ * - Loading rewrites a value written by another owner, so any write based on an earlier revision fails. This owner's
+ *   own value is rewritten only after a write with an unknown outcome, which may still arrive.
+ * - Each value contains its writer's token, so an earlier owner that loads it late notices the later owner.
+ * - A key without a value has neither a revision nor a token, so its first write stores a placeholder, checks who owns
+ *   the shard, and only then stores the state. A later owner either took over before that check or finds the
+ *   placeholder.
  */
 export class EngineOwnership implements Ownership {
   readonly token: number
   readonly #deps: EngineDeps
   readonly #lease: HostLease
   readonly #shard: number
-  /** The revision of the value that names the owner. */
+  /** The revision of the record that names this host as the shard's owner. */
   readonly #revision: number
   #isEnded = false
-  /** Keys whose last write may still arrive. Bounded by the states of the shard. */
+  /**
+   * Keys whose last write has an unknown outcome and may still arrive. There is at most one entry per key in the shard.
+   */
   readonly #uncertainKeys = new Set<string>()
-  /** The write of the shard's mark. All keys that are listed before the next `keptKeys` share this write. */
+  /**
+   * The write of the shard's keep-open marker. All keys that are added before the next `keptKeys` call share this
+   * write.
+   */
   #shardMarkerWrite: Promise<void> | undefined
 
   constructor(deps: EngineDeps, lease: HostLease, shard: number, token: number, revision: number) {
@@ -100,8 +106,8 @@ export class EngineOwnership implements Ownership {
   }
 
   /**
-   * Lists the kept keys, and removes the shard's mark if there are none. A key that is listed concurrently rewrites the
-   * mark, so that the mark is not lost.
+   * Lists the keep-open keys, and removes the shard's marker if there are none. Adding a key concurrently rewrites the
+   * marker, so that it isn't lost.
    */
   async keptKeys(): Promise<string[]> {
     const { values, groups } = this.#deps
@@ -144,8 +150,8 @@ export class EngineOwnership implements Ownership {
   }
 
   /**
-   * Writes or removes a state once there is room. A write whose lease ended during the wait is dropped, as it would
-   * only delay later writes.
+   * Writes or removes a state once the write limit allows it. If the lease ended during the wait, the write is dropped,
+   * because it would only delay later writes.
    */
   async #write(key: string, expected: number, state: StoredState | undefined): Promise<number | undefined> {
     const { values, groups, writes } = this.#deps
@@ -164,13 +170,16 @@ export class EngineOwnership implements Ownership {
     }, weight)
   }
 
-  /** Writes a placeholder. Resolves to its revision; to undefined if the key has a state or another owner. */
+  /**
+   * Writes a placeholder and resolves to its revision. Resolves to undefined if the key already has state or another
+   * owner.
+   */
   async #writePlaceholder(key: string): Promise<number | undefined> {
     const { values, groups } = this.#deps
     const placeholder = encodeState({ token: this.token, state: undefined })
     let revision = await values.replace(groups.states, key, 0, placeholder)
     if (revision === undefined) {
-      // the placeholder of an earlier instance may have arrived late
+      // A placeholder written by an earlier instance of the entity may have arrived late.
       const found = await values.get(groups.states, key)
       const value = found && decodeState(found.bytes)
       if (value !== undefined && (value.state !== undefined || value.token > this.token)) return undefined
@@ -192,7 +201,7 @@ export class EngineOwnership implements Ownership {
     ))
   }
 
-  /** Writes a mark even if it exists. The new revision makes a concurrent removal of the mark fail. */
+  /** Writes a marker even if it already exists. The new revision makes any concurrent removal of the marker fail. */
   async #writeMarker(group: string, key: string): Promise<void> {
     const { values } = this.#deps
     let revision = 0

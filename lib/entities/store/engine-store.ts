@@ -16,17 +16,20 @@ import type { EntityStore, StoreEvents } from './store.js'
 import { withTimeout } from './with-timeout.js'
 import { Semaphore } from '../../common/async/semaphore.js'
 
-/** Most bytes of unwritten states. The engine writes in order, so more would delay the renewal of the lease. */
+/**
+ * Maximum total size of the state writes in flight, in bytes. The engine writes in order, so more would delay lease
+ * renewals.
+ */
 const maxPendingWriteBytes = 2 << 20
 
-/** The one semaphore that all entity types of a peer share. The peer finds it by its class. */
+/** The semaphore that all entity types on a peer share. It has its own class because the peer looks it up by class. */
 class StateWrites extends Semaphore {}
 
 export interface EngineStoreDeps {
   readonly router: MessageRouter
   readonly clock: Clock
   readonly type: string
-  /** Unique among all starts of all hosts. */
+  /** An ID that is unique across all hosts and all their restarts. */
   readonly hostId: string
   readonly settings: EntitiesSettings
   readonly events: StoreEvents
@@ -43,7 +46,7 @@ export class EngineEntityStore implements EntityStore {
   readonly #otherLeases: LeaseMonitor
   readonly #ended = new AbortController()
   #lease: HostLease | undefined
-  /** The queue's identity and place, as the hosts advertise them. */
+  /** The queue's identity (`#identity`) and database ID (`#place`), as hosts advertise them. */
   #identity = ''
   #place = ''
   #isSweeping = false
@@ -128,8 +131,8 @@ export class EngineEntityStore implements EntityStore {
   }
 
   /**
-   * Claims a shard, and retries until the outcome is known. If the write succeeded unnoticed, no host would serve the
-   * shard for as long as this lease lasts.
+   * Claims a shard, and retries until the outcome is known. If the write succeeded without this host noticing, no host
+   * would serve the shard for as long as this lease lasts.
    */
   async #acquireShard(lease: HostLease, shard: number, expected: number, token: number): Promise<void> {
     const { clock, values, groups, events, failed } = this.#deps
@@ -156,7 +159,8 @@ export class EngineEntityStore implements EntityStore {
   async #holdLeases(): Promise<void> {
     const { clock, values, groups, events, failed } = this.#deps
     const { signal } = this.#ended
-    // A host of 1.2.0 with the same peer name would revoke this lease at once. `waitsForLease` prevents that.
+    // A host on release 1.2.0 with the same peer name would revoke this lease immediately. Setting `waitsForLease`
+    // prevents that.
     const value = (): LeaseValue => ({
       ...this.#ownLease,
       waitsForLease: this.#ownLease.waitsForLease || this.#otherLeases.hasNameConflict,
@@ -194,8 +198,8 @@ export class EngineEntityStore implements EntityStore {
   }
 
   /**
-   * Reads or creates the queue's identity. The place is added, because a copied folder has the same stored identity but
-   * separate states.
+   * Reads or creates the queue's identity. A hash of the directory's identity is appended, because a copied directory
+   * has the same stored identity but separate state.
    */
   async #readIdentity(): Promise<string> {
     const { values, groups } = this.#deps
@@ -211,7 +215,10 @@ export class EngineEntityStore implements EntityStore {
     return place && String(hash32(place, 0))
   }
 
-  /** Checks the other leases and rereads `place`, because a database can move behind the same address at runtime. */
+  /**
+   * Checks the other hosts' leases and rereads `place`, because a database can move at runtime while keeping its
+   * address.
+   */
   #sweep(): void {
     const { clock, events, failed } = this.#deps
     const lease = this.#lease

@@ -1,52 +1,55 @@
-/** The values that entities store in a queue. Each is a list in MessagePack that begins with its format. */
+/**
+ * The formats of the values that entities store in a queue. Each value is a MessagePack array that starts with the
+ * format version.
+ */
 import { decodeViews, encodeFields, toOwnedBytes } from '../../common/codec/values.js'
 import { TelepathineError } from '../../common/errors.js'
 import type { StoredState } from './store.js'
 
 const formatVersion = 1
 
-/** The groups of values of one type. */
+/** Returns the names of the key-value groups for one entity type. */
 export function getGroupNames(type: string) {
   return {
-    /** One value for all types, which tells this queue from others. */
+    /** A single value that distinguishes this queue from others. All entity types share it. */
     identity: 'entities',
-    /** The leases, by id. */
+    /** The leases, by ID. */
     leases: `entities/${type}/leases`,
-    /** The owner of each shard. Never removed, so that tokens keep rising. */
+    /** The owner of each shard. These records are never removed, so that fencing tokens keep increasing. */
     owners: `entities/${type}/owners`,
-    /** The state of each key. */
+    /** The state of each entity, by key. */
     states: `entities/${type}/states`,
-    /** A mark for each shard that has a key in `kept`. Outdated marks may remain. */
+    /** A marker for each shard that has a key in `kept`. Outdated markers may remain. */
     keptShards: `entities/${type}/kept`,
-    /** A mark for each key whose entity is kept open. Outdated marks may remain. */
+    /** A marker for each key whose entity is kept open. Outdated markers may remain. */
     kept: (shard: number) => `entities/${type}/kept/${shard}`,
   } as const
 }
 
 export interface LeaseValue {
   readonly peer: string
-  /** The id of the host, which all leases from one start of that host share. */
+  /** The host's ID, which is the same for all leases from one run of that host. */
   readonly host: string
   readonly leaseMs: number
   readonly waitsForLease: boolean
-  /** Differs between copies of a queue's folder; see `lib/queue/identity.ts`. */
+  /** Distinguishes a queue directory from copies of it; see `lib/queue/place.ts`. */
   readonly place: string
-  /** Where the holder listens; see `lib/work/listener-id.ts`. Empty in release 1.2.0. */
+  /** Identifies where the lease holder listens; see `lib/peer/site.ts`. Empty for hosts on release 1.2.0. */
   readonly site: string
-  /** The incarnation of the holder's peer. */
+  /** The incarnation of the peer that holds the lease. */
   readonly incarnation: number
 }
 
 export interface OwnerValue {
   readonly token: number
-  /** Undefined while the shard is free. */
+  /** The ID of the owner's lease, or undefined while the shard has no owner. */
   readonly lease: string | undefined
 }
 
 export interface StateValue {
-  /** The token of the owner that wrote the state. */
+  /** The fencing token of the owner that wrote the state. */
   readonly token: number
-  /** Undefined in a placeholder, which precedes the first state. */
+  /** Undefined in the placeholder that is written before a key's first state. */
   readonly state: StoredState | undefined
 }
 
@@ -62,7 +65,10 @@ export function encodeLease({ peer, host, leaseMs, waitsForLease, place, site, i
   return encode(peer, host, leaseMs, waitsForLease, place, site, incarnation)
 }
 
-/** Release 1.2.0 has the incarnation only in the id of the host, behind the name. */
+/**
+ * Release 1.2.0 doesn't store the incarnation as a field, so it is parsed from the host ID, where it follows the peer
+ * name.
+ */
 export function decodeLease(bytes: Uint8Array): LeaseValue {
   const [peer, host, leaseMs, waitsForLease, place = '', site = '', incarnation = Number(host.split(' ')[1])] =
     decode<[string, string, number, boolean, string?, string?, number?]>(bytes)

@@ -15,7 +15,8 @@ export interface HostLeaseDeps {
 }
 
 /**
- * A value that its holder rewrites periodically. Other hosts revoke it by removing it; see `other-leases.ts`.
+ * A lease, stored as a value that its holder rewrites periodically. Other hosts revoke it by removing the value; see
+ * `other-leases.ts`.
  *
  * The lease is timed on the holder's clock, starting just before the last renewal was sent, so a late response can't
  * extend it. A lease that has ended never becomes valid again, and its ID is never reused.
@@ -41,19 +42,19 @@ export class HostLease {
     return this.#deps.clock.now() < this.#validUntil
   }
 
-  /** Stores the lease. */
+  /** Writes the lease for the first time. */
   async acquire(): Promise<void> {
     await this.#write()
   }
 
-  /** Renews the lease. Resolves as soon as it has ended. */
+  /** Renews the lease periodically. Resolves as soon as the lease has ended. */
   keepRenewing(): Promise<void> {
     const { signal } = this.#ended
     void this.#renew()
     return sleep(this.#deps.clock, Infinity, signal)
   }
 
-  /** Waits for a call of the engine, at most until the lease ends. */
+  /** Waits for an engine operation, but stops waiting if the lease ends first. */
   async whileValid(call: Promise<unknown>): Promise<void> {
     await raceTimeout(this.#deps.clock, Infinity, call, this.#ended.signal)
   }
@@ -64,11 +65,14 @@ export class HostLease {
     this.#ended.abort()
   }
 
-  /** Frees all shards of an ended lease. If this fails, other hosts revoke the lease when it expires. */
+  /**
+   * Removes a lease that has ended, which frees all its shards. If this fails, other hosts revoke the lease when it
+   * expires.
+   */
   async remove(): Promise<void> {
     const { values, group, failed } = this.#deps
     try {
-      // Retries, because a concurrent renewal may change the revision.
+      // Retry, because a concurrent renewal may change the revision.
       for (let found; (found = await values.get(group, this.id)) !== undefined;) {
         if ((await values.replace(group, this.id, found.revision, undefined)) !== undefined) return
       }
@@ -82,7 +86,7 @@ export class HostLease {
     const intervalMs = this.#leaseMs / renewalsPerLease
     let isOutcomeUnknown = false
     while (this.isValid()) {
-      // Renewals of all entity types are aligned to the same moments, so that they share a commit.
+      // Align the renewals of all entity types to the same moments, so that they share a commit.
       await sleep(
         clock,
         isOutcomeUnknown ? intervalMs / 10 : intervalMs - (clock.now() % intervalMs),
@@ -91,7 +95,7 @@ export class HostLease {
       if (!this.isValid()) break
       try {
         if (isOutcomeUnknown) {
-          // only the holder changes the value, so any revision is its own
+          // Only the holder rewrites the value, so whichever revision is stored must be its own.
           const found = await values.get(group, this.id)
           if (found === undefined) break
           this.#revision = found.revision

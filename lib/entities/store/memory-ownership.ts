@@ -1,16 +1,18 @@
 import { TelepathineError } from '../../common/errors.js'
 import type { LoadedState, Ownership, StoredState } from './store.js'
 
-/** What a state takes in memory besides its key and its bytes. */
+/** The memory overhead of one state, in addition to its key and its bytes. */
 const overheadBytes = 300
 
-/** The bytes of the states of all shards of one host. */
+/** The total size of the state in all of one host's shards, and its limit. */
 export interface MemoryUsage {
   bytes: number
   readonly maxBytes: number
 }
 
-/** A shard without a queue: the states of its entities, open or closed. */
+/**
+ * Ownership of a shard when there is no queue. It holds the state of all the shard's entities, whether open or closed.
+ */
 export class MemoryOwnership implements Ownership {
   readonly token: number
   readonly states = new Map<string, StoredState>()
@@ -53,7 +55,7 @@ export class MemoryOwnership implements Ownership {
     return state === undefined ? 0 : 1
   }
 
-  /** Ignores the limit, which must not lose the states of another host. */
+  /** Sets a state without checking the memory limit, because state handed off by another host must not be lost. */
   set(key: string, state: StoredState | undefined): void {
     this.#usage.bytes += sizeOf(key, state) - sizeOf(key, this.states.get(key))
     if (state === undefined) this.states.delete(key)
@@ -68,7 +70,7 @@ export class MemoryOwnership implements Ownership {
     return [...this.states].filter(([, { isKept }]) => isKept).map(([key]) => key)
   }
 
-  /** Memory has no separate list of kept keys, so there is nothing to remove. */
+  /** Does nothing, because in-memory shards have no separate list of keep-open keys. */
   async removeKeptKey(): Promise<void> {}
 }
 

@@ -14,14 +14,20 @@ import { Semaphore } from '../../common/async/semaphore.js'
 const requestTimeoutMs = 5_000
 /** How long hosts that start together have to discover each other. */
 const discoveryMs = 100
-/** A blocked event loop can't discover hosts, so it must also complete this many iterations, `turnMs` apart. */
+/**
+ * A host can't discover others while its event loop is blocked, so it must also complete this many iterations,
+ * `iterationIntervalMs` apart.
+ */
 const discoveryIterations = 4
 const iterationIntervalMs = 4
-/** How long the last host waits for a successor, which may announce the type only after its `joined()`. */
+/** How long the last host waits for a successor, which may not advertise the type until its `joined()` has resolved. */
 const successorWaitMs = 500
-/** The states of a shard are sent in parts of about this size. */
+/** A shard's state is sent in parts of about this size. */
 const maxPartBytes = 256 << 10
-/** Most bytes of states in transit. It equals the largest window for pieces, so more would only wait. */
+/**
+ * Maximum size of the state in transit to one peer, in bytes. It equals the largest send window, so any more would only
+ * be queued.
+ */
 const maxSendingBytes = 1 << 20
 
 export interface MemoryEntityStoreDeps {
@@ -35,25 +41,26 @@ export interface MemoryEntityStoreDeps {
   readonly events: StoreEvents
 }
 
-/** The last transfer of a shard to this host. */
+/** The most recent transfer of a shard to this host. */
 interface IncomingTransfer {
-  /** The sender and its token. */
+  /** The sender's name and ownership token. */
   readonly id: string
-  /** The states that have arrived so far; undefined once the transfer is complete. */
+  /** The states received so far, or undefined once the transfer is complete. */
   states: TransferredState[] | undefined
 }
 
 /**
- * Owners and states without a queue. An owner sends the states of a shard to its successor.
+ * Keeps shard ownership and entity state in memory when there is no queue. When a shard moves, its owner sends the
+ * state to the next host.
  *
- * A host creates an empty shard only if all other hosts lack it, know the same peers and propose this host. They then
- * reject transfers of that shard, so no transfer can slip through between two responses.
+ * A host creates an empty shard only if none of the other hosts has it, and they all know the same peers and assign the
+ * shard to this host. They then reject transfers of that shard, so no transfer can slip through between two responses.
  */
 export class MemoryEntityStore implements EntityStore {
   readonly #deps: MemoryEntityStoreDeps
   readonly #service: string
   readonly #usage: MemoryUsage
-  /** The shards of this host, including those that are being sent. */
+  /** This host's shards, including those that are being handed off. */
   readonly #shards = new Map<number, MemoryOwnership>()
   readonly #incomingTransfers = new Map<number, IncomingTransfer>()
   /** Limits the bytes in flight to each peer. Too many concurrent transfers would all time out, on every retry. */
@@ -137,7 +144,7 @@ export class MemoryEntityStore implements EntityStore {
     })
   }
 
-  /** Answers {@link Ask.isFree}. */
+  /** Handles {@link RequestKind.isFree}. */
   isFree(shard: number, requester: string, view: number): boolean {
     return (
       !this.#shards.has(shard) &&
@@ -146,7 +153,7 @@ export class MemoryEntityStore implements EntityStore {
     )
   }
 
-  /** Handles {@link Ask.transfer}. The sender retries a transfer if the response was lost. */
+  /** Handles {@link RequestKind.transfer}. The sender retries a transfer if the response was lost. */
   receive(shard: number, id: string, at: number, total: number, states: readonly TransferredState[]): boolean {
     let transfer = this.#incomingTransfers.get(shard)
     if (transfer?.id === id && transfer.states === undefined) return true
@@ -163,7 +170,7 @@ export class MemoryEntityStore implements EntityStore {
     return true
   }
 
-  /** A hash of the peers that may have shards. */
+  /** Returns a hash of the names of all peers that may own shards. */
   #hashMembership(): number {
     return this.#deps.router.registry.endpoints(this.#service).reduce((hash, { peer }) => hash32(peer, hash), 0)
   }
@@ -181,8 +188,8 @@ export class MemoryEntityStore implements EntityStore {
   }
 
   /**
-   * Sends a shard to the proposed host, whichever that is by now. Without any host, the states are lost. Hosts with a
-   * queue take no states, so the shard waits here until they are gone or this host stops.
+   * Sends a shard to whichever host it is currently assigned to. If there is no host, its state is lost. Hosts with a
+   * queue don't accept transfers, so the shard stays here until they are gone or this host stops.
    */
   async #send(shard: number, ownership: MemoryOwnership): Promise<void> {
     const { placement, router, clock, type } = this.#deps

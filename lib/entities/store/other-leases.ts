@@ -3,17 +3,17 @@ import type { EngineValue, EngineValues } from '../../queue/engine.js'
 import type { MessageRouter } from '../../work/wire/message-router.js'
 import { decodeLease, type LeaseValue } from './formats.js'
 
-/** Shortest time between two dials of one holder. */
+/** The minimum interval between connection attempts to one lease holder. */
 const minDialIntervalMs = 50
 const maxRevoked = 1_000
 
-/** One revision of a lease, as this host has seen it. */
+/** One revision of another host's lease, as observed by this host. */
 interface ObservedLease {
   readonly lease: LeaseValue
   readonly revision: number
-  /** When the first read of this revision returned, on this host's clock. */
+  /** When this revision was first read, on this host's monotonic clock. */
   readonly seenAt: number
-  /** Whether the holder's port has refused a connection since. */
+  /** Whether the holder's port has refused a connection since this revision was read. */
   isRefused: boolean
   dialledAt: number
 }
@@ -23,28 +23,32 @@ export interface LeaseMonitorDeps {
   readonly type: string
   readonly values: EngineValues
   readonly group: string
-  /** What this host writes into its own leases. */
+  /** The value that this host writes to its own leases. */
   readonly own: LeaseValue
 }
 
 /**
- * Revokes the leases of hosts that are gone: leases that were not renewed in time, and leases whose holder's port is
- * closed. A revocation is a compare-and-set, so it fails if the holder has renewed meanwhile.
+ * Revokes the leases of hosts that are gone, either because the lease wasn't renewed in time or because the holder's
+ * port is closed. Revocation is a compare-and-set operation, so it fails if the holder has renewed the lease in the
+ * meantime.
  */
 export class LeaseMonitor {
   readonly #deps: LeaseMonitorDeps
-  /** The latest sighting of each lease, by id. Bounded by the leases in the queue. */
+  /** The latest observed revision of each lease, by ID. There is at most one entry per lease in the queue. */
   readonly #observed = new Map<string, ObservedLease>()
   /** In-flight checks, each shared by all shards of a lease. */
   readonly #checks = new Map<string, Promise<string | undefined>>()
-  /** Hosts whose lease was revoked after a refused connection. If one gets a new lease, a firewall sent the refusal. */
+  /**
+   * Hosts whose lease was revoked after a refused connection. If such a host acquires a new lease, it must have been a
+   * firewall that refused the connection.
+   */
   readonly #revoked = new Set<string>()
 
   constructor(deps: LeaseMonitorDeps) {
     this.#deps = deps
   }
 
-  /** Whether a process elsewhere has a lease in the name of this peer. That process may have ended. */
+  /** Whether a process elsewhere holds a lease under this peer's name. That process may have already exited. */
   get hasNameConflict(): boolean {
     return [...this.#observed.values()].some(({ lease }) => this.#isNameConflict(lease))
   }
@@ -103,9 +107,9 @@ export class LeaseMonitor {
   }
 
   /**
-   * Whether this peer may connect to a holder. If the queue is a copy, the holder may still serve the original, and
-   * connecting would merge the two clusters. A copied folder is detectable, but with a database server, the holder must
-   * be a known peer.
+   * Whether this peer may connect to a lease holder. If the queue is a copy, the holder may still be serving the
+   * original, and connecting would merge the two clusters. A copied directory is detectable, but with a database
+   * server, the holder must be a known peer.
    */
   #mayConnect({ peer, place }: LeaseValue): boolean {
     const { router, own } = this.#deps
@@ -124,12 +128,16 @@ export class LeaseMonitor {
     router.port.reporter.report({ code: 'ERR_ADDRESS', subject: cause, cause, remedy })
   }
 
-  /** Whether the holder's port is known to be closed. Dials the holder if a refusal would prove that. */
+  /**
+   * Whether the holder's port is known to be closed. Tries to connect to the holder if a refused connection would prove
+   * that.
+   */
   #isProcessGone(observed: ObservedLease, now: number): boolean {
     const { router, own } = this.#deps
     const { peer, host, waitsForLease, site, incarnation } = observed.lease
     if (waitsForLease || own.waitsForLease || host === own.host || this.#revoked.has(host)) return false
-    // With the same name and site, this process now listens on the holder's socket, so the holder has ended.
+    // If the name and listener ID are the same, this process is now listening on the holder's socket, so the holder
+    // must have exited.
     if (peer === own.peer) return site === own.site
     if (router.registry.isAlive(peer) || !this.#mayConnect(observed.lease)) return false
     // A refused connection proves that the holder is gone only if we dialed its socket, so the holder must share this

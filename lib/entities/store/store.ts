@@ -1,79 +1,89 @@
-/** Where the owners of shards and the states of entities are: in a queue's engine, or in the hosts' memory. */
+/** Interfaces for storing shard ownership and entity state, either in a queue engine or in the hosts' memory. */
 
 export interface StoredState {
   readonly version: number
-  /** Whether the entity opens without a call. */
+  /** Whether `keepOpen()` is in effect, so that the entity opens without waiting for a call. */
   readonly isKept: boolean
   readonly bytes: Uint8Array
 }
 
 export interface LoadedState {
-  /** 0 without a state. */
+  /** The revision of the stored state, or 0 if there is none. */
   readonly revision: number
   readonly state: StoredState | undefined
 }
 
-/** One ownership of a shard by this host. */
+/** One period of this host's ownership of a shard. */
 export interface Ownership {
   readonly token: number
-  /** Once false, it stays false. */
+  /** Whether this host still owns the shard. Once it returns false, it always does. */
   isValid(): boolean
   /**
-   * Reads a state, after which no earlier owner can change it. Resolves to undefined if it must be read again.
+   * Reads an entity's state, and prevents earlier owners from changing it. Resolves to undefined if the read must be
+   * retried.
    *
-   * @throws TelepathineError by rejection: `ERR_VALUE` for a state that this release cannot read, `ERR_QUEUE`
+   * @throws Rejects with a `TelepathineError`: `ERR_VALUE` if this release can't read the state, or `ERR_QUEUE`.
    */
   load(key: string): Promise<LoadedState | undefined>
-  /** Reads a state, and changes nothing. */
+  /** Reads an entity's state without any side effects. */
   read(key: string): Promise<StoredState | undefined>
   /**
-   * Like {@link Ownership.load}, for a key that may be open: a state that this owner has loaded keeps its revision.
-   * Resolves to false if it must be tried again.
+   * Prevents earlier owners from changing an entity's state, like {@link Ownership.load}. It is safe to use on an open
+   * entity, because state that this owner has loaded keeps its revision. Resolves to false if it must be retried.
    */
   fence(key: string): Promise<boolean>
   /**
-   * Replaces or removes a state. Gives the new revision, in memory at once; undefined if the state may have another
-   * owner. After a rejection, the state may be stored.
+   * Replaces or removes an entity's state. Returns the new revision (synchronously for in-memory state), or undefined
+   * if the entity may have another owner. If the promise rejects, the state may still have been stored.
    *
-   * @throws TelepathineError `ERR_OVERLOAD`, and nothing has changed
+   * @throws TelepathineError `ERR_OVERLOAD`, in which case nothing has changed
    */
   save(key: string, before: LoadedState, state: StoredState | undefined): number | Promise<number | undefined>
   /**
-   * The keys that are kept open, and perhaps outdated keys. If there are none, the shard leaves {@link
-   * Store.keptShards}.
+   * Resolves to the keys of the keep-open entities, possibly including outdated ones. If there are none, the shard is
+   * removed from {@link EntityStore.keptShards}.
    */
   keptKeys(): Promise<string[]>
-  /** Removes a key from {@link Ownership.keptKeys}. Only in a turn of an entity that is not kept. */
+  /**
+   * Removes a key from {@link Ownership.keptKeys}. Call this only during an invocation on an entity that isn't kept
+   * open.
+   */
   removeKeptKey(key: string): Promise<void>
-  /** Gives the shard up, after its entities have closed. Never rejects. */
+  /** Gives up ownership of the shard after its entities have closed. Never rejects. */
   release(): Promise<void>
 }
 
 export interface EntityStore {
-  /** Begins to report events. */
+  /** Starts the store, which then reports {@link StoreEvents}. */
   start(): void
   /**
-   * Tries once to get a shard; {@link StoreEvents.acquired} reports success. Resolves to the name of a peer that has
-   * the shard, if one is known. Never rejects.
+   * Makes one attempt to claim a shard, and reports success through {@link StoreEvents.acquired}. Resolves to the name
+   * of another peer that owns the shard, if one is known. Never rejects.
    */
   claim(shard: number): Promise<string | undefined>
-  /** The shards with entities that are kept open, and perhaps shards that no longer have any. */
+  /** Resolves to the shards that have keep-open entities, possibly including shards that no longer have any. */
   keptShards(): Promise<number[]>
-  /** The first stored keys behind `after`: all that the queue has, or those in this host's memory. */
+  /**
+   * Resolves to up to `limit` stored keys that follow `after`. A queue lists all keys, whereas an in-memory store lists
+   * only this host's keys.
+   */
   keys(after: string, limit: number): Promise<string[]>
-  /** Ends all ownerships. Never rejects. */
+  /** Gives up ownership of all shards. Never rejects. */
   end(): Promise<void>
 }
 
-/** What a store reports to its host. */
+/** The events that a store reports to its host. */
 export interface StoreEvents {
-  /** Shards can be claimed. Hosts share their states if they have the same `identity`, and no different `place`. */
+  /**
+   * Called once shards can be claimed. Hosts share state if they have the same `identity`, unless their `place` is
+   * known to differ.
+   */
   ready(identity: string, place: string): void
-  /** All ownerships have ended. Resolves when their entities have closed. */
+  /** Called when this host has lost all its shards. Resolves once their entities have closed. */
   lost(): Promise<void>
   acquired(shard: number, ownership: Ownership): void
-  /** An ownership has ended, because another host has the shard. */
+  /** Called when this host has lost a shard because another host now owns it. */
   superseded(shard: number, ownership: Ownership): void
-  /** The state of a key has come from another host, although this one owns its shard. */
+  /** Called when a key's state has arrived from another host while this host already owned the shard. */
   merged(shard: number, key: string): void
 }

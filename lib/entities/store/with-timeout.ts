@@ -3,11 +3,11 @@ import type { Clock } from '../../common/time/clock.js'
 import { type EngineValues, isLeaseGroup } from '../../queue/engine.js'
 
 /**
- * Values whose calls reject when the engine has not answered the oldest call for `ms`. Like any call that rejects, they
- * may still take effect.
+ * Wraps an engine's key-value storage so that calls reject if the engine hasn't responded to the oldest call within
+ * `ms`. Like any rejected call, they may still take effect.
  *
- * The wait behind earlier calls does not count. Otherwise a slow engine would get retries of calls that it is still
- * working on, and would never catch up.
+ * Time spent waiting behind earlier calls isn't counted. Otherwise, a slow engine would receive retries of calls that
+ * it is still working on, and would never catch up.
  */
 export function withTimeout(values: EngineValues, clock: Clock, ms: number): Required<EngineValues> {
   const [guardLease, guardOther] = [createTimeoutGuard(clock, ms), createTimeoutGuard(clock, ms)]
@@ -23,7 +23,7 @@ export function withTimeout(values: EngineValues, clock: Clock, ms: number): Req
 }
 
 function createTimeoutGuard(clock: Clock, ms: number): <T>(call: Promise<T>) => Promise<T> {
-  /** The unanswered calls by serial, from `oldest` up to `next`. */
+  /** The pending calls by serial number, which ranges from `oldest` up to `next`. */
   const pending = new Map<number, { readonly sentAt: number; readonly reject: (error: Error) => void }>()
   let [oldest, next, oldestSince] = [0, 0, 0]
   let isTimerSet = false

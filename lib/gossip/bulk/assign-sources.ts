@@ -33,7 +33,10 @@ export interface OpenPull {
 /** A log that is being pulled. */
 export interface WantedLog {
   readonly offers: Map<PullSource, LogPosition>
-  /** The highest offered version. Later entries arrive faster through broadcasts and small repairs. */
+  /**
+   * The highest offered version. The pull stops there, because later entries arrive faster through broadcasts and small
+   * repairs.
+   */
   targetVersion: number
   /** The highest version that was offered with many table records, or 0 if there is none. */
   recordsUntil: number
@@ -42,7 +45,7 @@ export interface WantedLog {
   /** Whether a source has reported the log's owner as stopped, in which case the log no longer grows. */
   hasEnded: boolean
   isRequested: boolean
-  /** The source of the latest entries. */
+  /** The source that delivered the latest entries. */
   latestSource: PullSource | undefined
 }
 

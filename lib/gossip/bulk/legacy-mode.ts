@@ -11,7 +11,7 @@ import type { MissingRange } from './missing-range.js'
  */
 export class LegacyMode {
   readonly #memberList: MemberList
-  /** Valid until `MemberList.changes` increases. */
+  /** The cached result of `isOn`, which is valid until `MemberList.changes` increases. */
   #cached: { readonly changes: number; readonly isOn: boolean } | undefined
   /** Per partner: the version of each log, by ID, when the latest full push started. */
   readonly #outgoing = new WeakMap<Member, ReadonlyMap<number, number>>()
@@ -63,7 +63,10 @@ export class LegacyMode {
   }
 }
 
-/** Includes dead members, which may only be cut off. Capabilities arrive with the introduction; 1.0.0 has none. */
+/**
+ * Whether a member runs a release without pulls. Dead members are included, because they may only be partitioned.
+ * Capabilities arrive together with the metadata, except from release 1.0.0, which announces none.
+ */
 function isLegacy(member: Member): boolean {
   return member.state !== 'left' && member.introduced && !supportsPulls(member)
 }

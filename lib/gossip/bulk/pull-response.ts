@@ -6,7 +6,7 @@ import { Batches, sendOffer, type BulkDeps, type Range, type Recipient } from '.
 import type { MissingRange } from './missing-range.js'
 import { maxWindowBytes } from './window.js'
 
-/** Another batch isn't worth starting if less than this remains of the window. */
+/** Another batch isn't worth starting if fewer than this many bytes of the window remain. */
 const minBatchBytes = 4 << 10
 
 /** A batch whose first `sent` bytes have been sent. */
@@ -32,7 +32,7 @@ export class PullResponse {
   #bytesLeft: number
   #open: OpenBatch | undefined
 
-  /** `left` is the unfinished batch from this recipient's previous window, if any. */
+  /** `unfinishedBatch` is the batch that this recipient's previous window didn't complete, if any. */
   constructor(
     deps: BulkDeps,
     recipient: Recipient,

@@ -6,12 +6,12 @@ import type { Joining } from './joining.js'
 import type { Seeds } from './seeds.js'
 import type { JoinDeps } from './deps.js'
 
-/** The initial retry delay for requests to a peer. It doubles up to `askAgainMsMax`. */
+/** The initial retry delay for requests to a peer. It doubles up to `maxRetryDelayMs`. */
 const initialRetryDelayMs = 20
 const maxRetryDelayMs = 250
 /** A peer that is silent for this long is asked over a connection, because a refused dial shows that it has stopped. */
 const datagramTimeoutMs = 100
-/** How long to wait for a peer that lacks only the leave message. */
+/** How long to wait for a peer that is missing only the leave message. */
 const leaveAckTimeoutMs = 1_000
 /** The maximum number of addresses to dial when looking for a peer to take over the last copy of the state. */
 const maxSuccessorDials = 64
@@ -54,7 +54,7 @@ export class Leaving {
   /** The addresses that were dialed to hand off the last copy and are still pending, and their response deadline. */
   #successorDials: { readonly addresses: Set<string>; readonly until: number } | undefined
   #nextCheck = -Infinity
-  /** The peers that may lack writes; undefined while this peer waits. */
+  /** The peers that may be missing local writes. Undefined while this peer is still waiting for receipts. */
   #unconfirmed: readonly string[] | undefined
 
   constructor(deps: Deps, localData: LocalData, now: number, until: number) {
@@ -68,12 +68,12 @@ export class Leaving {
     return this.#until
   }
 
-  /** The names of the peers that may lack writes of this peer. Undefined while this peer must keep running. */
+  /** The names of the peers that may be missing local writes. Undefined while this peer must keep running. */
   get unconfirmed(): readonly string[] | undefined {
     return this.#unconfirmed
   }
 
-  /** Whether a live peer may lack the leave message. */
+  /** Whether a live peer may not have received the leave message. */
   get isLeaveUnconfirmed(): boolean {
     return [...this.#receiptRequests.keys()].some(({ isLive }) => isLive)
   }

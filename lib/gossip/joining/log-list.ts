@@ -5,35 +5,40 @@ import { isPeerName } from '../identity.js'
 import { readName } from '../wire/message.js'
 
 /**
- * How far the sender of a list has come with joining, as numbered on the wire.
+ * The join state of a log list's sender. The index in this array is the value on the wire.
  *
- * - `complete`: the sender holds what its cluster holds. Releases that send no state count as complete.
- * - `seeking`: the sender waits for answers of its own seeds, or for former members.
- * - `gathering`: the sender's seeds have answered, and none of them is complete.
- * - `receiving`: a complete peer has answered the sender, and is its only source.
- * - `rejected`: a seed rejects the sender. Earlier releases read that as `gathering`.
+ * - `complete`: the sender has its cluster's state. Releases that don't send a join state are treated as complete.
+ * - `seeking`: the sender is waiting for its own seeds to respond, or for former members to contact it.
+ * - `gathering`: the sender's seeds have responded, but none of them is complete.
+ * - `receiving`: a complete peer has responded to the sender, and is its only source.
+ * - `rejected`: a seed rejects the sender. Earlier releases read this value as `gathering`.
  */
 export const joinStates = ['complete', 'seeking', 'gathering', 'receiving', 'rejected'] as const
 
 export type JoinState = (typeof joinStates)[number]
 
-/** Most sources in a list. */
+/** Maximum number of source addresses in a log list. */
 export const maxSources = 16
 
-/** How far a peer has come with joining, and whom a newcomer should ask: its donors, or else its seeds. */
+/**
+ * A peer's join state, and the addresses that a joining peer should query next: the peer's donors or, if it has none,
+ * its seeds.
+ */
 export interface JoinProgress {
   readonly state: JoinState
   readonly sources: readonly string[]
 }
 
-/** The answer to a newcomer: all logs that the sender holds. A datagram names no logs and no sources. */
+/**
+ * The response to a joining peer, which lists all logs that the sender has. In a datagram, it lists no logs or sources.
+ */
 export interface LogList extends JoinProgress {
   readonly logs: readonly DigestEntry[]
-  /** The deep sum of the sender's shared tables; 0 if the tables are empty, or travel in the logs. */
+  /** The deep checksum of the sender's shared tables, or 0 if they are empty or replicated only through logs. */
   readonly tableChecksum: number
 }
 
-/** Writes a list at the end of a message. */
+/** Appends a log list to a message. */
 export function writeLogList(
   writer: Writer,
   members: readonly Member[],
@@ -42,7 +47,8 @@ export function writeLogList(
   now: number,
 ): void {
   writer.varint(members.length)
-  // A newcomer waits for each listed version. Without the owner, it can get only what this copy can pass on.
+  // A joining peer waits for each listed version. If the owner is gone, list only the version that this replica can
+  // serve.
   for (const member of members) writeEntry(writer, member, now, member.isLive ? undefined : member.log?.gaplessVersion)
   if (progress.state === 'complete' && tableChecksum === 0) return
   const sources = progress.sources.filter(isPeerName).slice(0, maxSources)
@@ -52,7 +58,7 @@ export function writeLogList(
   writer.u32(tableChecksum)
 }
 
-/** Throws {@link Malformed}. */
+/** Reads a log list. Throws {@link Malformed}. */
 export function readLogList(reader: Reader): LogList {
   const logs = readEntries(reader)
   if (reader.left === 0) return { logs, state: 'complete', sources: [], tableChecksum: 0 }

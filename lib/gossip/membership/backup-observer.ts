@@ -5,12 +5,13 @@ import type { MemberList } from './member-list.js'
 import type { HeartbeatRotation } from './heartbeat-rotation.js'
 import type { Watchlist } from './watchlist.js'
 
-/** How far along the ring a peer stands in for silent observers. */
+/** How far along the ring a peer acts as a backup for silent observers. */
 const maxRingDistance = 16
 
 /**
- * Decides when this peer stands in for observers that have gone silent. Correlated failures, such as losing every
- * process on a machine, can leave a peer with too few observers to confirm a suspicion, or with none at all.
+ * Decides when this peer acts as a backup for observers that have gone silent (a "stand-in" in ALGORITHM.md).
+ * Correlated failures, such as losing every process on a machine, can leave a peer with too few observers to confirm a
+ * suspicion, or with none at all.
  */
 export class BackupObserver {
   readonly #config: GossipConfig
@@ -84,8 +85,8 @@ export class BackupObserver {
   }
 
   /**
-   * Whether a suspicion is old enough for a stand-in to confirm it. A stand-in is no faster than the regular observers
-   * would have been, so a stalled peer has just as long to refute the suspicion.
+   * Whether a suspicion is old enough for a backup observer to confirm it. A backup is no faster than the regular
+   * observers would have been, so a stalled peer has just as long to refute the suspicion.
    */
   canConfirm(suspectedAt: number, probedAt: number, now: number): boolean {
     const { heartbeatIntervalMs } = this.#config

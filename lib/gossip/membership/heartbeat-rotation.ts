@@ -3,16 +3,16 @@ import type { Suspicion } from './member-state/suspicion.js'
 import type { Member } from './member.js'
 import type { PhiAccrualDetector } from './phi.js'
 
-/** Observers take turns when there are at least this many. */
+/** Heartbeats alternate between observers when there are at least this many. */
 const minObservers = 4
-/** How many heartbeats ahead a silent member's other observers can be, if this peer missed its last turn. */
+/** How many heartbeats ahead a silent member's other observers can be, if this peer missed the last one sent to it. */
 const maxObserverLeadBeats = 3
 /** How many heartbeats a member's exchange partners can be ahead of a peer that isn't one of its observers. */
 const maxPartnerLeadBeats = 10
 
 /**
- * Lets observers take turns, so that each receives every other heartbeat. This halves the traffic of an idle cluster.
- * All of the adjustments that this requires in the failure detector are in this class.
+ * Alternates heartbeats between two groups of observers, so that each observer receives every other one. This halves
+ * the traffic of an idle cluster. All of the adjustments that this requires in the failure detector are in this class.
  */
 export class HeartbeatRotation {
   readonly #config: GossipConfig
@@ -25,7 +25,7 @@ export class HeartbeatRotation {
 
   // ---- for the sender of heartbeats
 
-  /** Sets the number of observers that could take turns. */
+  /** Sets the number of observers that heartbeats could alternate between. */
   setObservers(count: number): void {
     this.#isActive = count >= minObservers
     if (!this.#isActive) this.#currentGroup = 0
@@ -52,7 +52,7 @@ export class HeartbeatRotation {
     return this.#config.heartbeatIntervalMs * (this.#isActive ? 2.2 : 1.2)
   }
 
-  /** The extra delay before suspecting a member, because observers that take turns also start probing later. */
+  /** The extra delay before suspecting a member, because alternating observers also start probing later. */
   get suspicionDelayMs(): number {
     return this.#isActive ? this.#config.minSuspicionMs / 4 : 0
   }
@@ -68,7 +68,10 @@ export class HeartbeatRotation {
     else detector.heartbeat(now)
   }
 
-  /** The highest heartbeat that any peer can have from a silent member. That peer would ignore a suspicion below it. */
+  /**
+   * The highest heartbeat that any peer can have received from a silent member. That peer would ignore a suspicion with
+   * a lower one.
+   */
   latestBeat(member: Member): number {
     if (!this.#isActive) return member.beat
     return member.beat + (member.liveness.isWatchedTemporarily ? maxPartnerLeadBeats : maxObserverLeadBeats)

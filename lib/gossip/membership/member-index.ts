@@ -7,9 +7,9 @@ const minSlots = 16
 const cacheSize = 64
 
 /**
- * Index of the members by name and by id. Two hash tables with open addressing hold positions in one array. That takes
- * about forty bytes per member, a third of two Maps. (Knuth, The Art of Computer Programming, vol. 3, section 6.4:
- * linear probing, and algorithm R for removal.)
+ * Indexes the members by name and by ID, using two open-addressing hash tables that store positions in one array. This
+ * takes about 40 bytes per member, a third of what two Maps would need. See Knuth, The Art of Computer Programming,
+ * vol. 3, section 6.4 (linear probing, and algorithm R for removal).
  */
 export class MemberIndex {
   changesUntilCheck = 0
@@ -17,8 +17,8 @@ export class MemberIndex {
   readonly #byName = new PositionTable((member) => member.identity.positions[0])
   readonly #byId = new PositionTable((member) => member.identity.id >>> 0)
   /**
-   * Cache of the latest lookups by name. Most messages come from a few neighbours, and a lookup in the large tables is
-   * likely to miss the CPU cache.
+   * Caches recent lookups by name. Most messages come from a few neighbors, and a lookup in the large tables is likely
+   * to miss the CPU cache.
    */
   readonly #cache: (Member | undefined)[] = Array.from({ length: cacheSize }, () => undefined)
 
@@ -61,7 +61,7 @@ export class MemberIndex {
     }
   }
 
-  /** Adds a member. Its name and id must be new. */
+  /** Adds a member. Its name and ID must not be in the index yet. */
   add(member: Member): void {
     const position = this.#members.push(member) - 1
     assert(position < positionMask, 'a position fits its slot')
@@ -70,7 +70,7 @@ export class MemberIndex {
     checkAfterChange(this)
   }
 
-  /** Removes a member. The last one in the array takes its position. */
+  /** Removes a member, and moves the last member in the array into its position. */
   remove(member: Member): void {
     const position = this.#byName.positionOf(member, this.#members)
     if (position === undefined) return
@@ -86,7 +86,7 @@ export class MemberIndex {
     checkAfterChange(this)
   }
 
-  /** See `CheckedTable`. */
+  /** Verifies the invariants in self-check mode; see `CheckedTable`. */
   check(): number {
     const isListed = (member: Member | undefined): boolean =>
       member === undefined || this.#byName.positionOf(member, this.#members) !== undefined
@@ -95,13 +95,13 @@ export class MemberIndex {
   }
 }
 
-/** Bits of a slot for the position: enough for the largest `maxPeers`. */
+/** The number of bits in a slot that store the position, which is enough for the highest allowed `maxPeers`. */
 const positionBits = 20
 const positionMask = (1 << positionBits) - 1
 
 /**
- * Hash table of positions in an array of members. A slot holds the position plus 1, or 0 if it is free. Its upper bits
- * come from the hash, so that most mismatches are found without reading the member.
+ * A hash table of positions in an array of members. A slot contains the position plus 1, or 0 if it is free. Its upper
+ * bits come from the hash, so that most mismatches are detected without reading the member.
  */
 class PositionTable {
   readonly #hash: (member: Member) => number
@@ -112,7 +112,7 @@ class PositionTable {
     this.#hash = hash
   }
 
-  /** First slot for a hash. */
+  /** Returns the slot at which probing for a hash starts. */
   firstSlot(hash: number): number {
     return hash & this.#mask
   }
@@ -121,12 +121,12 @@ class PositionTable {
     return (slot + 1) & this.#mask
   }
 
-  /** Position in a slot; -1: the slot is free, and the search ends. */
+  /** Returns the position stored in a slot, or -1 if the slot is free, which ends the search. */
   at(slot: number): number {
     return ((this.#slots[slot] as number) & positionMask) - 1
   }
 
-  /** Whether the member in a slot can have this hash. */
+  /** Whether the hash bits stored in a slot match this hash. */
   mayMatch(slot: number, hash: number): boolean {
     return ((this.#slots[slot] as number) ^ hash) >>> positionBits === 0
   }
@@ -151,7 +151,7 @@ class PositionTable {
     if (hole === undefined) return
     for (let slot = this.nextSlot(hole); this.at(slot) >= 0; slot = this.nextSlot(slot)) {
       const home = this.firstSlot(this.#hash(members[this.at(slot)] as Member))
-      // Moving a member up must not put it before its first slot.
+      // Don't move a member to a slot before the one at which its probing starts.
       if (((slot - home) & this.#mask) < ((slot - hole) & this.#mask)) continue
       this.#slots[hole] = this.#slots[slot] as number
       hole = slot

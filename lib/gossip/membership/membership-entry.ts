@@ -1,14 +1,17 @@
-/** Suspect, dead and alive messages: entries of their sender's log that name one heartbeat of one incarnation. */
+/**
+ * Encodes suspect, dead and alive messages. Each is an entry in its sender's log, and refers to one heartbeat of one
+ * incarnation.
+ */
 import type { Entry, Kind } from '../state/entry.js'
 import { viewValue } from '../state/value-heap.js'
 import { Reader, Writer } from '../wire/bytes.js'
 import { readName } from '../wire/message.js'
 import type { Member } from './member.js'
 
-/** These messages stay in their sender's log this long, for peers that missed them. */
+/** How long these messages stay in their sender's log, for peers that missed the broadcast. */
 export const membershipMessageTtlMs = 60_000
 
-/** Appends a message about a heartbeat of a member to the own log. */
+/** Appends a suspect, dead or alive message about a member's heartbeat to the local log. */
 export type Announce = (kind: Kind, member: Member, beat: number, now: number) => void
 
 export function encodeSubject({ identity }: Member, beat: number): Uint8Array {
@@ -19,7 +22,7 @@ export function encodeSubject({ identity }: Member, beat: number): Uint8Array {
   return writer.take()
 }
 
-/** Decodes which peer a message is about; undefined if malformed. */
+/** Decodes which peer a membership message is about. Returns undefined if it is malformed. */
 export function readSubject(entry: Entry): { name: string; incarnation: number; beat: number } | undefined {
   try {
     const reader = new Reader(viewValue(entry))

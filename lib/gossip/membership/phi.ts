@@ -2,10 +2,10 @@
  * The phi accrual failure detector (Hayashibara, Défago, Yared, Katayama: "The phi accrual failure detector", SRDS
  * 2004).
  *
- * It does not decide whether a peer is dead. It measures how unlikely the current silence is, and the caller chooses a
- * threshold. Heartbeat intervals are assumed to be normally distributed, with the mean and deviation of a sliding
- * window. Phi is -log10 of the probability that a heartbeat comes later than now. If the model holds, a threshold of 1
- * is wrong once in ten times, and 8 once in a hundred million.
+ * Rather than deciding whether a peer is dead, it measures how unlikely the current silence is, and the caller chooses
+ * a threshold. Heartbeat intervals are assumed to be normally distributed, with the mean and deviation of a sliding
+ * window. Phi is -log10 of the probability that the next heartbeat arrives later than now. If the model holds, a
+ * threshold of 1 gives one false positive in ten, and a threshold of 8 gives one in a hundred million.
  */
 
 /** Options for {@link PhiAccrualDetector}. All durations are in milliseconds. */
@@ -42,9 +42,9 @@ export interface PhiAccrualOptions {
  * ```
  */
 export class PhiAccrualDetector {
-  /** Time of the latest heartbeat; NaN: there was none. */
+  /** The time of the latest heartbeat, or NaN if there hasn't been one. */
   #last = NaN
-  /** When the interval began that is being measured, and the heartbeats since then. */
+  /** When the current sample started, and the number of heartbeats since then. */
   #sampleStartedAt = NaN
   #count = 0
   #next = 0
@@ -120,7 +120,10 @@ export class PhiAccrualDetector {
     return this.#last + mean + this.#acceptablePauseMs + deviation * phiToZScore(threshold)
   }
 
-  /** `firstIntervalMs` counts as two samples, so that one early heartbeat changes little. */
+  /**
+   * Returns the mean and standard deviation of the intervals. `firstIntervalMs` is added as two samples, so that one
+   * early heartbeat has little effect.
+   */
   #distribution(): { mean: number; deviation: number } {
     const prior = 2
     let sum = this.#firstIntervalMs * prior
@@ -137,9 +140,9 @@ export class PhiAccrualDetector {
 }
 
 /**
- * -log10 of the upper tail of the normal distribution at `z` deviations. It takes the logarithm of a Chebyshev fit of
- * erfc (Numerical Recipes, 6.2: relative error below 1.2e-7) before the exponential. So it neither underflows nor
- * cancels for large `z`.
+ * Returns -log10 of the upper tail of the normal distribution at `z` standard deviations. It evaluates a Chebyshev fit
+ * of erfc (Numerical Recipes, 6.2; relative error below 1.2e-7) in log space, which avoids underflow and cancellation
+ * for large `z`.
  */
 export function zScoreToPhi(z: number): number {
   const x = Math.abs(z) / Math.SQRT2
@@ -158,7 +161,7 @@ const erfcCoefficients = [
 let lastPhi = NaN
 let lastZScore = NaN
 
-/** Inverse of {@link phiOfNormal}, by bisection. The latest result is cached, because thresholds rarely differ. */
+/** Inverse of {@link zScoreToPhi}, by bisection. The latest result is cached, because thresholds rarely differ. */
 function phiToZScore(phi: number): number {
   if (phi === lastPhi) return lastZScore
   let low = -10

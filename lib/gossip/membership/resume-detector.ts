@@ -12,7 +12,7 @@ const roundMs = 1_000
 const groupMs = 100
 
 /**
- * Detects that this peer has slept, and finds out which members are still running.
+ * Detects that this process has resumed after a long suspension (sleep), and finds out which members are still running.
  *
  * The cluster forgets a member that has been gone for `forgetAfterMs`. A peer that slept through this would bring the
  * member back, along with keys that the member had deleted. Time spent asleep is therefore treated as time without
@@ -41,7 +41,7 @@ export class ResumeDetector {
     return this.#nextRound
   }
 
-  /** Must be called before any input is handled. */
+  /** Detects a sleep from the time since the previous call. Must be called before any input is handled. */
   recordActivity(now: number): void {
     const from = this.#activeAt
     this.#activeAt = now
@@ -56,7 +56,7 @@ export class ResumeDetector {
     }
   }
 
-  /** Called when a member responds to a request that was sent at `askedAt`. */
+  /** Called when a member responds to a request that was sent at `requestedAt`. */
   onResponse(member: Member, requestedAt: number, now: number): void {
     if (requestedAt >= this.#wokeAt) this.#memberList.markAliveAt(member, now, now)
   }

@@ -1,14 +1,14 @@
 import type { Member } from './member.js'
 
-/** Part of a ring. `head` receives the message and relays it up to the position `until`, which is not included. */
+/** A segment of a ring. `head` receives the message and relays it up to, but not including, the position `until`. */
 export interface Arc {
   readonly head: Member
   readonly until: number
 }
 
 /**
- * The live members, ordered by the hash of their names. Peers that know the same members have the same ring, so they
- * agree on neighbours without any messages.
+ * The live members, ordered by the hash of their names. Peers that know the same members compute the same ring, so they
+ * agree on their neighbors without exchanging messages.
  */
 export class Ring {
   readonly #ringIndex: 0 | 1
@@ -50,7 +50,7 @@ export class Ring {
     const size = this.#members.length
     const start = this.#find(this.#positionOf(member), member.name)
     const found: Member[] = []
-    // A member that is not on the ring would be inserted before the one at its position.
+    // If the member isn't on the ring, `start` already points to its successor.
     const inside = this.#members[start] === member
     let at = step === 1 ? start + (inside ? 1 : 0) : start - 1
     for (let i = 0; i < size && found.length < count; i++, at += step) {
@@ -93,7 +93,7 @@ export class Ring {
     return arcs
   }
 
-  /** Cuts members out of an arc, so that no relay sends to them. Returns the arcs between them. */
+  /** Removes members from an arc, so that no relay sends to them. Returns the smaller arcs that remain. */
   without(arc: Arc, excluded: ReadonlySet<Member>, reachable: (member: Member) => boolean): Arc[] {
     const { head, until } = arc
     const distance = (position: number): number => (position - this.#positionOf(head)) >>> 0
@@ -107,7 +107,7 @@ export class Ring {
     return first === head ? rest : [{ head, until: this.#positionOf(first) }, ...rest]
   }
 
-  /** Index of a position, or where it would be inserted. Names decide between equal positions. */
+  /** Returns the index of a ring position, or the index at which it would be inserted. Ties are broken by name. */
   #find(position: number, name: string): number {
     const members = this.#members
     let low = 0

@@ -48,9 +48,9 @@ export class AntiEntropy {
   #previousMemberCount = 0
   /** Whether the next exchange is delayed because the cluster was quiet. If so, it shares a heartbeat's wake-up. */
   #isQuiet = false
-  /** Whether it is delayed even longer, because the previous interval was also quiet. */
+  /** Whether the next exchange is delayed even longer, because the previous interval was also quiet. */
   #isIdle = false
-  /** The value of `#troubles` at the last periodic exchange. */
+  /** The value of `#anomalyCount` at the last periodic exchange. */
   #previousAnomalyCount = 0
 
   constructor(deps: Deps) {

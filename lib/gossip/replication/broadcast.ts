@@ -276,12 +276,18 @@ export class Broadcast {
     return true
   }
 
-  /** Whether a member's only route, even for small messages, is a congested connection. It pulls them later. */
+  /**
+   * Whether a member's only route, even for small messages, is a congested connection. Such a member pulls the entries
+   * later.
+   */
   #isBlocked(member: Member): boolean {
     return member.connection.isCongested && !this.#outbox.isReachableByUDP(member) && !this.#legacyMode.isOn
   }
 
-  /** Whether every member except the laggards is jammed. Small entries then wait too, which applies backpressure. */
+  /**
+   * Whether every member except the laggards is blocked (see `#isBlocked`). Small entries then wait too, which applies
+   * backpressure.
+   */
   #areAllBlocked(now: number): boolean {
     const { rings, self } = this.#memberList
     const lagging = this.#laggards.current(now)

@@ -221,7 +221,7 @@ export class ExchangeRequests {
     return writer.take()
   }
 
-  /** Lists up to `rest` logs, from where the last digest ended. */
+  /** Lists up to `rest` logs, continuing along the ring from where the last digest ended. */
   #writeRange(writer: Writer, rest: number, now: number): void {
     const shared = this.#deps.memberList.advertisedMembers(now)
     const whole = shared.length <= rest

@@ -114,14 +114,14 @@ export class Exchanges {
     this.#deps = deps
   }
 
-  // ---- strangers
+  // ---- unknown peers
 
   /** Whether a peer has made contact but its log hasn't arrived yet. It may already consider itself joined. */
   get hasPendingJoiners(): boolean {
     return [...this.#unknownPeers].some(([name, incarnation]) => !this.#isKnown(name, incarnation))
   }
 
-  /** Forgets the strangers that another peer has introduced. */
+  /** Stops tracking the unknown peers that another peer has since introduced. */
   pruneUnknownPeers(): void {
     for (const [name, incarnation] of this.#unknownPeers)
       if (this.#isKnown(name, incarnation)) this.#unknownPeers.delete(name)

@@ -8,20 +8,20 @@ import type { ArcMessages } from './arc-messages.js'
 import type { Broadcast } from './broadcast.js'
 import type { Outbox } from './outbox.js'
 
-/** The most that is resent. By default, Linux buffers no more than this per connection. */
+/** Maximum number of bytes to resend. By default, Linux buffers no more than this per connection. */
 const maxResentBytes = 4 << 20
 /** Datagrams are assumed to arrive up to this total size. More could overflow a slow receiver's buffer. */
 const maxTrustedBytes = 8 << 10
 
 /** How the application's last writes survive the exit of its process. */
 export type ExitPlan =
-  /** A receipt or a few datagrams cover them. */
+  /** The writes have been acknowledged, or were sent in a few datagrams that are assumed to arrive. */
   | { readonly kind: 'covered' }
   /** One of `readers` must read its connection to the end. */
   | { readonly kind: 'awaited'; readonly readers: readonly string[] }
-  /** No connection carries all of them. */
+  /** No connection has carried all of the writes. */
   | { readonly kind: 'incomplete' }
-  /** No member is connected, so only a datagram can carry them. */
+  /** No member is connected, so only a datagram can carry the writes. */
   | { readonly kind: 'unconnected' }
 
 interface Deps {
@@ -44,13 +44,13 @@ export class ExitFlush {
     this.#deps = deps
   }
 
-  /** `writeVersion` is the version of the last write that must survive. */
+  /** Sends the rest of the log. `writeVersion` is the version of the last write that must survive. */
   run(isConnected: (name: string) => boolean, writeVersion: number, now: number): ExitPlan {
     const { config, memberList, outbox, broadcast } = this.#deps
     const { self, rings } = memberList
     const { sentVersion } = broadcast
     const lastDatagramVersion = broadcast.sentByDatagram.to
-    // A datagram needs no connection.
+    // Try a datagram first, because it needs no connection.
     if (sentVersion < self.maxVersion) broadcast.sendDatagram(now)
 
     const connected = rings[0].following(self, Infinity).filter(({ name }) => isConnected(name))

@@ -3,40 +3,43 @@ import { crossings, thresholds } from '../../common/pure/thresholds.js'
 import type { Reader, Writer } from '../wire/bytes.js'
 
 /**
- * Flow control after van Renesse, Dumitriu, Gough and Thomas, "Efficient reconciliation and flow control for
- * anti-entropy protocols" (LADIS 2008), section 4. All rates are bytes per second of own updates.
+ * Flow control, based on section 4 of van Renesse, Dumitriu, Gough and Thomas, "Efficient reconciliation and flow
+ * control for anti-entropy protocols" (LADIS 2008). All rates are in bytes of local updates per second.
  *
- * Each peer has a rate limit `tau`. As in TCP, it grows in steps while other peers keep up, and shrinks by a factor
- * when they fall behind. At each exchange the partners share their limits by demand. So a busy peer can use what idle
- * peers do not need, and the total stays the same.
+ * Each peer has a rate limit, `tau`. As in TCP, it increases in steps while other peers keep up, and decreases by a
+ * factor when they fall behind. In every exchange, the partners redistribute their limits according to demand, so a
+ * busy peer can use the capacity that idle peers don't need while the total stays the same.
  *
- * The paper detects overload by messages that are full. Messages have no such bound here, so the age of the oldest
- * update that a partner lacks is used instead.
+ * The paper detects overload from full messages. Messages have no such size limit here, so overload is detected from
+ * the age of the oldest update that a partner is missing.
  */
 const minRate = 4 << 10
 const maxRate = 512 << 20
 const initialRate = 128 << 20
-/** A partner is behind if it lacks an update of this age. */
+/** A partner is behind if it is missing an update that was sent more than this long ago. */
 export const lagThresholdMs = 1_000
-/** How long a partner's report counts, and how many of the latest reports are kept. */
+/** A partner's report is used for `reportTtlMs`, and only the latest `maxReports` are kept. */
 const reportTtlMs = 3_000
 const maxReports = 8
-/** Time between two adjustments, and how often in a row most partners must be behind before the rate falls. */
+/**
+ * The rate is adjusted at most every `adjustIntervalMs`. It is multiplied by `decreaseFactor` once a majority of
+ * partners have been behind `overloadsToSlowDown` times in a row.
+ */
 const adjustIntervalMs = 500
 const overloadsToSlowDown = 2
 const decreaseFactor = 0.75
-/** First step of growth. Each further step is twice as large while no partner is behind. */
+/** The first rate increase. Each later increase is twice as large, until the rate has to be lowered. */
 const initialIncrease = 8 << 10
-/** After a decrease, the rate is not shared for this long. */
+/** After a decrease, the rate limit isn't redistributed with partners for this long. */
 const sharingCooldownMs = 5_000
-/** Largest burst: this time at the current rate, but at least `burstBytesMin`. */
+/** A burst is limited to this much time at the current rate, or to `minBurstBytes` if that is larger. */
 const burstMs = 100
 const minBurstBytes = 16 << 10
-/** Each partner keeps at least this fraction (1 / `shareMin`) of the shared total. */
+/** Each partner keeps at least 1 / `minShareDivisor` of the combined rate limit. */
 const minShareDivisor = 16
 /** Time constant of the moving averages. */
 const averageMs = 2_000
-/** Resolution of the marks that record when updates were sent. */
+/** The minimum interval between the checkpoints that record when updates were sent. */
 const checkpointIntervalMs = 50
 
 /** Limits the rate at which a peer sends its own updates. */
@@ -44,7 +47,7 @@ export class FlowControl {
   #rate = initialRate
   readonly #demand = new MovingAverage()
   readonly #sent = new MovingAverage()
-  /** When the average of the bytes sent falls below one byte a second. */
+  /** When the moving average of the send rate will fall below one byte per second. */
   #idleFrom = -Infinity
   #tokens = minBurstBytes
   #tokensAt = 0
@@ -52,9 +55,9 @@ export class FlowControl {
   #nextAdjustAt = -Infinity
   #overloads = 0
   #step = initialIncrease
-  /** How far behind the latest partners were. At most `reportsMax`. */
+  /** How far behind each recent partner was. Limited to `maxReports` entries. */
   readonly #reports = new Map<string, { readonly lagThresholdMs: number; readonly at: number }>()
-  /** First version after each point in time, oldest first. At most `maxUpdateMarks`. */
+  /** Records when versions of the local log were sent, oldest first. Limited to `maxUpdateMarks` entries. */
   readonly #sendCheckpoints: { readonly version: number; readonly at: number }[] = []
 
   /** The rate limit, tau in the paper. */
@@ -62,19 +65,19 @@ export class FlowControl {
     return this.#rate
   }
 
-  /** Average size of the updates made lately, rho in the paper. */
+  /** The recent rate of local writes, rho in the paper. */
   demand(now: number): number {
     return this.#demand.at(now)
   }
 
-  /** Records an own update of `bytes`. */
+  /** Records a local write of `bytes`. */
   recordWrite(bytes: number, now: number): void {
     this.#demand.add(bytes, now)
   }
 
   /**
-   * The updates up to this version leave now. Their age counts from here: if it included their wait for the rate
-   * limit, a low rate would lower itself for ever.
+   * Records that the updates up to this version are being sent now. Their age is measured from this point, because if
+   * it included the wait for the rate limit, a low rate would keep lowering itself.
    */
   recordSentVersion(version: number, now: number): void {
     const last = this.#sendCheckpoints[this.#sendCheckpoints.length - 1]
@@ -85,25 +88,28 @@ export class FlowControl {
     this.#sendCheckpoints.shift()
   }
 
-  /** Called when own versions start from 1 again. */
+  /** Called when a new incarnation renumbers the local log from version 1. */
   restart(): void {
     this.#sendCheckpoints.length = 0
     this.#reports.clear()
   }
 
-  /** Whether nothing was sent lately. Reports then say nothing about the rate. */
+  /** Whether nothing has been sent recently, in which case partners' reports say nothing about the rate. */
   isIdle(now: number): boolean {
     return now > this.#idleFrom
   }
 
-  /** Bytes that can be sent now. */
+  /** Refills the token bucket, and returns the number of bytes that can be sent now. */
   allowance(now: number): number {
     this.#tokens = Math.min(this.#burst, this.#tokens + ((now - this.#tokensAt) * this.#rate) / 1_000)
     this.#tokensAt = now
     return this.#tokens
   }
 
-  /** Records sent bytes. One message can overdraw the allowance, but by at most a burst, so that no pause is long. */
+  /**
+   * Records sent bytes. A message can overdraw the allowance, but by no more than one burst, so that the following wait
+   * stays short.
+   */
   spend(bytes: number, now: number): void {
     this.#sent.add(bytes, now)
     this.#idleFrom = now + averageMs * Math.log(this.#sent.at(now))
@@ -114,12 +120,15 @@ export class FlowControl {
     return Math.max(minBurstBytes, (this.#rate * burstMs) / 1_000)
   }
 
-  /** Largest message within the rate limit and `max`. */
+  /** Returns the largest message size that the rate limit allows, capped at `max`. */
   messageBytes(max: number): number {
     return Math.min(max, this.#burst)
   }
 
-  /** How much can wait before `set` returns false: what one second can send, at most `max`. */
+  /**
+   * Returns how many bytes can be queued before `set` returns false: one second's worth at the current rate, capped at
+   * `max`.
+   */
   backlogBudget(max: number): number {
     return Math.min(max, Math.max(minBurstBytes, this.#rate))
   }
@@ -131,8 +140,8 @@ export class FlowControl {
   }
 
   /**
-   * Records that a partner knows the own log up to `version`. If most partners stay behind, the rate falls below what
-   * was sent lately. One slow partner changes nothing.
+   * Records that a partner has the local log up to `version`, and adjusts the rate. If a majority of partners stay
+   * behind, the limit drops below the recent send rate. A single slow partner among several has no effect.
    */
   recordReceipt(partner: string, version: number, now: number): void {
     if (this.isIdle(now)) return
@@ -154,23 +163,26 @@ export class FlowControl {
     }
   }
 
-  /** Whether a partner at `version` lags by over `behindMs + graceMs`, and this peer writes enough to be the cause. */
+  /**
+   * Whether a partner at `version` lags by more than `lagThresholdMs + graceMs`, and this peer writes enough to be the
+   * cause.
+   */
   isOverrun(version: number, graceMs: number, now: number): boolean {
     return !this.isIdle(now) && this.demand(now) >= minRate && this.ageAfter(version, now) > lagThresholdMs + graceMs
   }
 
-  /** Whether all updates after a version have left within `behindMs`. */
+  /** Whether all updates after a version were sent within the last `lagThresholdMs`. */
   isRecent(version: number, now: number): boolean {
     return this.ageAfter(version, now) <= lagThresholdMs
   }
 
-  /** How long ago the first update after a version was sent; 0 if there is none. */
+  /** Returns how long ago the first update after a version was sent, or 0 if there is none. */
   ageAfter(version: number, now: number): number {
     for (const checkpoint of this.#sendCheckpoints) if (checkpoint.version > version) return now - checkpoint.at
     return 0
   }
 
-  /** Age in ms of the oldest update that any partner lacked lately. */
+  /** Returns the age of the oldest update that any partner was recently missing, in milliseconds. */
   lagMs(now: number): number {
     let lagMs = 0
     for (const report of this.#reports.values()) {
@@ -190,13 +202,16 @@ export class FlowControl {
     return behind * 2 > reportCount
   }
 
-  /** Writes the demand and the rate limit, which each digest and delta carries. 0 is a limit that is not shared. */
+  /**
+   * Writes the demand and the rate limit, which every digest and delta carries. A limit of 0 means that it isn't up for
+   * redistribution.
+   */
   writeRates(writer: Writer, now: number): void {
     writer.varint(Math.round(this.demand(now)))
     writer.varint(this.#rate < initialRate ? Math.round(this.#rate) : 0)
   }
 
-  /** Reads those of a partner, and shares the limits with it. */
+  /** Reads a partner's demand and rate limit, and redistributes the two limits. */
   readRates(reader: Reader, now: number): void {
     const demand = reader.varint()
     const rate = reader.varint()
@@ -204,8 +219,9 @@ export class FlowControl {
   }
 
   /**
-   * Shares the rate limits with a partner by demand. Both compute the same split from the same four numbers. A limit
-   * that no overload has lowered is not shared: the partner's limit may come from the partner's own slow link.
+   * Redistributes this peer's and a partner's rate limits according to demand. Both sides compute the same split from
+   * the same four numbers. This happens only if overload has lowered both limits, because the partner's limit may be
+   * caused by its own slow link.
    */
   share(partnerDemand: number, partnerRate: number, now: number): void {
     // A partner that has not noticed the overload yet must not restore the rate.

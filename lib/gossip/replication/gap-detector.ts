@@ -18,7 +18,7 @@ import { PartnerProgress } from './partner-progress.js'
 
 /**
  * The grace period before a mismatch is treated as a loss, since the missing entries may still be in flight. It doubles
- * when a bulk transfer duplicates entries that arrived in the meantime, and halves every `graceHalvesMs`.
+ * when a bulk transfer duplicates entries that arrived in the meantime, and halves every `graceHalfLifeMs`.
  */
 const minGraceMs = 15
 const maxGraceMs = 1_000
@@ -78,7 +78,7 @@ export class GapDetector {
   readonly #laggards: Laggards
   readonly #lagReports: LagReports
   readonly #tables: TableReplication
-  /** Keyed by partner name, and limited to `maxExchanges` entries. */
+  /** The pending mismatches by partner name. Limited to `maxExchanges` entries. */
   readonly #mismatches = new Map<string, Mismatch>()
   /** Counts mismatches with unknown peers since the last periodic exchange. Those beyond `maxUnknownPeers` are ignored. */
   #unknownPeerCount = 0
@@ -284,7 +284,7 @@ export class GapDetector {
     this.#repairIntervalMs = Math.min(this.#config.gossipIntervalMs, this.#repairIntervalMs * 2)
   }
 
-  /** Called on every periodic exchange. */
+  /** Resets the count of mismatches with unknown peers. Called on every periodic exchange. */
   resetUnknownPeerLimit(): void {
     this.#unknownPeerCount = 0
   }

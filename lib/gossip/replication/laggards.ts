@@ -140,7 +140,7 @@ export class Laggards {
     return this.#behind.size + this.#lagging.size === 0
   }
 
-  /** The age of the oldest update that any member in `stayingBehind` is missing. */
+  /** The age of the oldest update that any member in `getPersistentlyBehind` is missing. */
   lagMs(now: number): number {
     const ages = this.getPersistentlyBehind(now).map(({ replication }) =>
       this.#flow.ageAfter(replication.ackedVersion, now),

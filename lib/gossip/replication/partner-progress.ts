@@ -4,17 +4,17 @@ import type { DigestEntry } from '../wire/digest.js'
 
 const maxLeads = 256
 
-/** A partner has more of a live peer's log than this peer. */
+/** Records that a partner is ahead of this peer in a live peer's log. */
 export interface PartnerLead {
   readonly partner: string
   readonly owner: string
-  /** The id of the log. */
+  /** The ID of the log. */
   readonly id: number
-  /** The version of the copy here. The lead ends when it changes. */
+  /** The local replica's version when the lead was recorded. The lead is discarded once that version changes. */
   readonly version: number
 }
 
-/** Remembers one lead of each partner, so that the diagnosis can find a copy that stands still. */
+/** Remembers one log per partner in which the partner is ahead, so that diagnostics can detect a stalled replica. */
 export class PartnerProgress {
   readonly #memberList: MemberList
   readonly #byPartner = new Map<string, PartnerLead>()
@@ -27,17 +27,17 @@ export class PartnerProgress {
     return this.#byPartner.size
   }
 
-  /** A partner has reported how much it holds of a log. */
+  /** Called when a partner reports its version of a log. */
   record({ name: partner }: Member, { id, max }: DigestEntry): void {
     const owner = this.#memberList.getById(id)
-    // Only the owner is sure to hold all entries: other peers leave out those over their limits.
+    // Only a live owner is guaranteed to have all entries, because other peers omit those that exceed their limits.
     if (owner === undefined || max <= owner.maxVersion || !owner.isLive || owner === this.#memberList.self) return
     const known = this.#byPartner.get(partner)
     if (known === undefined ? this.#byPartner.size >= maxLeads : this.#isUnresolved(known)) return
     this.#byPartner.set(partner, { partner, owner: owner.name, id, version: owner.maxVersion })
   }
 
-  /** Returns the leads whose copies have not changed since, and forgets the others. */
+  /** Returns the leads for which the local replica hasn't advanced, and removes the others. */
   getUnresolved(): PartnerLead[] {
     for (const [partner, lead] of this.#byPartner) if (!this.#isUnresolved(lead)) this.#byPartner.delete(partner)
     return [...this.#byPartner.values()]

@@ -1,7 +1,10 @@
 import type { Member } from '../membership/member.js'
 import type { Arc } from '../membership/ring.js'
 
-/** Bounds on the broadcasts that are kept. A port refuses a connection within a few round trips. */
+/**
+ * Limits on how long broadcasts are retained, how many, and how large each can be. A second is enough, because a
+ * crashed relay's port refuses connections within a few round trips.
+ */
 const retentionMs = 1_000
 const maxRetained = 64
 const maxBodyBytes = 8 << 10
@@ -14,8 +17,8 @@ export interface SentBroadcast {
 }
 
 /**
- * Keeps the latest small broadcasts that took connections. These have no second ring, so a relay that has crashed would
- * lose one for its whole arc.
+ * Retains recent small broadcasts that were sent over connections, so that they can be resent. They use only one ring,
+ * so a crashed relay would otherwise lose a broadcast for its whole arc.
  */
 export class RebroadcastBuffer {
   readonly #retained: { readonly sent: SentBroadcast; at?: number }[] = []
@@ -29,13 +32,16 @@ export class RebroadcastBuffer {
     if (this.#retained.push({ sent }) > maxRetained) this.#retained.shift()
   }
 
-  /** Releases the broadcasts that have arrived by now. The time of each counts from the first call after `keep`. */
+  /**
+   * Releases the broadcasts that are older than `retentionMs`. A broadcast's age is measured from the first call after
+   * `add`.
+   */
   expire(now: number): void {
     for (const retained of this.#retained) retained.at ??= now
     while ((this.#retained[0]?.at ?? Infinity) <= now - retentionMs) this.#retained.shift()
   }
 
-  /** The broadcasts that a member had to relay lately, each with the end of its arc. */
+  /** Returns the broadcasts that a member was recently asked to relay, each with the end of its arc. */
   getSentVia(relay: Member): { body: Uint8Array; ring: 0 | 1; until: number }[] {
     return this.#retained.flatMap(({ sent: { body, ring, arcs } }) =>
       arcs.filter(({ head }) => head === relay).map(({ until }) => ({ body, ring, until })),

@@ -3,11 +3,11 @@ import type { Member } from '../membership/member.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
 /**
- * One number for the state of all members: the sum of a hash of each member's id, version and liveness. Peers with
- * equal summaries know the same, and need no exchange.
+ * A single number that summarizes the state of all members: the sum of a hash of each member's ID, version and
+ * liveness. Peers with equal summaries have the same state, and need no exchange.
  *
- * Only changed members are hashed again. Recent values are kept: a partner with one of these is merely behind, while an
- * unknown value means that this peer lacks something.
+ * Only changed members are rehashed. Recent values are remembered, because a partner that has one of them is merely
+ * behind, whereas an unknown value means that this peer is missing something.
  */
 export class Summary {
   /** The latest result of `value`. */
@@ -20,13 +20,13 @@ export class Summary {
   readonly #history: number[] = []
   #next = 0
 
-  /** Called when a member's version or liveness has changed, or whether it is shared. */
+  /** Call this when a member's version or liveness changes, or when digests start or stop including it. */
   invalidate(member: Member): void {
     this.#stale.add(member)
     this.#isStale = true
   }
 
-  /** The summary, 0 .. 2^48 - 1. `counts` decides which members are included. */
+  /** Returns the summary, from 0 to 2^48 - 1. `isIncluded` selects the members that it covers. */
   value(isIncluded: (member: Member, now: number) => boolean, now = 0): number {
     if (!this.#isStale) return this.#value
     for (const member of this.#stale) {
@@ -41,7 +41,7 @@ export class Summary {
     return this.#value
   }
 
-  /** Whether this peer had this summary lately. */
+  /** Whether this peer's summary recently had this value. */
   wasRecent(value: number): boolean {
     return this.#history.includes(value)
   }
@@ -64,7 +64,7 @@ export class Summary {
   }
 }
 
-/** The version of a member's log that the latest summary counts. */
+/** Returns the version of a member's log that the latest summary includes. */
 export function getSummarizedVersion({ summaryState }: Member): number {
   return Math.floor(summaryState / 2)
 }

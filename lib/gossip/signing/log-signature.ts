@@ -6,18 +6,23 @@ import { maxCertificateBytes, hashBytes, saltBytes, maxSignatureBytes } from './
 import type { SignatureProvider, Signer, Verifier } from './signature-provider.js'
 import { readTrailerLength, trailerLengthBytes } from '../state/value-heap.js'
 
-/** Fields of a signed head before the signature: head, event count, heartbeat, entry count, salt. */
+/**
+ * The size of a signed head's fields before the signature: head version, event count, heartbeat, entry count and salt.
+ */
 const signedFieldsBytes = 3 * 6 + 1 + saltBytes
 const maxSignedHeadBytes = signedFieldsBytes + maxSignatureBytes
-/** Last bytes of a stored value with a proof: lifetime, kind, number of hashes, length of the tail. */
+/** The size of the fixed fields at the end of a stored signed value: TTL, kind, number of hashes and trailer length. */
 const trailerFooterBytes = 6 + 1 + 1 + trailerLengthBytes
 
-/** What the owner signs, together with a Merkle root: `count` entries up to version `head`, the newest of its log. */
+/**
+ * The data that the owner signs along with a Merkle root. It describes a batch of `count` entries that ends at version
+ * `head`, the newest in the log.
+ */
 class SignedHead {
   readonly bytes: Uint8Array
   /** Version of the newest entry. */
   readonly head: number
-  /** Number of the latest event. */
+  /** The sequence number of the latest event. */
   readonly sequence: number
   /** The owner's heartbeat at the time of signing. */
   readonly beat: number
@@ -42,15 +47,15 @@ class SignedHead {
   }
 }
 
-/** What a section of a signed log begins with. */
+/** The header that precedes the records in a section of a signed log. */
 export interface SignatureHeader {
-  /** Sent only with the beginning of a log. */
+  /** The owner's certificate, which is sent only in a section that starts at version 0. */
   readonly certificate: Uint8Array | undefined
   readonly signedHead: SignedHead
   readonly root: Uint8Array
 }
 
-/** The owner of a log, in one incarnation. */
+/** Identifies the incarnation that owns a log. */
 export interface LogOwner {
   readonly cluster: string
   readonly name: string
@@ -58,14 +63,13 @@ export interface LogOwner {
 }
 
 /**
- * Signs the own log, or verifies another peer's log.
+ * Signs the local log, or verifies another peer's log.
  *
- * The owner signs its entries in batches of up to 256. The entries are the leaves of a Merkle tree, and the
- * owner signs the root. Each entry is stored and relayed with its signed head and its audit path, the hashes that lead
- * to the root.
+ * The owner signs its entries in batches of up to 256. The entries are the leaves of a Merkle tree, and the owner signs
+ * the root. Each entry is stored and relayed with its signed head and its audit path, the hashes that lead to the root.
  *
- * So any peer can relay any part of a log, and the receiver can verify each entry. One signature, which costs about as
- * much as a hundred hashes, covers a whole batch. The newest signed head also proves how long the log is.
+ * As a result, any peer can relay any part of a log, and the receiver can verify each entry. One signature, which costs
+ * about as much as a hundred hashes, covers a whole batch. The newest signed head also proves how long the log is.
  */
 export class LogSignature {
   readonly certificate: Uint8Array
@@ -74,7 +78,7 @@ export class LogSignature {
   readonly #verify: Verifier | undefined
   readonly #signer: Signer | undefined
   readonly #beat: () => number
-  /** Cluster, name and incarnation. Each signature covers them, so it is worthless for another log. */
+  /** The encoded cluster, name and incarnation. Every signature covers them, so it can't be reused for another log. */
   readonly #logContext: Uint8Array
   #newest: SignedHead | undefined
   #root: Uint8Array = noBytes
@@ -98,13 +102,13 @@ export class LogSignature {
     else this.#signer = key
   }
 
-  /** Signs the own log of this incarnation. `beat` returns the current heartbeat. */
+  /** Creates the signer for this incarnation's local log. `beat` returns the current heartbeat. */
   static forSelf(provider: SignatureProvider, owner: LogOwner, beat: () => number): LogSignature {
     const signer = provider.signer()
     return new LogSignature(provider, owner, signer.certificate, signer, beat)
   }
 
-  /** Verifies the log of another peer; undefined if its certificate is not trusted. */
+  /** Creates the verifier for another peer's log. Returns undefined if its certificate isn't trusted. */
   static forPeer(provider: SignatureProvider, owner: LogOwner, certificate: Uint8Array): LogSignature | undefined {
     const verify = provider.trust(certificate, owner.name, owner.incarnation)
     return verify && new LogSignature(provider, owner, certificate.slice(), verify)
@@ -129,7 +133,7 @@ export class LogSignature {
     return true
   }
 
-  /** Writes the heading of a section. With `isFirst` it includes the certificate. */
+  /** Writes a section's signature header, including the certificate if `isFirst` is set. */
   write(writer: Writer, isFirst: boolean): EntryProofs {
     const signedHead = this.#newest as SignedHead
     if (isFirst) writer.bytes(this.certificate)
@@ -138,7 +142,7 @@ export class LogSignature {
     return new EntryProofs(this, signedHead)
   }
 
-  /** Signs a batch of own entries. `keep` receives each value with its proof, to be stored. */
+  /** Signs a batch of local entries. `keep` is called to store each value with its proof appended. */
   sign(entries: readonly Entry[], sequence: number, keep: (entry: Entry, value: BorrowedBytes) => void): void {
     const signedFields = new Writer(signedFieldsBytes)
     signedFields.u48((entries.at(-1) as Entry).version)
@@ -172,7 +176,7 @@ export class LogSignature {
     return this.leaf({ kind, lifetimeMs, version, sequence, key, value }, salt)
   }
 
-  /** Leaf hash of an entry. */
+  /** Computes the Merkle leaf hash of an entry. */
   leaf(fields: SignedFields, salt: Uint8Array): Uint8Array {
     scratch.u8(leafPrefix)
     scratch.raw(salt)
@@ -191,11 +195,11 @@ export class LogSignature {
 
 /** The fields of an entry that its leaf hash covers. */
 export interface SignedFields {
-  /** As on the wire: includes `timedFlag` if the entry has a lifetime. */
+  /** The kind as sent on the wire, which includes `timedFlag` if the entry has a TTL. */
   readonly kind: number
   readonly version: number
   readonly sequence: number
-  /** Counted from when it was written; 0: it does not expire. */
+  /** The original TTL, or 0 if the entry doesn't expire. */
   readonly lifetimeMs: number
   readonly key: string
   readonly value: Uint8Array
@@ -209,14 +213,14 @@ export class EntryProofs {
   #signedHead: SignedHead
   #paths: AuditPaths
 
-  /** Without a signature proofs can be skipped, but not read. */
+  /** Without a `signature`, proofs can be skipped but not verified. */
   constructor(signature: LogSignature | undefined, signedHead: SignedHead) {
     this.#signature = signature
     this.#signedHead = signedHead
     this.#paths = new AuditPaths(signedHead.count)
   }
 
-  /** Writes a record exactly as its owner signed it, plus the remaining lifetime. */
+  /** Writes a record exactly as its owner signed it, along with its remaining TTL and its proof. */
   write(writer: Writer, entry: Entry, previous: number, now: number): void {
     const { bytes } = entry.chunk as { bytes: Uint8Array }
     const { kind, lifetimeMs, valueEnd, siblingsAt, signedHeadAt, end } = parseTrailer(entry)
@@ -281,8 +285,8 @@ export class EntryProofs {
 }
 
 /**
- * A proof shows who wrote an entry to peers that do not have its log. It begins with this credential, which is the same
- * for the whole log: the incarnation and its certificate.
+ * Encodes the credential that starts every standalone proof from a log: the incarnation and its certificate. A
+ * standalone proof shows who wrote an entry to peers that don't have that log.
  */
 export function encodeCredential({ certificate, incarnation }: LogSignature): Uint8Array {
   const writer = new Writer()
@@ -291,7 +295,7 @@ export function encodeCredential({ certificate, incarnation }: LogSignature): Ui
   return writer.take()
 }
 
-/** Size of the credential at the beginning of a proof; 0 if there is none. */
+/** Returns the size of the credential at the start of a proof, or 0 if there is none. */
 export function credentialLength(proof: Uint8Array): number {
   return (
     tryParse(() => {
@@ -303,7 +307,10 @@ export function credentialLength(proof: Uint8Array): number {
   )
 }
 
-/** The rest of a proof: what was signed beside key and value, and the path to the signature. */
+/**
+ * Encodes the part of a standalone proof that follows the credential: the signed fields other than the key and value,
+ * the signed head and the audit path.
+ */
 export function encodeProof(entry: Entry): Uint8Array {
   const { bytes } = entry.chunk as { bytes: Uint8Array }
   const { kind, lifetimeMs, siblingsAt, signedHeadAt, end } = parseTrailer(entry)
@@ -316,7 +323,10 @@ export function encodeProof(entry: Entry): Uint8Array {
   return writer.take()
 }
 
-/** Checks the proofs that begin with one credential. Those of one batch in a row cost one signature. */
+/**
+ * Verifies standalone proofs that share one credential. Consecutive proofs from the same batch need only one signature
+ * check.
+ */
 export class ProofChecker {
   readonly #signature: LogSignature | undefined
   #accepted: { readonly signedHead: Uint8Array; readonly root: Uint8Array } | undefined
@@ -329,7 +339,7 @@ export class ProofChecker {
     })
   }
 
-  /** Whether the rest of a proof shows that the owner wrote this key and value. Never throws. */
+  /** Whether a proof, without its credential, shows that the owner wrote this key and value. Never throws. */
   verify(proof: Uint8Array, key: string, value: Uint8Array): boolean {
     const signature = this.#signature
     if (signature === undefined) return false
@@ -361,7 +371,7 @@ function tryParse<T>(read: () => T): T | undefined {
   }
 }
 
-/** Reads the heading of a section. Throws {@link Malformed}. */
+/** Reads a section's signature header. Throws {@link Malformed}. */
 export function readSignatureHeader(reader: Reader, isFirst: boolean): SignatureHeader {
   const certificate = isFirst ? reader.bytes(maxCertificateBytes) : undefined
   const signedHead = new SignedHead(reader.bytes(maxSignedHeadBytes).slice())
@@ -369,7 +379,7 @@ export function readSignatureHeader(reader: Reader, isFirst: boolean): Signature
   return { certificate, signedHead, root: reader.source.subarray(at, at + hashBytes) }
 }
 
-/** An own value in the stored format, before it is signed. */
+/** Encodes a local value that hasn't been signed yet in the storage format of signed logs. */
 export function encodeUnsigned(value: BorrowedBytes, kind: Kind, lifetimeMs: number): BorrowedBytes {
   const isTimed = kind !== Kind.tombstone && lifetimeMs !== Infinity
   const tail = isTimed ? { kind: kind | timedFlag, lifetimeMs: Math.ceil(lifetimeMs) } : { kind, lifetimeMs: 0 }
@@ -384,8 +394,8 @@ interface ProofTrailer {
 }
 
 /**
- * A value in the stored format: the value, its audit path, the signed head, and the signed fields that {@link Entry}
- * lacks. The result is valid until the next call.
+ * Encodes a value in the storage format of signed logs: the value, its audit path, the signed head, and the signed
+ * fields that {@link Entry} doesn't have. The result is valid until the next call.
  */
 function appendTrailer(source: BorrowedBytes, start: number, end: number, tail: ProofTrailer): BorrowedBytes {
   const { kind, lifetimeMs, siblings, signedHead } = tail
@@ -401,7 +411,7 @@ function appendTrailer(source: BorrowedBytes, start: number, end: number, tail: 
   return scratch.lend()
 }
 
-/** Offsets of the parts of a stored value. */
+/** Returns the signed kind and TTL of a stored value, and the offsets of its parts. */
 function parseTrailer(entry: Entry): {
   readonly kind: number
   readonly lifetimeMs: number
@@ -430,5 +440,5 @@ function concat(parts: readonly Uint8Array[]): Uint8Array {
 }
 
 const scratch = new Writer()
-/** Leaf of an entry that was replaced before it was signed. */
+/** The leaf hash used for an entry that was replaced before it was signed. */
 const replacedLeaf = new Uint8Array(hashBytes)

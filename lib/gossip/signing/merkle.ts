@@ -1,12 +1,12 @@
 import { noBytes, type Reader, type Writer } from '../wire/bytes.js'
 import { hashBytes } from './signature-provider.js'
 
-/** The part of a `SignatureProvider` that trees use. */
+/** The part of `SignatureProvider` that Merkle trees need. */
 interface Hasher {
   hash(head: Uint8Array, rest: Uint8Array): Uint8Array
 }
 
-/** Prefixes of hashed data. They keep leaves and inner nodes apart. */
+/** Domain separation prefixes, which keep a leaf's hash from being mistaken for an inner node's. */
 export const leafPrefix = 0
 const nodePrefix = 1
 
@@ -15,7 +15,9 @@ export function treeDepth(count: number): number {
   return 32 - Math.clz32(count - 1)
 }
 
-/** How many levels below `depth` have a sibling for this leaf. The last node of a level can be without one. */
+/**
+ * Counts the levels below `depth` at which this leaf's path has a sibling. The last node of a level may not have one.
+ */
 export function siblingsBelow(depth: number, index: number, count: number): number {
   let siblings = 0
   for (let level = 0; level < depth; level++) siblings += Number(hasSibling(level, index, count))
@@ -28,7 +30,7 @@ function hasSibling(level: number, index: number, count: number): boolean {
 
 /** A Merkle tree (CRYPTO 1987). A node without a sibling moves up unchanged. */
 export class MerkleTree {
-  /** From the leaves to the root. */
+  /** The hashes at each level, from the leaves to the root. */
   readonly #levels: (readonly Uint8Array[])[] = []
 
   constructor(leaves: readonly Uint8Array[], hasher: Hasher) {
@@ -65,7 +67,7 @@ export class MerkleTree {
  */
 export class AuditPaths {
   readonly count: number
-  /** The previous leaf; -1: none. */
+  /** The index of the previous leaf, or -1 if there is none. */
   #last = -1
   /** Nodes on the path of the previous leaf, and their siblings, by level. */
   readonly #nodes: Uint8Array[] = []
@@ -86,8 +88,8 @@ export class AuditPaths {
   }
 
   /**
-   * Writes the hashes of a leaf's audit path that the reader does not know yet. `source` holds the whole path from
-   * `start` on.
+   * Writes the hashes of a leaf's audit path that the reader doesn't know yet. The full path is in `source`, at offset
+   * `start`.
    */
   write(writer: Writer, index: number, source: Uint8Array, start: number): void {
     writer.raw(source, start, start + this.hashesSent(index) * hashBytes)

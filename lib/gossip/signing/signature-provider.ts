@@ -1,32 +1,34 @@
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 
 /**
- * Cryptography that log signatures need from the host. Only clusters with certificates have one; other logs are not
- * signed. See `log-signature.ts`.
+ * The cryptographic operations that the host provides for log signatures. Only clusters with certificates have a
+ * provider, and logs are unsigned without one. See `log-signature.ts`.
  */
 export interface SignatureProvider {
-  /** Signs with the current certificate and key. An incarnation keeps the signer it began with. */
+  /** Returns a signer for the current certificate and key. An incarnation keeps the signer that it started with. */
   signer(): Signer
   /**
-   * Checks any bytes as a certificate.
+   * Validates untrusted bytes as a certificate, and returns a verifier for it.
    *
-   * @returns undefined if no authority signed it, if it is for another name, or if it was not valid when the
-   * incarnation began
+   * @returns undefined if no trusted CA signed it, if it is for another name, or if it wasn't valid when the
+   *   incarnation started
    */
   trust(certificate: Uint8Array, name: string, incarnation: number): Verifier | undefined
-  /** Whether the current certificate is valid at this unix time, and has another authority than `certificate`. */
+  /**
+   * Whether the current certificate is valid at this Unix time, and was issued by a different CA than `certificate`.
+   */
   hasNewAuthority?(certificate: Uint8Array, wallMs: number): boolean
-  /** Collision-resistant hash of `head` followed by `rest`: `hashBytes` long. */
+  /** Returns a collision-resistant hash of `head` followed by `rest`, which is `hashBytes` long. */
   readonly hash: (head: BorrowedBytes, rest: Uint8Array) => Uint8Array
-  /** `saltBytes` unpredictable bytes. */
+  /** Returns `saltBytes` unpredictable bytes. */
   salt(): Uint8Array
 }
 
 /** Signs for one incarnation of the local peer. */
 export interface Signer {
-  /** The own certificate, in the format that `trust` checks. At most `certificateBytesMax`. */
+  /** The local peer's certificate, in the format that `trust` accepts. At most `maxCertificateBytes` long. */
   readonly certificate: Uint8Array
-  /** At most `signatureBytesMax`. */
+  /** Returns a signature of at most `maxSignatureBytes`. */
   sign(statement: Uint8Array): Uint8Array
 }
 

@@ -1,5 +1,5 @@
 /**
- * The key of a peer that has closed its TCP port, and still finishes its work. A refused dial is then no proof that its
- * process is gone.
+ * The key that a peer sets when it has closed its TCP port but is still finishing its work. A refused connection then
+ * doesn't prove that its process has exited.
  */
 export const portClosedKey = '\0vclosed'

@@ -2,19 +2,21 @@ import { assert } from '../../common/pure/checks.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
 /**
- * The memory of a column. It doubles up to the size of a page, and then gets further pages. So it never copies much,
- * and leaves little unused.
+ * The paged storage of a column. The first page doubles until it reaches the full page size, and then more pages are
+ * added. This keeps copies small and wastes little memory.
  *
- * Each entry of a table takes dozens of reads and writes of cells. So `at` and `set` call nothing, which lets V8 inline
- * them, and each type of array has its own pair: shared methods would turn each integer into a float.
+ * Each table entry requires dozens of cell reads and writes, so `at` and `set` make no calls on their fast path, which
+ * lets V8 inline them. Each array type has its own pair, because shared methods would convert every integer to a float.
  */
 abstract class PagedArray<Cells extends Uint32Array | Float64Array> {
-  /** Small columns have pages too. Otherwise V8 would recompile all callers when a column gets its second page. */
+  /**
+   * Even small columns use a page array. Otherwise, V8 would recompile all callers when a column gets its second page.
+   */
   protected readonly pages: Cells[]
   protected readonly bits = thresholds.pageBits
   protected readonly mask = pageLength() - 1
 
-  /** @param length the number of cells to allocate at first */
+  /** @param length the number of cells to allocate initially */
   constructor(length: number) {
     this.pages = [this.newPage(Math.min(length, pageLength()))]
     for (let at = pageLength(); at < length; at += pageLength()) this.pages.push(this.newPage(pageLength()))
@@ -24,7 +26,7 @@ abstract class PagedArray<Cells extends Uint32Array | Float64Array> {
   abstract set(index: number, value: number): void
   protected abstract newPage(length: number): Cells
 
-  /** Sets a cell that has no memory yet. */
+  /** Allocates memory for a cell that has none yet, and sets it. */
   protected grow(index: number, value: number): void {
     assert(index >= 0, 'the index of a cell is not negative')
     const { pages } = this
@@ -37,7 +39,7 @@ abstract class PagedArray<Cells extends Uint32Array | Float64Array> {
     if (pageOf(index) > 0) crossings.pageBits++
   }
 
-  /** Frees the memory of the cells from `length` on. */
+  /** Frees the cells at index `length` and above. */
   truncate(length: number): void {
     const page = this.pages[pageOf(length)]
     this.pages.splice(pageOf(length) + 1)
@@ -52,8 +54,8 @@ abstract class PagedArray<Cells extends Uint32Array | Float64Array> {
 }
 
 /**
- * A column of integers from 0 to 2^32 - 1, without an end: it grows when a cell beyond its memory is set, and all other
- * cells are 0. A typed array would ignore such a write in silence.
+ * An unbounded array of integers from 0 to 2^32 - 1, in which unset cells are 0. It grows when a cell beyond its
+ * capacity is set, whereas a typed array would silently ignore that write.
  */
 export class Column extends PagedArray<Uint32Array> {
   at(index: number): number {
@@ -72,7 +74,7 @@ export class Column extends PagedArray<Uint32Array> {
     else this.grow(index, value)
   }
 
-  /** The first cell from `start` to before `end` with a value, which must not be 0; -1 if no cell has it. */
+  /** Returns the index of the first cell in [`start`, `end`) that contains `value`, or -1. `value` must not be 0. */
   indexOf(value: number, start: number, end: number): number {
     for (let first = start & ~this.mask; first < end; first += this.mask + 1) {
       const page = this.pages[first >>> this.bits]
@@ -93,7 +95,7 @@ export class Column extends PagedArray<Uint32Array> {
   }
 }
 
-/** A {@link Column} of any numbers. */
+/** Like {@link Column}, but stores 64-bit floats. */
 export class FloatColumn extends PagedArray<Float64Array> {
   at(index: number): number {
     const pageIndex = index >>> this.bits
@@ -121,12 +123,12 @@ export function pageLength(): number {
   return 1 << thresholds.pageBits
 }
 
-/** The number of the page that holds a cell. */
+/** Returns the index of the page that contains a cell. */
 export function pageOf(index: number): number {
   return index >>> thresholds.pageBits
 }
 
-/** The place of a cell within its page. */
+/** Returns a cell's offset within its page. */
 export function offsetInPage(index: number): number {
   return index & ((1 << thresholds.pageBits) - 1)
 }

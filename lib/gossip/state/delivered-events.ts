@@ -4,21 +4,24 @@ import { getIdentity } from '../identity.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
 /**
- * Key under which an incarnation names the former ones whose events it repeats, with the same numbers. A peer whose
- * clock went back begins a new incarnation in the middle of its run.
+ * The key under which an incarnation lists the earlier incarnations whose events it carries over, with the same
+ * sequence numbers. This happens when a running peer has to start a new incarnation because its clock was set back.
  */
 export const formerIncarnationsKey = '\0vformer'
-/** Most former incarnations that are named. */
+/** Maximum number of former incarnations to list. */
 const maxFormerIncarnations = 16
 
 /**
- * How far this peer has heard the events of logs that it no longer holds. A log can return with events that still last:
- * after a long partition, or when this peer stops and starts.
+ * Remembers the last delivered event of each dropped log, to prevent duplicates. A log can return with unexpired events
+ * after a long partition, or when this peer is stopped and restarted.
  */
 export class DeliveredEvents {
-  /** By id of the incarnation: the number of the latest event, and until when any of them lasts. */
+  /** By log ID: the sequence number of the latest event, and when the last of the log's events expires. */
   readonly #unexpired = new Map<number, { readonly sequence: number; readonly until: number }>()
-  /** Those whose events have ended here. They can last longer elsewhere. Bounded by `maxForgottenMembers`. */
+  /**
+   * The sequence numbers of logs whose events have expired locally, but may not have on other peers. Bounded by
+   * `maxForgotten`.
+   */
   readonly #expired = new Map<number, number>()
   readonly #maxUnexpired: number
 
@@ -26,7 +29,7 @@ export class DeliveredEvents {
     this.#maxUnexpired = maxUnexpired
   }
 
-  /** A log is dropped. */
+  /** Called when a log is dropped. `until` is when its last event expires. */
   remember(id: number, sequence: number, until: number, now: number): void {
     if (sequence === 0) return
     const before = this.#unexpired.get(id)
@@ -35,7 +38,7 @@ export class DeliveredEvents {
       until: Math.max(until, before?.until ?? until),
     })
     this.#expired.delete(id)
-    // Checking all of them each time would be quadratic when many logs go at once.
+    // Sweeping on every call would take quadratic time when many logs are dropped together.
     if (this.#unexpired.size % thresholds.maxForgottenMembers === 0 || this.#unexpired.size > this.#maxUnexpired)
       this.#sweep(now)
   }
@@ -49,7 +52,7 @@ export class DeliveredEvents {
     }
   }
 
-  /** Number of the latest event that was heard of any of these incarnations; 0: none. */
+  /** Returns the highest sequence number delivered from any of these incarnations, or 0 if there is none. */
   latestSequence(name: string, incarnations: readonly number[]): number {
     if (this.#unexpired.size === 0 && this.#expired.size === 0) return 0
     return Math.max(0, ...incarnations.map((incarnation) => this.#sequenceOf(getIdentity(name, incarnation).id)))
@@ -60,21 +63,21 @@ export class DeliveredEvents {
   }
 }
 
-/** The value of {@link formerKey}. */
+/** Encodes the value of {@link formerIncarnationsKey}. */
 export function encodeIncarnations(incarnations: readonly number[]): Uint8Array {
   const writer = new Writer()
   for (const incarnation of incarnations.slice(-maxFormerIncarnations)) writer.varint(incarnation)
   return writer.take()
 }
 
-/** Never throws: the numbers before a malformed one count. */
+/** Decodes the value of {@link formerIncarnationsKey}. Never throws. */
 export function decodeIncarnations(bytes: Uint8Array | undefined): number[] {
   const incarnations: number[] = []
   const reader = new Reader(bytes ?? new Uint8Array(0))
   try {
     while (reader.left > 0 && incarnations.length < maxFormerIncarnations) incarnations.push(reader.counter())
   } catch {
-    // See above.
+    // Keep the numbers that precede the malformed one.
   }
   return incarnations
 }

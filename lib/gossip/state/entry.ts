@@ -1,6 +1,6 @@
 /** Kinds of log entries, as numbered on the wire. */
 export const Kind = {
-  /** A key has a value. The empty key holds the peer's metadata. */
+  /** Sets a key's value. The empty key contains the peer's metadata. */
   set: 0,
   /** A key was deleted or has expired. */
   tombstone: 1,
@@ -125,5 +125,5 @@ export class Entry {
   }
 }
 
-/** Reads the entries of an empty log. */
+/** An entry reader for an empty log, which always returns undefined. */
 export const noEntries = (): Entry | undefined => undefined

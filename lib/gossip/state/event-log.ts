@@ -7,32 +7,38 @@ import { Entry, type Kind, type ValueChunk } from './entry.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 import { createChunk } from './value-heap.js'
 
-/** Columns of {@link EventBlock.numbers} and {@link EventBlock.places}, and how many there are of each. */
+/**
+ * The index of each field within an event's cells in {@link EventBlock.numbers} and {@link EventBlock.locations}.
+ * `columns` is the number of cells per event in each.
+ */
 const column = { version: 0, deadline: 1, sequence: 2, kind: 0, offset: 1, length: 2 } as const
 const columns = 3
-/** The kind of a dropped event. */
+/** The kind value that marks a dropped event. */
 const droppedKind = 0xff
 
 const minBlockBytes = 128
-/** A block is copied if its events count for less than this part of its memory, so that `maxEventBytes` bounds that. */
+/**
+ * A block is compacted if its events account for less than this fraction of its memory, so that `maxEventBytes` also
+ * bounds actual memory use.
+ */
 const minBlockUtilization = 3 / 4
-/** A block is also copied if less than this share of its events is in force. */
+/** A block is also compacted if less than this fraction of its events are still live. */
 const minLiveFraction = 1 / 4
 
-/** Consecutive events. */
+/** A run of consecutive events, stored in columns. */
 interface EventBlock {
   readonly keys: string[]
   /** Version, deadline and sequence number of each event. */
   readonly numbers: FloatColumn
-  /** Kind of each event, and where its value is. */
+  /** The kind of each event, and the offset and length of its value. */
   readonly locations: Column
-  /** The values. `live` is the size of the values in force. */
+  /** The buffer that contains the values. Its `live` is the total size of those that haven't been dropped. */
   chunk: ValueChunk
-  /** Whether the memory of the values is a received message. */
+  /** Whether `chunk` is the buffer of a received message rather than a copy. */
   readonly usesMessageBuffer: boolean
-  /** Index of the first event that may be in force. */
+  /** The index of the first event that may still be live. */
   head: number
-  /** Number of events in force. */
+  /** The number of live events. */
   count: number
   /** No event expires before this time. */
   dueAt: number
@@ -41,19 +47,20 @@ interface EventBlock {
 /**
  * The events and membership messages of one log, in version order.
  *
- * Events are many, and live for seconds. As an object each, they would be copied by the garbage collector twice, which
- * takes longer than their delivery. So they are stored in columns, and an {@link Entry} is made when one is read.
+ * Events are numerous and live for several seconds. If each were an object, the garbage collector would copy it twice,
+ * which takes longer than delivering it. They are therefore stored in columns, and an {@link Entry} is created on each
+ * read.
  */
 export class EventLog {
-  /** What all events count towards `maxEventBytes`. */
+  /** The total size of all events, as counted toward `maxEventBytes`. */
   bytes = 0
   changesUntilCheck = 0
-  /** Oldest first. None is empty. */
+  /** The blocks, oldest first. None of them is empty. */
   #blocks: EventBlock[] = []
   #valueBytes = 0
   readonly #signed: boolean
 
-  /** `signed`: all values end with a proof; see `lib/gossip/signing/log-signature.ts`. */
+  /** If `signed` is set, every value ends with a proof; see `lib/gossip/signing/log-signature.ts`. */
   constructor(signed = false) {
     this.#signed = signed
   }
@@ -72,7 +79,10 @@ export class EventLog {
     this.#add(block, entry, offset, end - start)
   }
 
-  /** Like `append`, for a value in a received message. The log can keep the memory of the message instead of a copy. */
+  /**
+   * Like `append`, but for a value in a received message. The log may keep the message's buffer instead of copying the
+   * value.
+   */
   appendReceived(entry: Entry, message: Uint8Array, start: number, end: number): void {
     if (message.length < thresholds.minSharedBytes || this.#signed) return this.append(entry, message, start, end)
     let block = this.#blocks[this.#blocks.length - 1]
@@ -84,7 +94,10 @@ export class EventLog {
     checkAfterChange(this)
   }
 
-  /** All events of a message were appended. If they are a small part of it, they move to the block before it. */
+  /**
+   * Call this after appending a message's events. If they take up only a small part of its buffer, they are copied so
+   * that the buffer can be freed.
+   */
   endMessage(): void {
     const block = this.#blocks[this.#blocks.length - 1]
     if (block?.usesMessageBuffer !== true || !isSparse(block)) return
@@ -100,7 +113,10 @@ export class EventLog {
     checkAfterChange(this)
   }
 
-  /** Drops the oldest events up to `version`, until all count at most `bytesMax` or only the newest is left. */
+  /**
+   * Drops the oldest events until the total size is at most `maxBytes`. It never drops the newest event, or any after
+   * `version`.
+   */
   dropOldest(maxBytes: number, version = Infinity): void {
     while (this.bytes > maxBytes) {
       const block = this.#blocks[0] as EventBlock
@@ -111,7 +127,7 @@ export class EventLog {
     }
   }
 
-  /** Drops all events that have expired. Returns when the next one does, or Infinity. */
+  /** Drops all expired events. Returns when the next one expires, or Infinity. */
   expire(now: number): number {
     let next = Infinity
     for (let i = this.#blocks.length - 1; i >= 0; i--) {
@@ -145,7 +161,7 @@ export class EventLog {
     this.bytes += growth
   }
 
-  /** Returns a function that reads the events after `version`: one with each call, then undefined. */
+  /** Returns a function that yields the next event after `version` on each call, and undefined at the end. */
   after(version: number): () => Entry | undefined {
     let { block, index, at } = this.#find(version)
     return () => {
@@ -161,7 +177,7 @@ export class EventLog {
     }
   }
 
-  /** All entries of the kinds from `least` to `most`. */
+  /** Returns all entries whose kind is between `minKind` and `maxKind`, inclusive. */
   ofKinds(minKind: Kind, maxKind: Kind): Entry[] {
     const found: Entry[] = []
     for (const block of this.#blocks) {
@@ -173,7 +189,7 @@ export class EventLog {
     return found
   }
 
-  /** See `CheckedTable`. */
+  /** Verifies the invariants in self-check mode; see `CheckedTable`. */
   check(): number {
     const total = { events: 0, bytes: 0, valueBytes: 0 }
     let previous = 0
@@ -206,7 +222,7 @@ export class EventLog {
     pointToValue(entry, block.chunk, offset, length)
   }
 
-  /** The newest block, with room for a value, or a new one. */
+  /** Returns the newest block if a value of this length fits in it, or starts a new block. */
   #getWritableBlock(length: number): EventBlock {
     const block = this.#blocks[this.#blocks.length - 1]
     const { maxBlockEvents, maxBlockBytes } = thresholds
@@ -223,10 +239,10 @@ export class EventLog {
   }
 
   #startBlock(bytes: Uint8Array, memory: 'message' | 'own'): EventBlock {
-    // Blocks of one log mostly have as many events.
+    // The blocks of a log usually have similar numbers of events, so size the new block like the previous one.
     const count = this.#blocks[this.#blocks.length - 1]?.keys.length ?? 1
     const block = this.#newBlock(bytes, memory, count)
-    // The previous block was not checked while it was the newest.
+    // The newest block is never compacted, so check the previous one now.
     if (this.#blocks.push(block) > 1) this.#compactIfSparse(this.#blocks.length - 2)
     return block
   }
@@ -270,7 +286,7 @@ export class EventLog {
     while (block.head < keys.length && locations.at(block.head * columns + column.kind) === droppedKind) block.head++
   }
 
-  /** Copies the events in force to memory of their size, if they are a small part of their block. */
+  /** Copies a block's live events to a buffer of the exact size, if they make up only a small part of the block. */
   #compactIfSparse(at: number): void {
     const block = this.#blocks[at] as EventBlock
     const { chunk, keys } = block
@@ -287,7 +303,9 @@ export class EventLog {
     this.#blocks[at] = copy
   }
 
-  /** The place of the first event after `version`, which may be dropped. After the last event, the end of the log. */
+  /**
+   * Locates the first event after `version`, which may have been dropped. If there is none, returns the end of the log.
+   */
   #find(version: number): { block: EventBlock | undefined; index: number; at: number } {
     let at = this.#blocks.length - 1
     // Most callers ask for the newest events.
@@ -306,13 +324,13 @@ export class EventLog {
   }
 }
 
-/** Whether a block takes much more memory than its events count for. */
+/** Whether a block uses much more memory than its events count toward `maxEventBytes`. */
 function isSparse({ chunk, count }: EventBlock): boolean {
   const counted = chunk.live + count * entryOverheadBytes
   return counted < chunk.buffer.byteLength * minBlockUtilization && chunk.bytes.length > minBlockBytes
 }
 
-/** Appends an event whose value is in the memory of the block. */
+/** Appends an event whose value is already in the block's buffer. */
 function append(block: EventBlock, entry: Entry, offset: number, length: number): void {
   const at = block.keys.push(entry.key) * columns - columns
   const { numbers, locations } = block
@@ -327,7 +345,7 @@ function append(block: EventBlock, entry: Entry, offset: number, length: number)
   if (entry.deadline < block.dueAt) block.dueAt = entry.deadline
 }
 
-/** Makes room for a value, in larger memory if necessary. Entries that were read keep the old one. */
+/** Grows the block's buffer if a value doesn't fit. Entries that were already read keep pointing to the old buffer. */
 function reserve(block: EventBlock, length: number): void {
   const { chunk } = block
   const needed = chunk.used + length
@@ -337,7 +355,7 @@ function reserve(block: EventBlock, length: number): void {
   block.chunk = Object.assign(createChunk(bytes, chunk.signed), { used: chunk.used, live: chunk.live })
 }
 
-/** An event as an entry; undefined if it was dropped. */
+/** Creates an `Entry` for the event at an index, or returns undefined if that event was dropped. */
 function entryAt(block: EventBlock, index: number): Entry | undefined {
   const { numbers, locations, keys, chunk } = block
   const at = index * columns

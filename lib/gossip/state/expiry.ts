@@ -3,14 +3,17 @@ import { chargedSteps, Slices } from '../../common/pure/slices.js'
 import { thresholds } from '../../common/pure/thresholds.js'
 import { type Bucketed, TimeBuckets } from '../../common/pure/time-buckets.js'
 
-/** Width of a bucket: entries expire up to this much late, later if they are many. Reads check the exact deadline. */
+/**
+ * The resolution of the timers. Entries expire up to this much late, or later if many are due. Reads check the exact
+ * deadline.
+ */
 const bucketMs = 16
 
-/** The deadline of an entry. */
+/** The expiry timer of an entry. */
 export interface Timer {
   readonly owner: TimerOwner
   readonly deadline: number
-  /** Where the owner keeps the entry. */
+  /** The row in which the owner stores the entry. */
   row: number
 }
 
@@ -32,16 +35,16 @@ class LinkedTimer implements Timer, Bucketed {
   }
 }
 
-/** Expires entries in the ticks of the protocol, a slice at a time. */
+/** Expires entries during protocol ticks, one slice at a time. */
 export class Expiry {
   changesUntilCheck = 0
-  /** Removes entries that go in large numbers for other reasons. */
+  /** Runs bulk removals that aren't caused by expiry, such as those after a resync. */
   readonly slices = new Slices()
   readonly #timers = new TimeBuckets<LinkedTimer>(bucketMs)
-  /** Further steps for the next run; undefined: the last one has left no timer that was due. */
+  /** The extra step budget for the next run, or undefined if the last run handled every timer that was due. */
   #extraSteps: number | undefined
 
-  /** `deadline` must be finite. */
+  /** Creates a timer. `deadline` must be finite. */
   add(owner: TimerOwner, deadline: number, row = 0): Timer {
     const timer = new LinkedTimer(owner, deadline, row)
     this.#timers.add(timer, deadline)
@@ -49,7 +52,7 @@ export class Expiry {
     return timer
   }
 
-  /** Does nothing with a timer that was due or cancelled. */
+  /** Cancels a timer. Does nothing if it has already fired or been canceled. */
   cancel(timer: Timer): void {
     this.#timers.remove(timer as LinkedTimer)
     checkAfterChange(this)
@@ -60,7 +63,7 @@ export class Expiry {
     return this.#timers.firstEnd
   }
 
-  /** Passes the timers that are due to their owners, at most a slice. {@link Expiry.nextDue} shows if some are left. */
+  /** Fires the timers that are due, up to one slice's worth. {@link Expiry.nextDue} shows whether any remain. */
   run(now: number): void {
     const maxSteps = thresholds.sliceSteps + (this.#extraSteps ?? 0)
     const before = chargedSteps()
@@ -72,13 +75,13 @@ export class Expiry {
     this.#extraSteps = this.nextDue <= now ? 0 : undefined
   }
 
-  /** See `Slices.enlarge`. It applies to the timers too. */
+  /** Adds steps to the next slice, for both the timers and `slices`; see `Slices.enlarge`. */
   addStepBudget(steps: number): void {
     if (this.#extraSteps !== undefined) this.#extraSteps += steps
     this.slices.extendNextSlice(steps)
   }
 
-  /** See `CheckedTable`. */
+  /** Verifies the invariants in self-check mode; see `CheckedTable`. */
   check(): number {
     return this.#timers.check()
   }

@@ -10,32 +10,35 @@ import { RowRemap, iterateRows, type NumberedRows, type RowMapping } from './row
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
 const minSlots = 16
-/** About the memory of a row without its key, here and in the owner's columns. */
+/** The approximate memory used by a row, excluding its key, in this index and in the owner's columns. */
 const rowOverheadBytes = 32
-/** Stands in for the hash of a deleted row. No key has this hash. */
+/** The hash value that marks a deleted row. No key has this hash. */
 const deletedHash = 0
 
-/** Writing so many adjacent slots costs less than rehashing one row. */
+/** Initializing this many adjacent slots costs less than rehashing one row. */
 const slotsPerRow = 16
 
-/** With this share of deleted memory a compaction cannot wait for slices: a turn can delete without end. */
+/**
+ * Once this fraction of the memory belongs to deleted rows, compaction can't wait for the next slice, because the
+ * application may keep deleting synchronously.
+ */
 const urgentWasteRatio = 15 / 16
-/** Each deletion then takes so many of its steps. */
+/** While compaction is urgent, each deletion runs this many of its steps. */
 const urgentStepsPerDelete = 4
 
-/** Has columns by the rows of an index, and follows its compactions. */
+/** An object whose columns are addressed by the rows of an index, and must be updated when the index is compacted. */
 export interface RowOwner {
-  /** Moves a row to the lower number `to`, whose former row was deleted. */
+  /** Moves a row to the lower row number `to`, which is vacant. */
   moveRow(from: number, to: number): void
-  /** Frees the memory of the rows from `count` on. */
+  /** Frees the rows at index `count` and above. */
   truncateRows(count: number): void
 }
 
 /**
- * Numbers keys in the order in which they were added. The number is the key's **row** in the columns of the owner.
+ * Assigns numbers to keys in insertion order. A key's number is its **row** in the owner's columns.
  *
- * Keys are stored as bytes, end to end, and found through a hash table with linear probing. That takes a third of the
- * memory of a Map with its strings, and leaves the garbage collector nothing to copy.
+ * Keys are stored contiguously as bytes, and looked up through a hash table with linear probing. This takes a third of
+ * the memory of a Map and its strings, and leaves the garbage collector nothing to copy.
  */
 export class KeyIndex implements NumberedRows {
   /** Number of keys. */
@@ -43,26 +46,29 @@ export class KeyIndex implements NumberedRows {
   readonly #seed: number
   readonly #owner: RowOwner
   readonly #slices: Slices
-  /** Number of rows, deleted ones included. */
+  /** The number of rows, including deleted ones. */
   #rowCount = 0
-  /** Memory of the deleted rows with their keys. */
+  /** The memory used by deleted rows and their keys. */
   #deletedBytes = 0
-  /** The keys. Behind them is the key of the latest lookup, ready to be added. */
+  /** The encoded keys, followed by the key of the latest lookup, so that it can be added without encoding it again. */
   readonly #bytes = new KeyBytes()
-  /** For each row: where its key begins, and its hash. Then where the last key ends. */
+  /**
+   * Two cells per row: the offset of its key, and its hash. A final cell contains the offset at which the last key
+   * ends.
+   */
   #cells = new Column(16)
   /**
-   * A row plus 1, or 0 if the slot is free. About half are in use at most. The bits that no row needs come from the
-   * hash, so that most mismatches are found without reading the row.
+   * The hash table, which stays at most about half full. Each slot contains a row plus 1, or 0 if it is free. The
+   * unused upper bits come from the hash, so that most mismatches are detected without reading the row.
    */
   #slots = new Uint32Array(minSlots)
   /**
-   * The slots that a rehash fills, how many of them it has prepared, and the row that it has reached. Searches use the
-   * old slots until the rehash ends.
+   * The incremental rehash in progress: its new slots, how many of them are initialized, and the next row to insert.
+   * Lookups use the old slots until it finishes.
    */
   #rehash: { readonly slots: Uint32Array<ArrayBuffer>; prepared: number; reached: number } | undefined
   #remap = new RowRemap()
-  /** The compaction that runs, or waits in the slices. */
+  /** The compaction that is running or waiting for a slice. */
   #compaction: Steps | undefined
   // Caches the latest lookup, because most callers read a key and then change it.
   #key: string | undefined = undefined
@@ -71,7 +77,7 @@ export class KeyIndex implements NumberedRows {
   #keyEnd = 0
   #keyHash = 0
 
-  /** @param seed keeps senders from choosing keys with equal hashes; it changes no result */
+  /** @param seed the hash seed, which keeps senders from choosing colliding keys. It doesn't affect any result. */
   constructor(seed: number, owner: RowOwner, slices: Slices) {
     this.#owner = owner
     this.#slices = slices
@@ -84,7 +90,7 @@ export class KeyIndex implements NumberedRows {
   }
 
   #lookUp(key: string): number {
-    // Longer keys are never stored, so a lookup of one must not enlarge the memory.
+    // Longer keys are never stored, so looking one up must not grow the key buffer.
     if (key.length > maxWireKeyBytes) return -1
     this.#encode(key)
     return (this.#keyRow = this.#probeLatest())
@@ -95,7 +101,7 @@ export class KeyIndex implements NumberedRows {
     return this.#probe(this.#keyStart, this.#keyEnd, this.#keyHash)
   }
 
-  /** The row of the key in a range of the bytes, or -1. */
+  /** Returns the row of the key that is encoded at this range of `#bytes`, or -1. */
   #probe(start: number, end: number, hash: number): number {
     const cells = this.#cells
     const slots = this.#slots
@@ -108,7 +114,7 @@ export class KeyIndex implements NumberedRows {
     return -1
   }
 
-  /** Writes a key behind the others, and computes its hash. */
+  /** Encodes a key after the stored ones, and computes its hash. */
   #encode(key: string): void {
     const start = this.#cells.at(2 * this.#rowCount)
     const bytes = this.#bytes.reserve(start, 3 * key.length)
@@ -144,7 +150,9 @@ export class KeyIndex implements NumberedRows {
     return true
   }
 
-  /** The row of a key of at most {@link keyBytesMax}. A new key gets the row after all others. */
+  /**
+   * Finds or adds a key, and returns its row. A new key is appended, and must not be longer than {@link keyBytesMax}.
+   */
   add(key: string): number {
     const found = this.find(key)
     if (found >= 0) return found
@@ -153,7 +161,7 @@ export class KeyIndex implements NumberedRows {
     return (this.#keyRow = this.#append())
   }
 
-  /** Finds or adds a key that is given in the encoding of `writeText`, and returns its row. */
+  /** Finds or adds a key that has already been encoded with `writeText`, and returns its row. */
   addBytes(source: BorrowedBytes, start: number, end: number): number {
     const row = this.#findBytes(source, start, end)
     return row < 0 ? this.#append() : row
@@ -190,8 +198,8 @@ export class KeyIndex implements NumberedRows {
   }
 
   /**
-   * Deletes a row. Once deleted rows take most of the memory, a compaction numbers the others from 0 again. So the
-   * number of any row can change here, and in later slices.
+   * Deletes a row. Once deleted rows take up most of the memory, a compaction renumbers the remaining ones from 0. Any
+   * row number can therefore change during this call, or in a later slice.
    */
   delete(row: number): void {
     assert(this.has(row), 'a row is deleted once')
@@ -210,12 +218,12 @@ export class KeyIndex implements NumberedRows {
     return this.#deletedBytes > Math.max(thresholds.minDeletedBytes, ratio * this.#bytesBelow(this.#rowCount))
   }
 
-  /** Memory of the first rows with their keys. */
+  /** Returns the memory used by all rows before `row`, including their keys. */
   #bytesBelow(row: number): number {
     return rowOverheadBytes * row + this.#cells.at(2 * row)
   }
 
-  /** Number of rows, deleted ones included. */
+  /** The number of rows, including deleted ones. */
   get rowCount(): number {
     return this.#rowCount
   }
@@ -247,7 +255,7 @@ export class KeyIndex implements NumberedRows {
     return this.#cells.at(2 * row + 2) - this.#cells.at(2 * row)
   }
 
-  /** Writes a key as a text. */
+  /** Writes a row's key as a length-prefixed string. */
   writeKey(row: number, writer: Writer): void {
     const start = this.#cells.at(2 * row)
     writer.bytes(this.#bytes.page(start), offsetInPage(start), offsetInPage(start) + this.keyBytesAt(row))
@@ -258,7 +266,7 @@ export class KeyIndex implements NumberedRows {
     return length === 0 || (length > 0 && offsetInPage(start) + length <= this.#bytes.page(start).length)
   }
 
-  /** All rows in order; see {@link rowsOf}. */
+  /** All rows in order; see {@link iterateRows}. */
   rows(options?: { includeAdded: boolean }): IterableIterator<number> {
     return iterateRows({ index: this }, options)
   }
@@ -275,7 +283,10 @@ export class KeyIndex implements NumberedRows {
     return this.#compaction !== undefined
   }
 
-  /** Ends the index. Its iterations go on in another one, which has got all its keys in their order. */
+  /**
+   * Retires this index, and makes its active iterators continue in another one that has all of its keys in the same
+   * order.
+   */
   redirectIterators(next: RowMapping): void {
     assert(!this.isCompacting, 'an index ends between its compactions')
     const remap = this.#remap
@@ -283,7 +294,7 @@ export class KeyIndex implements NumberedRows {
     remap.next = next
   }
 
-  /** Whether a row has a key that begins with a text of ASCII characters. Decodes nothing. */
+  /** Whether a row's key starts with an ASCII prefix. Doesn't decode the key. */
   hasPrefix(row: number, prefix: string): boolean {
     if (!this.has(row)) return false
     if (prefix === '') return true
@@ -294,13 +305,16 @@ export class KeyIndex implements NumberedRows {
     return same === prefix.length && same <= this.keyBytesAt(row)
   }
 
-  /** Moves the rows down over the deleted ones. Between two steps the index is whole, with a gap of deleted rows. */
+  /**
+   * Moves the remaining rows down over the deleted ones. The index stays usable between steps, with a gap of deleted
+   * rows in the middle.
+   */
   *#compact(): Steps {
     do {
       crossings.minDeletedBytes++
       const remap = this.#remap
       while (remap.reached < this.#rowCount) {
-        // A rehash cannot follow rows that move.
+        // Finish any rehash first, because it can't handle rows that move.
         if (this.#continueRehash()) {
           yield
           continue
@@ -329,7 +343,7 @@ export class KeyIndex implements NumberedRows {
     cells.set(2 * from + 1, deletedHash)
     cells.set(2 * to + 1, hash)
     cells.set(2 * to + 2, at + length)
-    // The slot of the deleted row stays until the rehash. It misleads no search, which compares the key.
+    // The deleted row's slot remains until the next rehash. That is harmless, because lookups also compare the key.
     const slots = this.#slots
     const mask = slots.length - 1
     let slot = hash & mask
@@ -339,7 +353,7 @@ export class KeyIndex implements NumberedRows {
     this.#owner.moveRow(from, to)
   }
 
-  /** Frees the deleted rows from `count` on. */
+  /** Frees the rows at index `count` and above, which have all been deleted or moved. */
   #truncate(count: number): void {
     this.#deletedBytes -= this.#bytesBelow(this.#rowCount) - this.#bytesBelow(count)
     this.#rowCount = count
@@ -356,19 +370,20 @@ export class KeyIndex implements NumberedRows {
     this.#rehash = { slots: new Uint32Array(length), prepared: 0, reached: 0 }
   }
 
-  /** Takes a rehash a few rows on, if one runs. Returns whether it has further rows. */
+  /** Advances the current rehash, if any, by a few rows. Returns whether it has more work to do. */
   #continueRehash(): boolean {
     const rehash = this.#rehash
     if (rehash === undefined) return false
     const { slots } = rehash
-    // The system provides each page of memory at its first use. Rows scatter, so a few would claim all pages at once.
+    // The OS maps each memory page on first use. Touch them gradually, because even a few scattered inserts would fault
+    // in every page in one step.
     if (rehash.prepared < slots.length) {
       slots.fill(0, rehash.prepared, (rehash.prepared += slotsPerRow * thresholds.maintenanceRows))
       if (rehash.prepared < slots.length) return true
     }
     const mask = slots.length - 1
     const end = Math.min(this.#rowCount, rehash.reached + thresholds.maintenanceRows)
-    // Unlike `#link`, this reads no other row, which would miss the cache.
+    // Unlike `#insertSlot`, this doesn't read other rows, which would cause CPU cache misses.
     for (let row = rehash.reached; row < end; row++) {
       const hash = this.#cells.at(2 * row + 1)
       if (hash === deletedHash) continue
@@ -383,7 +398,7 @@ export class KeyIndex implements NumberedRows {
     return false
   }
 
-  /** Puts a row into the first slot that is free or holds a deleted row. */
+  /** Inserts a row into the first slot that is free or refers to a deleted row. */
   #insertSlot(row: number, hash: number): void {
     const slots = this.#slots
     const cells = this.#cells
@@ -396,7 +411,7 @@ export class KeyIndex implements NumberedRows {
     slots[slot] = (hash & ~mask) | (row + 1)
   }
 
-  /** Asserts the invariants of the index, as a part of the owner's `check`. Returns the number of rows. */
+  /** Asserts the index's invariants, as part of the owner's `check`. Returns the number of rows. */
   check(): number {
     assert(4 * this.#rowCount <= 3 * this.#slots.length, 'a quarter of the slots of an index is free')
     let size = 0
@@ -424,11 +439,11 @@ export class KeyIndex implements NumberedRows {
 /** Adds a byte to a hash. */
 function mixByte(hash: number, byte: number): number {
   const product = Math.imul(hash ^ byte, 0x85ebca6b)
-  // Without the shift, the low bits would depend only on those of the seed.
+  // Without the shift, the low bits of the hash would depend only on the low bits of the seed and input.
   return product ^ (product >>> 15)
 }
 
-/** The final hash: 30 bits, and never `deleted`. */
+/** Reduces a hash to 30 bits. The result is never `deletedHash`. */
 function finalizeHash(hash: number): number {
   return Math.imul(hash, 0x2c1b3c6d) >>> 2 || 1
 }

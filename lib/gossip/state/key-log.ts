@@ -32,7 +32,7 @@ const manyRecordsBytes = 16 << 10
 /** A new entry can cause two steps of work later: expiring it, and collecting its tombstone. */
 const cleanupStepsPerEntry = 2
 
-/** Receives the changes of a key space, in version order. */
+/** Receives the changes to a log, in version order. */
 export interface KeyLogListener {
   /** A key has a new value. `value` is a view into the message's buffer. */
   changed(log: KeyLog, entry: Entry, value: Uint8Array): void
@@ -54,7 +54,7 @@ export interface KeyLogListener {
   peerEntry(log: KeyLog, entry: Entry): void
 }
 
-/** The size limits of one key space, and how long it keeps tombstones. */
+/** The size limits of one log, and how long it keeps tombstones. */
 export interface KeyLogLimits extends EntryLimits, KeyedLimits {
   readonly maxEventBytes: number
 }
@@ -141,7 +141,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     return entry !== undefined && entry.kind === Kind.set && entry.deadline > now ? entry : undefined
   }
 
-  /** `prefix` must be ASCII. */
+  /** Returns the keys that have a value and start with `prefix`, which must be ASCII. */
   keys(now: number, prefix = ''): string[] {
     return this.keyed.keys(now, prefix)
   }
@@ -211,25 +211,28 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     return this.#resync?.isRunning !== true && this.maxVersion >= this.highestReported
   }
 
-  /** Whether a resync could remove something. */
+  /** Whether the log has entries that a resync could remove. */
   get hasEntries(): boolean {
     return this.keyed.size > 0 || this.isResyncing
   }
 
-  /** Whether unconfirmed entries are still readable. */
+  /** Whether a resync is in progress, and has old entries that are still readable but unconfirmed. */
   get isResyncing(): boolean {
     return this.#resync?.hasOldEntries === true
   }
 
   // ---- appending and dropping
 
-  /** Writes the entries that every log begins with. */
+  /** Writes the entries that every log starts with: the metadata and the capabilities. */
   writeOpening({ metadata, capabilities }: LogOpening, now: number): void {
     this.append(Kind.set, '', metadata, Infinity, now)
     if (capabilities !== undefined) this.append(Kind.set, capabilitiesKey, capabilities.bytes, Infinity, now)
   }
 
-  /** Stores an entry at the next version. A replica uses this only for the opening previously kept in its `Member`. */
+  /**
+   * Stores an entry at the next version. A replica uses this only for the metadata and capabilities, which were kept in
+   * its `Member` until then.
+   */
   append(kind: Kind, key: string, value: BorrowedBytes, deadline: number, now: number): Entry {
     const before = kind <= Kind.tombstone ? this.keyed.get(key) : undefined
     if (before !== undefined) this.keyed.expireIfDue(before, now)
@@ -280,7 +283,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     this.#recordsDroppedUntil = Math.max(this.#recordsDroppedUntil, this.#recordsDropTarget)
   }
 
-  /** Keeps the records that {@link KeySpace.dropShared} has not reached yet. */
+  /** Keeps the records that {@link KeyLog.dropTableRecords} hasn't reached yet. */
   cancelRecordDrop(): void {
     this.#recordsDropTarget = this.#recordsDroppedUntil
   }
@@ -318,8 +321,8 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
   }
 
   /**
-   * The latest version that a delta after `from` reports. A joining peer treats later events as new, so a first copy
-   * reports at least the version at which it was discovered.
+   * Returns the version that a delta after `from` reports as the end of the log. A joining peer treats later events as
+   * new, so a replica that is still making its first copy reports at least the version at which it discovered the log.
    */
   reportedVersion(from: number, receiver: Receiver | undefined): number {
     const version = this.completeUntil(from, receiver)
@@ -339,7 +342,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
    * Writes the records after `from`, stopping before the writer reaches offset `end`. With `atLeastOne`, the first is
    * written regardless of its size. Signed logs require `proofs`. Entries over the receiver's limits are omitted.
    *
-   * @returns the version reached: {@link KeySpace.completeUntil} or `versionMax` if all fit, `from` if none did
+   * @returns the version reached: {@link KeyLog.completeUntil} or `versionMax` if all fit, `from` if none did
    */
   writeRecords(
     writer: Writer,
@@ -410,9 +413,9 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
   }
 
   /**
-   * Applies the records of a delta that starts at `from`, which must not exceed `maxVersion`. Skips known
-   * records. Throws `Malformed`; the records before the malformed one stay applied. `leaves` says which
-   * entries the sender may omit.
+   * Applies the records of a delta that starts at `from`, which must not exceed `maxVersion`, and skips those that are
+   * already known. `allowedOmissions` specifies which entries the sender may omit. Throws `Malformed`, in which case
+   * the records before the malformed one stay applied.
    */
   readRecords(
     reader: Reader,
@@ -614,7 +617,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
     resync.extraBytes = 0
   }
 
-  // ---- see `KeyedOwner`
+  // ---- `KeyedOwner` callbacks
 
   valueExpired(entry: Entry): void {
     this.listener.expired(this, entry)
@@ -664,7 +667,10 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
   }
 }
 
-/** The number of steps that an entry may cause later. Each one reads or writes the key up to three times. */
+/**
+ * Estimates the cost of expiring an entry and collecting its tombstone, in slice steps. Long keys cost more, because
+ * each of the two operations reads or writes the key up to three times.
+ */
 function estimateCleanupSteps(key: string): number {
   if (3 * key.length < keyBytesPerStep) return cleanupStepsPerEntry
   return cleanupStepsPerEntry * (1 + 3 * Math.floor(textLength(key) / keyBytesPerStep))

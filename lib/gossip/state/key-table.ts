@@ -11,10 +11,10 @@ import { RowTimers } from './row-timers.js'
 import { ValueHeap } from './value-heap.js'
 
 /**
- * The latest entry of each key of one log, by key and in version order.
+ * Stores the latest entry of each key in one log, accessible by key and in version order.
  *
- * An object for each entry would take as much memory as a typical value. So entries are stored in columns, and an
- * {@link Entry} is made when one is read. Changes of that object have no effect here.
+ * An object per entry would take as much memory as a typical value, so entries are stored in columns, and an
+ * {@link Entry} is created on each read. Modifying that object doesn't affect the table.
  */
 export class KeyTable implements RowOwner {
   changesUntilCheck = 0
@@ -22,7 +22,7 @@ export class KeyTable implements RowOwner {
   readonly #heap: ValueHeap
   readonly #expiry: Expiry
   readonly #owner: TimerOwner
-  /** By row: twice the entry's position in the log, plus its kind. */
+  /** For each row: twice the entry's position in the log, plus its kind. */
   readonly #states = new Column(8)
   readonly #timers = new RowTimers()
   readonly #log = new RowLog((row, position) => this.#states.set(row, 2 * position + (this.#states.at(row) & 1)))
@@ -34,7 +34,7 @@ export class KeyTable implements RowOwner {
     this.#owner = owner
   }
 
-  /** Number of entries, tombstones included. */
+  /** The number of entries, including tombstones. */
   get size(): number {
     return this.#index.size
   }
@@ -51,12 +51,15 @@ export class KeyTable implements RowOwner {
     this.#index.pointToKey(entry, this.#rowOf(entry.key))
   }
 
-  /** The entry that a timer belongs to; undefined for the timer of another table. */
+  /** Returns the entry that a timer belongs to, or undefined if the timer belongs to another table. */
   getByTimer(timer: Timer): Entry | undefined {
     return this.#timers.at(timer.row) === timer ? this.#at(timer.row) : undefined
   }
 
-  /** The keys with a value and an ASCII prefix, in the order in which they first came. Omits the opening of a log. */
+  /**
+   * Returns the keys that have a value and start with an ASCII prefix, in insertion order. Excludes the metadata and
+   * capabilities.
+   */
   keys(now: number, prefix: string): string[] {
     const keys: string[] = []
     for (let row = 0; row < this.#index.rowCount; row++) {
@@ -66,7 +69,9 @@ export class KeyTable implements RowOwner {
     return keys
   }
 
-  /** Yields each key with a value, and undefined for each other entry. Omits the keys that are added meanwhile. */
+  /**
+   * Yields each key that has a value, and undefined for every other entry. Skips keys that are added during iteration.
+   */
   *walkKeys(now: number): Iterable<string | undefined> {
     for (const row of this.#index.rows({ includeAdded: false })) yield this.#listedKey(row, now)
   }
@@ -78,9 +83,9 @@ export class KeyTable implements RowOwner {
   }
 
   /**
-   * Returns a function that reads the confirmed entries after `version`: one with each call, then undefined.
+   * Returns a function that yields the next confirmed entry after `version` on each call, and undefined at the end.
    *
-   * @param keyAs `bytes` leaves the `key` of each entry empty, and points the entry to its bytes instead
+   * @param keyAs with `bytes`, each entry's `key` is left empty, and the entry points to the encoded key instead
    */
   after(version: number, keyAs: 'text' | 'bytes' = 'text'): () => Entry | undefined {
     const next = this.#log.after(version)
@@ -94,7 +99,10 @@ export class KeyTable implements RowOwner {
     }
   }
 
-  /** The entries that were not put again since {@link KeyTable.unconfirmAll}. The table may change meanwhile. */
+  /**
+   * Yields the entries that haven't been stored again since {@link KeyTable.unconfirmAll}. The table may be modified
+   * during iteration.
+   */
   *unconfirmed(): IterableIterator<Entry> {
     for (const row of this.#log.unconfirmed()) yield this.#at(row)
   }
@@ -110,7 +118,10 @@ export class KeyTable implements RowOwner {
 
   // ---- writing
 
-  /** Stores a value or tombstone in place of the previous one. Copies the value, and points the entry to the copy. */
+  /**
+   * Stores a value or tombstone, replacing the key's previous entry. Copies the value, and points the entry to the
+   * copy.
+   */
   put(entry: Entry, source: BorrowedBytes, start: number, end: number): void {
     const { size } = this.#index
     const row = this.#index.add(entry.key)
@@ -138,7 +149,7 @@ export class KeyTable implements RowOwner {
     this.#states.set(row, this.#states.at(row) | Kind.tombstone)
   }
 
-  /** Gives the entry of a timer that was due a new deadline. */
+  /** Sets a new deadline for the entry whose timer has just fired. */
   reschedule({ row }: Timer, deadline: number): void {
     this.#timers.put(this.#expiry.add(this.#owner, deadline, row))
   }
@@ -157,12 +168,12 @@ export class KeyTable implements RowOwner {
     return row
   }
 
-  /** Begins the log again. The present entries stay readable by key. */
+  /** Restarts the version order by marking all entries as unconfirmed. They stay readable by key. */
   unconfirmAll(): void {
     this.#log.unconfirmAll()
   }
 
-  /** Cancels all timers. Until that is done they can come due. The table may only be read afterwards. */
+  /** Cancels all timers in slices, so they can still fire until that has finished. The table is read-only afterward. */
   close(): void {
     if (this.#timers.mayHaveTimers) this.#expiry.slices.add(this.#cancelTimers())
   }
@@ -175,7 +186,7 @@ export class KeyTable implements RowOwner {
     }
   }
 
-  /** Frees the value, the timer and the position of a row. */
+  /** Releases a row's value, its timer and its position in the log. */
   #release(row: number): void {
     this.#heap.release(row)
     const timer = this.#timers.take(row)
@@ -197,7 +208,7 @@ export class KeyTable implements RowOwner {
     this.#timers.truncate(count)
   }
 
-  /** See `CheckedTable`. */
+  /** Verifies the invariants in self-check mode; see `CheckedTable`. */
   check(): number {
     const positions = this.#log.check(this.#index.size, (row, position) => {
       assert(this.#index.has(row), 'each entry of a log has a key')

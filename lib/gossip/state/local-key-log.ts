@@ -7,24 +7,24 @@ import { formerIncarnationsKey } from './delivered-events.js'
 import { KeyLog } from './key-log.js'
 import { copyValue, viewValue } from './value-heap.js'
 
-/** The events that a new incarnation keeps, and the number of the latest one. */
+/** The events that a new incarnation keeps, and the sequence number of the latest one. */
 interface CarriedOverEvents {
   readonly kept: readonly { readonly entry: Entry; readonly value: Uint8Array }[]
   readonly eventSequence: number
 }
 
-/** The log of this peer, the only one that it writes: it numbers the entries, and signs them. */
+/** The local peer's log, which is the only one that it writes to. Assigns versions to new entries, and signs them. */
 export class LocalKeyLog extends KeyLog {
-  /** The entries since the last signature. At most `maxSignedBatch`. */
+  /** The entries written since the last signature. Limited to `maxSignedBatch`. */
   #unsigned: Entry[] = []
-  /** The steps of the latest restart. */
+  /** The sliced renumbering task from the latest `restart`. */
   #renumbering: Steps | undefined
-  /** While those last: the keys that were written meanwhile, the latest last. */
+  /** While a renumbering is in progress: the keys written since it started, ordered by their last write. */
   #keysWrittenDuringRestart: Set<string> | undefined
 
   /**
-   * Appends an entry. The caller has checked the limits. `forNewcomers`: whether an event is also for peers that join
-   * later.
+   * Appends an entry. The caller must have checked the size limits. `forNewcomers` controls whether an event is also
+   * delivered to peers that join later.
    */
   write(kind: Kind, key: string, value: BorrowedBytes, deadline: number, now: number, forNewcomers = true): Entry {
     this.keyed.collectExcess(now)
@@ -47,7 +47,7 @@ export class LocalKeyLog extends KeyLog {
     return entry
   }
 
-  /** Leaves out a version, as if its entry had been replaced. */
+  /** Skips a version number, as if its entry had been replaced. */
   #skipVersion(): void {
     this.maxVersion++
     if (this.signature !== undefined) this.#signLater(new Entry(Kind.tombstone, '', this.maxVersion, 0))
@@ -67,7 +67,7 @@ export class LocalKeyLog extends KeyLog {
       if (entry.kind > Kind.tombstone) continue
       const held = this.keyed.get(entry.key)
       entry.isSuperseded = held?.version !== entry.version
-      // A value may have expired since.
+      // The value may have expired since it was written.
       entry.kind = held?.kind ?? entry.kind
     }
     this.signature?.sign(entries, this.eventSequence, (entry, value) => {
@@ -78,10 +78,12 @@ export class LocalKeyLog extends KeyLog {
   }
 
   /**
-   * Renumbers the entries in force from version 1, for a new incarnation of the owner. Tombstones are dropped. So are
-   * events, unless `former` names the incarnations that have had them: then they keep their numbers.
+   * Renumbers the current entries from version 1, for a new incarnation. Tombstones are dropped. Events are dropped
+   * too, unless `formerIncarnations` lists the incarnations that published them, in which case they keep their sequence
+   * numbers.
    *
-   * Keys can be read and written between the returned steps. The log must not be sent, nor get events, before the last.
+   * Keys can be read and written between the returned steps, but the log must not be sent or given new events until the
+   * last step has run.
    */
   restart(opening: LogOpening, formerIncarnations: Uint8Array | undefined, now: number): Steps {
     const events = formerIncarnations === undefined ? [] : (this.events?.ofKinds(Kind.event, Kind.event) ?? [])
@@ -105,7 +107,7 @@ export class LocalKeyLog extends KeyLog {
       this.#rewrite(entry, now)
       yield
     }
-    // Other peers must get the keys in the order of their writes.
+    // Other peers must receive the keys in the order in which they were written.
     for (const key of writtenKeys) {
       const entry = this.keyed.get(key)
       if (entry !== undefined) this.#rewrite(entry, now)
@@ -126,7 +128,7 @@ export class LocalKeyLog extends KeyLog {
     else this.store(entry, kind, key, viewValue(entry), deadline, now)
   }
 
-  /** The own log has been sent up to this version; Infinity: there is no peer to send it to. */
+  /** Records that the log has been sent up to this version. Infinity means that there is no peer to send it to. */
   markSent(version: number): void {
     this.sentVersion = version
     this.events?.dropOldest(this.limits.maxEventBytes, version)

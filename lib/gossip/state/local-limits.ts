@@ -9,8 +9,9 @@ import { sizeOfKeyValue } from './keyed-entries.js'
 import type { KeyLog } from './key-log.js'
 
 /**
- * Replicas on older releases silently drop anything beyond twice their `maxStateBytes`, counting tombstones and table
- * records. These multiples of `maxStateBytes` cap the log size for any entry, and for copies of other peers' writes.
+ * Replicas on older releases silently drop anything beyond twice their `maxStateBytes`, including tombstones and table
+ * records. The log is therefore capped at `legacyLogSizeFactor` times `maxStateBytes` for any write, and at
+ * `copyLogSizeFactor` times for copies of other peers' writes.
  */
 const legacyLogSizeFactor = 1.9
 const copyLogSizeFactor = 1.5
@@ -36,7 +37,7 @@ export function checkRoom(
   if (log.keyed.stateBytes + added <= maxStateBytes) return
   const growth = added - log.sizeOf(key)
   const tombstoneBytes = log.keyed.tombstoneBytes > 0 && countsTombstones() ? log.keyed.tombstoneBytes : 0
-  // The announced capabilities do not count towards the user's limit.
+  // The announced capabilities don't count toward the user's limit.
   const size = log.valueBytes + tombstoneBytes + growth - log.sizeOf(capabilitiesKey)
   if (growth <= 0 || size <= maxStateBytes + (isInternalKey(key) ? reservedKeyHeadroomBytes : 0)) return
   throw tooLarge(`this peer's keys and values would take ${size} bytes; maxStateBytes is ${maxStateBytes}`)

@@ -3,40 +3,48 @@ import { crossings, thresholds } from '../../common/pure/thresholds.js'
 import { copyBytes, textLength } from '../wire/bytes.js'
 import { Kind, type Entry } from './entry.js'
 
-/** The limits of one peer for a single entry. */
+/** A peer's size limits for a single entry. */
 export interface EntryLimits {
   readonly maxKeyBytes: number
   readonly maxValueBytes: number
 }
 
-/** The limits for which a peer leaves out entries of others, as numbered on the wire. */
+/** The limits that can make a peer omit another peer's entry. The index in this array is the value on the wire. */
 export const omissionCauses = ['maxKeyBytes', 'maxValueBytes', 'maxStateBytes'] as const
 
-/** `source`: the owner is gone, and the peer that sent its log had left the entry out. */
+/**
+ * Why an entry was omitted. `source` means that the owner is gone, and the peer that sent its log had itself omitted
+ * the entry.
+ */
 export type OmissionCause = (typeof omissionCauses)[number] | 'source'
 
-/** A peer that can be sent a delta with omissions. */
+/** A peer that accepts deltas with placeholders for omitted entries. */
 export interface Receiver {
   readonly limits: EntryLimits
-  /** Whether the owner is gone, so that the receiver may never get a missing entry. It then takes the rest. */
+  /**
+   * Whether the receiver accepts a placeholder for any entry. That is the case once the owner is gone, because a
+   * missing entry may then never arrive.
+   */
   readonly acceptsAnyOmission: boolean
 }
 
-/** How much of a value stays known when it is left out: enough for its stamp. */
+/** How many leading bytes of an omitted value are kept, which is enough for its timestamp. */
 export const omittedHeadBytes = 8
 
-/** What is known of an entry that was left out. */
+/** The information that is kept about an omitted entry. */
 export interface Omission {
   readonly key: string
   readonly valueBytes: number
   /** The first bytes of the value. */
   readonly head: Uint8Array
-  /** When the entry expires; Infinity: never. */
+  /** When the entry expires, or Infinity if it never does. */
   readonly deadline: number
   readonly isEvent: boolean
 }
 
-/** `source` holds `length` bytes of a value that has `valueBytes`. */
+/**
+ * Describes an omitted entry. `source` contains the first `length` bytes of a value whose full size is `valueBytes`.
+ */
 export function createOmission(
   entry: Entry,
   source: BorrowedBytes,
@@ -56,21 +64,24 @@ export function findExceededLimit(key: string, valueBytes: number, limits: Entry
 }
 
 /**
- * The entries that a copy has left out, because they exceed a limit of this peer. A delta must contain all entries in
- * force, so the copy passes its log on only up to the first of them. It goes further for a receiver that would leave
- * the entry out as well.
+ * Tracks the entries that a replica has omitted because they exceed one of this peer's limits. A delta must contain
+ * every current entry, so the replica serves its log only up to the first omission, unless the receiver would omit that
+ * entry too.
  */
 export class Omissions {
-  /** Entries that are too large, by version. At most `maxOmissions`. */
+  /** The omitted entries by version. Limited to `maxOmissions`. */
   readonly #tracked = new Map<number, Omission>()
-  /** By version, the keys that are missing only because a relay had left them out. A returning owner can send them. */
+  /**
+   * The keys, by version, that are missing only because a relay had omitted them. The owner can send them if it
+   * returns.
+   */
   readonly inherited = new Map<number, string>()
-  /** First version that was left out and is not listed. */
+  /** The lowest version that was omitted but isn't in `#tracked`. */
   firstUntrackedVersion = Infinity
-  /** Size of the copy's values when it last had no room for an entry; -Infinity: it always had. */
+  /** The size of the replica's values when it last ran out of space, or -Infinity if it never has. */
   fullAtBytes = -Infinity
 
-  /** An entry exceeds the limit for its key or value, here or at a relay. */
+  /** Records an entry that exceeds the key or value size limit, either locally or at a relay. */
   add(version: number, omission: Omission, cause: OmissionCause): void {
     if (cause === 'source' && !omission.isEvent && this.inherited.size < thresholds.maxOmissions)
       this.inherited.set(version, omission.key)
@@ -79,26 +90,26 @@ export class Omissions {
     this.#markUntracked(version)
   }
 
-  /** Forgets the events that have ended. */
+  /** Removes the omitted events that have expired. */
   expire(now: number): void {
     for (const [version, { isEvent, deadline }] of this.#tracked) {
       if (isEvent && deadline <= now) this.#tracked.delete(version)
     }
   }
 
-  /** There was no room for an entry beside values of this size. */
+  /** Records an entry that didn't fit because the replica already had `valueBytes` of values. */
   dropped(version: number, valueBytes: number): void {
     this.fullAtBytes = valueBytes
     this.#markUntracked(version)
   }
 
-  /** A later entry has replaced the one with this version. */
+  /** Called when a later entry has replaced the one with this version. */
   replaced(version: number): void {
     this.inherited.delete(version)
     this.#tracked.delete(version)
   }
 
-  /** The tombstone that stood for the entry with this version is gone. */
+  /** Called when the tombstone that represented the omitted entry with this version has been collected. */
   collected(version: number, now: number): void {
     if ((this.#tracked.get(version)?.deadline ?? now) > now) this.#markUntracked(version)
     this.#tracked.delete(version)
@@ -112,7 +123,7 @@ export class Omissions {
     return this.#tracked.get(version)
   }
 
-  /** The last version up to which a delta that begins after `from` is complete for a receiver. */
+  /** Returns the highest version up to which a delta that starts after `from` is complete for this receiver. */
   completeUntil(from: number, receiver: Receiver | undefined): number {
     let first = this.firstUntrackedVersion
     for (const [version, { key, valueBytes }] of this.#tracked) {

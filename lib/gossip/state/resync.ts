@@ -1,47 +1,47 @@
 /**
- * A deleted key leaves a tombstone, which is collected after a grace period. A copy that is older than the last
- * collected tombstone may have missed a deletion. It then does a resync:
+ * A deleted key leaves a tombstone, which is collected after a grace period. A replica that is behind the last
+ * collected tombstone may have missed a deletion, so it must resync:
  *
- *     1. It sets `maxVersion` to 0, and receives the log again from the beginning.
- *     2. Its old entries stay readable. They are unconfirmed until the log names them again.
- *     3. When the log is complete, entries that are still unconfirmed were deleted, and are removed.
+ * 1. It sets `maxVersion` to 0, and receives the whole log again.
+ * 2. Its old entries stay readable, but are unconfirmed until they arrive again.
+ * 3. Once the log is complete, any entry that is still unconfirmed must have been deleted, and is removed.
  *
- * The pair (`gcVersion`, `maxVersion`) therefore only rises, in lexicographic order, and no deleted key reappears.
+ * The pair (`gcVersion`, `maxVersion`) therefore only increases, in lexicographic order, and no deleted key reappears.
  */
 import type { KeyedEntries } from './keyed-entries.js'
 
 /** How much of a log a peer knows. */
 export interface LogPosition {
-  /** All entries in force up to this version are known. */
+  /** The peer has every current entry up to this version. */
   readonly maxVersion: number
   /** Tombstones up to this version may have been collected. */
   readonly gcVersion: number
 }
 
 /**
- * Whether a delta from `ours` can advance a copy at (`gc`, `max`). A copy in the middle of a resync cannot use a log
- * that ends below its `gc`: that log may still contain deleted keys.
+ * Whether a delta from `ours` can advance a replica at (`gc`, `max`). A replica that is in the middle of a resync can't
+ * use a log that ends below its `gc`, because that log may still contain deleted keys.
  */
 export function canAdvance(ours: LogPosition, { max, gc }: { readonly max: number; readonly gc: number }): boolean {
   return max < ours.maxVersion && (max >= gc || gc <= Math.max(ours.gcVersion, ours.maxVersion))
 }
 
-/** Whether a copy at (`gc`, `max`) may have missed a tombstone that `ours` has collected. */
+/** Whether a replica at (`gc`, `max`) may have missed a tombstone that `ours` has collected. */
 export function needsResync(ours: Pick<LogPosition, 'gcVersion'>, max: number, gc: number): boolean {
   return max < ours.gcVersion && gc < ours.gcVersion
 }
 
-/** What a copy knows about its resyncs. */
+/** The resync state of a replica. */
 export class Resync {
   isRunning = false
   /** Whether the running resync has old entries to confirm. */
   hasOldEntries = false
-  /** Room for those entries, on top of the usual bound, until they are removed. */
+  /** The extra capacity that the old entries may use beyond the usual size limit, until they are removed. */
   extraBytes = 0
-  /** Highest version that the copy had without a gap before its latest resync. */
+  /** The highest version up to which the replica had no gaps before its latest resync. */
   #versionBefore = 0
 
-  /** `version`: the copy has no gap up to it. */
+  /** Starts a resync. `version` is the version up to which the replica has no gaps. */
   start(version: number, old: { readonly hasEntries: boolean; readonly bytes: number }): void {
     this.isRunning = true
     this.hasOldEntries = old.hasEntries
@@ -55,8 +55,8 @@ export class Resync {
   }
 
   /**
-   * Whether the sender of an entry lags behind what the copy knew before its resync. That is so if the copy has a newer
-   * entry for the key, or had passed this version and no longer had the entry.
+   * Whether an entry is stale, because its sender is behind what the replica knew before the resync. That is the case
+   * if the replica has a newer entry for the key, or had already passed this version and no longer had the entry.
    */
   isOutdated(keyed: KeyedEntries, key: string, version: number): boolean {
     if (version > this.#versionBefore && !this.isRunning) return false

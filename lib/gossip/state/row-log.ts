@@ -2,19 +2,20 @@ import { assert } from '../../common/pure/checks.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 import { Column, FloatColumn } from './columns.js'
 
-/** Stands in for the row of an entry that was replaced or deleted. */
+/** The row value that marks an entry as replaced or deleted. */
 const noRow = 0xffff_ffff
 
-/** A position that follows the sweeps. */
+/** A position in the log that is updated when a sweep moves entries. */
 interface Cursor {
   position: number
 }
 
 /**
- * The order of the entries of a `KeyTable`: version and row of each, by its **position**.
+ * Keeps the entries of a `KeyTable` in version order, by storing the version and row of each at its **position**.
  *
- * Once most positions are of removed entries, a sweep moves the others down. Each further removal takes it a few
- * positions on, so no call takes long. Meanwhile the log has a gap between the moved entries and the rest.
+ * Once most positions belong to removed entries, a sweep compacts the log. Each later removal advances the sweep by a
+ * few positions, so that no single call takes long. Until it finishes, there is a gap between the moved entries and the
+ * rest.
  */
 export class RowLog {
   readonly #onMove: (row: number, position: number) => void
@@ -23,14 +24,14 @@ export class RowLog {
   #length = 0
   /** Number of entries. */
   #size = 0
-  /** Entries before this position are unconfirmed. From this position on, versions rise. */
+  /** Entries before this position are unconfirmed. From this position on, versions are in ascending order. */
   readonly #start: Cursor = { position: 0 }
   readonly #cursors = [this.#start]
-  /** Both are 0 between two sweeps. */
+  /** The bounds of the gap left by the sweep in progress. Both are 0 if there is no sweep. */
   #gapStart = 0
   #gapEnd = 0
 
-  /** `moved` is called when the entry of a row gets another position. */
+  /** `onMove` is called when a row's entry moves to another position. */
   constructor(onMove: (row: number, position: number) => void) {
     this.#onMove = onMove
   }
@@ -39,7 +40,7 @@ export class RowLog {
     return this.#versions.at(position)
   }
 
-  /** Returns a function that reads the confirmed rows after `version`: one with each call, then -1. */
+  /** Returns a function that yields the next confirmed row after `version` on each call, and -1 at the end. */
   after(version: number): () => number {
     let { position } = this.#start
     for (let high = this.#length; position < high;) {
@@ -57,7 +58,10 @@ export class RowLog {
     }
   }
 
-  /** The rows that were not appended again since {@link RowLog.unconfirmAll}. The log may change meanwhile. */
+  /**
+   * Yields the rows that haven't been appended again since {@link RowLog.unconfirmAll}. The log may be modified during
+   * iteration.
+   */
   *unconfirmed(): IterableIterator<number> {
     const cursor = { position: 0 }
     this.#cursors.push(cursor)
@@ -75,7 +79,7 @@ export class RowLog {
     return position >= this.#gapStart && position < this.#gapEnd ? this.#gapEnd : position
   }
 
-  /** Returns the position of the new entry. */
+  /** Appends an entry, and returns its position. */
   append(row: number, version: number): number {
     const position = this.#length++
     this.#size++
@@ -84,12 +88,12 @@ export class RowLog {
     return position
   }
 
-  /** The entry at a position has another row now. */
+  /** Updates the row of the entry at a position. */
   setRow(position: number, row: number): void {
     this.#rows.set(position, row)
   }
 
-  /** Removes an entry. The positions of others can change. */
+  /** Removes an entry. This can change the positions of other entries. */
   remove(position: number): void {
     this.#rows.set(position, noRow)
     this.#size--
@@ -100,7 +104,7 @@ export class RowLog {
     this.#sweep(Math.min(this.#length, this.#gapEnd + thresholds.maintenanceRows))
   }
 
-  /** Takes the sweep on to a position. */
+  /** Advances the sweep up to the position `end`. */
   #sweep(end: number): void {
     for (; this.#gapEnd < end; this.#gapEnd++) {
       this.#moveCursors()
@@ -124,7 +128,7 @@ export class RowLog {
     this.#start.position = this.#length
   }
 
-  /** Frees the memory behind the last position. */
+  /** Frees the memory after the last position. */
   truncate(): void {
     this.#versions.truncate(this.#length)
     this.#rows.truncate(this.#length)

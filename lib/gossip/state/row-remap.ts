@@ -1,30 +1,30 @@
 import { Column } from './columns.js'
 
-/** How an iteration finds its place again after rows have moved. */
+/** Translates between old and new row numbers, so that an iterator can resume after rows have moved. */
 export interface RowMapping {
-  /** The next numbers, set when all rows have moved. */
+  /** The mapping that takes over once all rows have moved. */
   readonly next: RowMapping | undefined
-  /** The former number of a row, while there are no next numbers. */
+  /** Returns the number that a row had before it moved. Valid only while `next` is undefined. */
   toOldRow(row: number): number
-  /** The first row with at least this former number. */
+  /** Returns the current number of the first row whose old number is at least `oldRow`. */
   toNewRow(oldRow: number): number
 }
 
-/** Keys in their order. `numbering` and `rowCount` count from `firstRow`. */
+/** A sequence of keys in insertion order. `remap` and `rowCount` are relative to `firstRow`. */
 export interface NumberedRows {
   readonly remap: RowMapping
   readonly firstRow: number
-  /** Number of rows, deleted ones included. */
+  /** The number of rows, including deleted ones. */
   readonly rowCount: number
   has(row: number): boolean
 }
 
 /**
- * All rows in order. As with a Map, keys may be added and deleted meanwhile. The owner may also replace its index.
- * Without `includeAdded`, it leaves out the keys that are added meanwhile.
+ * Yields all rows in order. As with a Map, keys may be added and deleted during iteration, and the owner may even
+ * replace its index. Keys that are added during iteration are skipped if `includeAdded` is false.
  */
 export function* iterateRows(owner: { readonly index: NumberedRows }, { includeAdded = true } = {}): Generator<number> {
-  // `end` and `next` are former numbers.
+  // `end` and `next` are old row numbers, from before any compaction in progress.
   let { remap, rowCount: end } = owner.index
   for (let next = 0; ; next++) {
     for (; remap.next !== undefined; remap = remap.next) {
@@ -40,17 +40,17 @@ export function* iterateRows(owner: { readonly index: NumberedRows }, { includeA
 }
 
 /**
- * The numbers of the rows of a `KeyIndex`, up to the end of its next compaction. A compaction moves the rows down one
- * by one. An iteration remembers a **former** number, from before the compaction, and finds its place again by it.
+ * Maps the row numbers of a `KeyIndex` across its next compaction, which moves the rows down one at a time. An iterator
+ * remembers its **old** row number, from before the compaction, and uses this mapping to find its position again.
  */
 export class RowRemap implements RowMapping {
-  /** The compaction has passed the former numbers below this one. */
+  /** The compaction has processed all old row numbers below this one. */
   reached = 0
   /** The number of rows that the compaction has kept. They are now the first rows. */
   count = 0
-  /** The next numbering, set when the compaction has ended. */
+  /** The next mapping, which is set when the compaction has finished. */
   next: RowMapping | undefined
-  /** The former number of each kept row. */
+  /** The old number of each kept row. */
   #oldRows: Column | undefined
 
   /** Keeps the row that the compaction has reached, and returns its new number. */

@@ -34,7 +34,7 @@ export class RowTimers {
     this.put(timer)
   }
 
-  /** Frees the memory of the rows from `count` on. */
+  /** Frees the rows at index `count` and above. */
   truncate(count: number): void {
     this.#pages.splice(pageOf(count) + 1)
     const last = this.#pages[pageOf(count)]

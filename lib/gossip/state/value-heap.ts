@@ -11,38 +11,43 @@ export function createChunk(bytes: Uint8Array, signed: boolean): ValueChunk {
   return { bytes, buffer: bytes.buffer, used: 0, live: 0, signed }
 }
 
-/** Length field at the end of a proof. */
+/** The size of the length field that ends the proof of a signed value. */
 export const trailerLengthBytes = 2
 
 const minChunkBytes = 128
 
-/** Before each value: its row and its length. So the values of a chunk can be found without a list. */
+/**
+ * Each value is preceded by a header with its row and length, so that a chunk's values can be enumerated without an
+ * index.
+ */
 export const valueHeaderBytes = 8
 
 /**
- * Stores the values of one peer's keys, by row; see `key-index.ts`. A value that was read is never overwritten.
+ * Stores the values of one peer's keys by row; see `key-index.ts`. The memory of a value is never overwritten, so views
+ * of it stay valid.
  *
- * An array object for each of a million small values would need more memory than the values, so they lie in chunks. A
- * chunk that is less than half in use is copied to the newest one and freed. So the total stays below twice their size.
+ * With a million small values, one array object each would need more memory than the values themselves, so they are
+ * packed into chunks. A chunk that is less than half used is copied to the newest chunk and freed, which keeps the
+ * total below twice the size of the values.
  */
 export class ValueHeap {
   readonly #signed: boolean
-  /** The chunks, by number. No chunk has the number 0. */
+  /** The chunks by ID. ID 0 is never used. */
   readonly #chunks: (ValueChunk | undefined)[] = [undefined, undefined]
   readonly #freeChunkIds = [1]
-  /** Number of the chunk that takes new values. */
+  /** The ID of the chunk that new values are appended to. */
   #current = 0
-  /** For each row: the number of its chunk, and where its head begins. */
+  /** For each row: the ID of its chunk, and the offset of its header. */
   readonly #locations = new Column(16)
-  /** Size of all values with their heads. */
+  /** The total size of all values, including their headers. */
   #liveBytes = 0
 
-  /** `signed`: all values end with a proof; see `lib/gossip/signing/log-signature.ts`. */
+  /** If `signed` is set, every value ends with a proof; see `lib/gossip/signing/log-signature.ts`. */
   constructor(signed = false) {
     this.#signed = signed
   }
 
-  /** Copies a value into the heap. The row must not have one. */
+  /** Copies a value into the heap. The row must not already have a value. */
   put(row: number, source: BorrowedBytes, start: number, end: number): void {
     if (start === end) return
     const size = valueHeaderBytes + end - start
@@ -59,7 +64,7 @@ export class ValueHeap {
     chunk.used += size
     chunk.live += size
     this.#liveBytes += size
-    // The previous chunk was not checked while it was the current one.
+    // The current chunk is never compacted, so check the previous one now.
     if (before !== 0 && before !== this.#current) this.#compactIfSparse(before)
   }
 
@@ -85,7 +90,7 @@ export class ValueHeap {
     if (chunkId !== this.#current) this.#compactIfSparse(chunkId)
   }
 
-  /** See `RowOwner`. */
+  /** Reassigns a value to another row; see `RowOwner`. */
   moveRow(from: number, to: number): void {
     const chunk = this.#chunks[this.#locations.at(2 * from)]
     if (chunk === undefined) return
@@ -94,7 +99,10 @@ export class ValueHeap {
     writeU32(chunk.bytes, this.#locations.at(2 * to + 1), to)
   }
 
-  /** Moves the value of a row from another heap. A value that fills its chunk is not copied, as it may be large. */
+  /**
+   * Moves a row's value here from another heap. A value that fills its whole chunk may be large, so the chunk is
+   * transferred instead of copied.
+   */
   moveFrom(source: ValueHeap, from: number, to: number): void {
     const chunk = source.#chunks[source.#locations.at(2 * from)]
     if (chunk === undefined) return
@@ -118,7 +126,7 @@ export class ValueHeap {
     this.#locations.truncate(2 * count)
   }
 
-  /** Asserts the heap's invariants, as a part of the owner's `check`. `index` numbers the rows. */
+  /** Asserts the heap's invariants, as part of the owner's `check`. `index` is the key index that assigns the rows. */
   check(index: Pick<KeyIndex, 'rowCount' | 'has'>): number {
     const liveBytes = this.#chunks.map(() => 0)
     for (let row = 0; row < index.rowCount; row++) {
@@ -144,7 +152,7 @@ export class ValueHeap {
     return this.#chunks.length
   }
 
-  /** Frees a chunk that is less than half in use, by moving its values. */
+  /** If a chunk is less than half used, moves its values to the current chunk and frees it. */
   #compactIfSparse(chunkId: number): void {
     const { bytes, used, live } = this.#chunks[chunkId] as ValueChunk
     if (live * 2 >= bytes.length) return
@@ -159,12 +167,12 @@ export class ValueHeap {
     this.#freeChunkIds.push(chunkId)
   }
 
-  /** The number of a chunk with this many free bytes. */
+  /** Returns the ID of a chunk with at least `length` free bytes, allocating one if necessary. */
   #reserve(length: number): number {
     const current = this.#chunks[this.#current]
     if (current !== undefined && current.bytes.length - current.used >= length) return this.#current
-    // A new chunk is as large as all current values. So a log with one small key stays small, however often that
-    // changes.
+    // Size a new chunk like the total of all current values, so that a log with one small key stays small no matter how
+    // often that key changes.
     const size = Math.min(thresholds.maxChunkBytes, Math.max(minChunkBytes, this.#liveBytes))
     if (size === thresholds.maxChunkBytes) crossings.maxChunkBytes++
     const chunkId = this.#freeChunkIds.pop() ?? this.#chunks.length
@@ -187,7 +195,9 @@ function readU32(bytes: Uint8Array, at: number): number {
   return (low | ((bytes[at + 2] as number) << 16) | ((bytes[at + 3] as number) << 24)) >>> 0
 }
 
-/** An entry's value without a copy. It never changes, but keeps its whole chunk in memory. */
+/**
+ * Returns a view of an entry's value, without copying it. The view never changes, but keeps its whole chunk in memory.
+ */
 export function viewValue(entry: Entry): Uint8Array {
   const { chunk, offset } = entry
   if (chunk === undefined) return noBytes
@@ -209,7 +219,7 @@ function valueEnd(entry: Entry, chunk: ValueChunk): number {
   return chunk.signed ? end - readTrailerLength(chunk.bytes, end) : end
 }
 
-/** Length of the proof that ends a signed value. */
+/** Returns the length of the proof at the end of a signed value. */
 export function readTrailerLength(bytes: Uint8Array, end: number): number {
   return ((bytes[end - 2] as number) << 8) | (bytes[end - 1] as number)
 }

@@ -2,14 +2,17 @@ import { hash32 } from '../../common/pure/hash.js'
 import { ProofChecker } from '../signing/log-signature.js'
 import type { SignatureProvider } from '../signing/signature-provider.js'
 
-/** The peer that made some writes. */
+/** The peer that made a write to a table. */
 export class Author {
   readonly name: string
   readonly hash: number
-  /** With certificates: what all its proofs begin with, and the peer from which its writes came. */
+  /**
+   * With certificates, `credential` is the common prefix of the author's proofs, and `sender` is the peer that its
+   * writes were received from.
+   */
   readonly credential: Uint8Array | undefined
   readonly sender: string
-  /** Its place among the {@link Authors}; 0 while no entry is its. */
+  /** The author's index in {@link Authors}, or 0 while no entry refers to it. */
   number = 0
   refCount = 0
   #checker: ProofChecker | undefined
@@ -25,7 +28,7 @@ export class Author {
     return `${this.name} ${this.sender} ${this.credential?.join() ?? ''}`
   }
 
-  /** Whether the rest of a proof shows that this peer wrote a key and value. */
+  /** Whether a proof, without its credential, shows that this author wrote a key and value. */
   verifyWrite(
     provider: SignatureProvider,
     cluster: string,
@@ -39,12 +42,15 @@ export class Author {
   }
 }
 
-/** Numbers the authors of entries, so that a row holds a number. An author is kept only while an entry is its. */
+/**
+ * Assigns a number to each author, so that a row only has to store that number. An author is kept only while an entry
+ * refers to it.
+ */
 export class Authors {
   readonly #byNumber: (Author | undefined)[] = [undefined]
   readonly #byId = new Map<string, Author>()
   readonly #free: number[] = []
-  /** Authors that are equal to a numbered one. */
+  /** Maps a duplicate `Author` object to the equal one that has a number. */
   readonly #duplicates = new WeakMap<Author, Author>()
 
   get size(): number {
@@ -55,7 +61,7 @@ export class Authors {
     return this.#byNumber[number] as Author
   }
 
-  /** Counts one more entry of an author, and returns its number. */
+  /** Increments an author's reference count, and returns its number. */
   retain(given: Author): number {
     let author = given.number > 0 ? given : (this.#duplicates.get(given) ?? given)
     if (author.number === 0) author = this.#add(given)

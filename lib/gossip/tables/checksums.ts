@@ -1,7 +1,7 @@
 import { Malformed, type Reader, type Writer } from '../wire/bytes.js'
 import { Column } from '../state/columns.js'
 
-/** Each key belongs to one bucket, by the highest bits of its hash. 64 buckets form a group. */
+/** Each key is assigned to a bucket by the highest bits of its hash. Every 64 buckets form a group. */
 export const bucketCount = 4_096
 const groupSize = 64
 const groupCount = bucketCount / groupSize
@@ -33,7 +33,7 @@ export class Buckets {
     return (((this.bits[bucket >> 3] as number) >> (bucket & 7)) & 1) === 1
   }
 
-  /** The first `count` buckets, and the others. */
+  /** Splits the set into its first `count` buckets and the rest. */
   split(update: number): [Buckets, Buckets] {
     const [first, rest] = [new Buckets(), new Buckets()]
     for (let bucket = 0, taken = 0; bucket < bucketCount; bucket++) {
@@ -48,23 +48,24 @@ export class Buckets {
 }
 
 /**
- * The sums of the fingerprints of all entries: in total, by group and by bucket. Peers with equal sums hold the same.
+ * The checksums of all tables, overall, per group and per bucket. Each is the sum of its entries' fingerprints, so
+ * peers with equal checksums have the same entries.
  *
- * Values and deletions are summed apart. Each peer forgets deletions in its own time, so most comparisons are of values
- * alone. A missed deletion shows there too, as long as it matters: by the value that it should have removed. A **deep**
- * comparison includes the deletions.
+ * Values and deletions are summed separately. Peers forget deletions at different times, so most comparisons use only
+ * the values. These still reveal any missed deletion that matters, because the value that it should have removed is
+ * still there. A **deep** comparison also includes the deletions.
  */
 export class Checksums {
   #values = 0
   #deletions = 0
-  /** The sum of the values of each bucket, then that of its deletions. */
+  /** The checksum of each bucket's values, followed by the checksum of each bucket's deletions. */
   readonly #cells = new Column(0)
 
   get values(): number {
     return this.#values >>> 0
   }
 
-  /** One number for all values and deletions; 0 if there are none. */
+  /** The deep checksum, which covers all values and deletions. It is 0 if there are none. */
   get deep(): number {
     return (this.#values + mixSigned(this.#deletions)) >>> 0
   }
@@ -93,7 +94,7 @@ export class Checksums {
     }
   }
 
-  /** Reads the groups of another peer, and writes the buckets of the groups that differ. */
+  /** Reads another peer's group checksums, and writes the bucket checksums of the groups that differ. */
   writeDifferingBuckets(reader: Reader, writer: Writer): void {
     const isDeep = reader.u8() === 1
     for (let group = 0; group < groupCount; group++) {
@@ -106,7 +107,9 @@ export class Checksums {
     }
   }
 
-  /** Reads the output of `answerGroups`. Returns the buckets in which the other peer may have something new. */
+  /**
+   * Reads the output of `writeDifferingBuckets`. Returns the buckets in which the other peer may have something new.
+   */
   compareBuckets(reader: Reader, isDeep: boolean): Buckets {
     const buckets = new Buckets()
     while (reader.left > 0) {

@@ -3,25 +3,29 @@ import { Malformed, type Reader } from '../wire/bytes.js'
 import type { Steps } from '../../common/pure/slices.js'
 import { mixSigned } from './checksums.js'
 
-/** Size of a pair: the hash of a key, and the fingerprint of its entry. */
+/** The encoded size of one pair: a key's hash and its entry's fingerprint. */
 const pairBytes = 8
 const pairsPerStep = 8
 
 /**
- * The entries that the receiver of a repair holds, as a hash table with linear probing. Filling a Map with as many
- * entries would block the event loop.
+ * The set of entries that the receiver of a repair already has, stored as a hash table with linear probing. Filling a
+ * Map with that many entries would block the event loop.
  */
 export class Fingerprints {
-  /** Each slot holds the two numbers of a pair. Two zeros mark a free slot, so the pair (0, 0) cannot be stored. */
+  /**
+   * The hash table, with two cells per slot: a key hash and a fingerprint. Two zeros mark a free slot, so the pair (0,
+   * 0) can't be stored.
+   */
   readonly #cells: Column
   readonly #mask: number
   readonly #seed: number
   readonly #request: Reader
 
   /**
-   * Takes the pairs up to the end of a request, which must not change until they are read. Throws `Malformed`.
+   * Creates a set for the pairs in the rest of `request`, which must not be modified until `read` has finished. Throws
+   * `Malformed`.
    *
-   * @param seed keeps senders from choosing pairs for the same slot; it changes no result
+   * @param seed the hash seed, which keeps senders from choosing colliding pairs. It doesn't affect any result.
    */
   constructor(request: Reader, seed: number) {
     if (request.left % pairBytes !== 0) throw new Malformed('a list ends within a pair')
@@ -33,7 +37,7 @@ export class Fingerprints {
     this.#request = request
   }
 
-  /** Fills the table. */
+  /** Reads the pairs from the request into the hash table, in slices. */
   *read(): Steps {
     const request = this.#request
     for (let count = 0; request.left > 0; count++) {
@@ -50,7 +54,7 @@ export class Fingerprints {
     return !this.#isFree(this.#find(keyHash, fingerprint))
   }
 
-  /** The first cell of a pair's slot, or of the free slot for it. */
+  /** Returns the index of the slot that contains a pair, or of the free slot where it would be inserted. */
   #find(keyHash: number, fingerprint: number): number {
     const cells = this.#cells
     let at = mixSigned(mixSigned(keyHash ^ this.#seed) + fingerprint) & this.#mask

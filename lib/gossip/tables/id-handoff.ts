@@ -9,7 +9,7 @@ import { startStep, Step } from './steps.js'
 import type { Checksums } from './checksums.js'
 import { readIds, writeIds, type IdRequest, type WriterIds } from './writer-ids.js'
 
-/** The key that a peer has in its log while it holds spare IDs. Its value is their number, in two bytes. */
+/** The key that a peer has in its log while it holds spare IDs. Its value is the number of spares, in two bytes. */
 export const sparesKey = '\0vspares'
 
 /** How long a joining peer waits for an ID. It still accepts one that arrives later. */
@@ -53,7 +53,10 @@ export interface IdHandoffDeps {
  */
 export class IdHandoff {
   readonly #deps: IdHandoffDeps
-  /** The leaving members whose final tables this peer had before it started leaving itself. */
+  /**
+   * The leaving members whose final tables this peer had received before it started leaving itself. It accepts their
+   * IDs.
+   */
   readonly #claimed = new WeakSet<Member>()
   #request: IdRequest | undefined
   /** Set while `Joining` waits for an ID. */
@@ -197,7 +200,7 @@ export class IdHandoff {
     this.#ackDeadline = now + ackTimeoutMs
   }
 
-  /** Handles `hasIds`. */
+  /** Handles `hasIds`, the heir's acknowledgment of the IDs. */
   onAck(sender: Member): void {
     if (sender === this.#heir) this.#unacked--
   }

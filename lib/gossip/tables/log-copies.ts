@@ -7,7 +7,10 @@ import type { TableStore } from './store.js'
 import { State, type TableEntry, type Table } from './table.js'
 import { compareRecords, type RecordRange } from './winner.js'
 
-/** How long to wait for a record to show up in a log before copying it, and the interval between passes. */
+/**
+ * `settleMs` is how long to wait for a record to appear in a log before copying it. `passIntervalMs` is the interval
+ * between passes over the tables.
+ */
 const settleMs = 500
 const passIntervalMs = 2_000
 /** How long logs keep their records for a joining peer that has requested logs but isn't a member yet. */
@@ -41,7 +44,7 @@ export class LogCopies {
   /** Keys whose record in the local log may have been superseded. Bounded by the size of that log. */
   readonly #replaced = new Map<string, Table>()
   #replacedAt = Infinity
-  /** The result of {@link LogCopies.areKept} and the current time, both as of the latest tick. */
+  /** The result of {@link LogCopies.mustKeepRecords} and the current time, both as of the latest tick. */
   #isKeeping = false
   #now = 0
 
@@ -55,7 +58,10 @@ export class LogCopies {
     return Math.min(this.#pass === undefined ? this.#passAt : -Infinity, this.#replacedAt)
   }
 
-  /** Whether logs must keep their records: an earlier release may still hold them, and would miss their removal. */
+  /**
+   * Whether logs must keep their records, because a peer on an earlier release may still have them and would miss their
+   * removal.
+   */
   mustKeepRecords(now: number): boolean {
     const mayLive = (member: Member): boolean =>
       member.introduced && member.state !== 'left' && !member.liveness.wasRefused
@@ -149,7 +155,10 @@ export class LogCopies {
       .sort((a, b) => (a.name < b.name ? -1 : 1))
   }
 
-  /** Applies the two rules in the class comment to a row. Returns false if the row still needs a copy. */
+  /**
+   * Withdraws a row's local record if another live log covers it, or copies the row to the local log if no live log has
+   * it and `task` is `copy`. Returns false if the row still needs a copy.
+   */
   #reconcileRow(table: Table, row: number, live: readonly Member[], task: 'copy' | 'check', now: number): boolean {
     const storedKey = table.prefix + table.keyAt(row)
     const entry = table.at(row)
@@ -173,7 +182,7 @@ export class LogCopies {
     if (author.name === this.#memberList.self.name) return record
     const proof = rest && author.credential && Uint8Array.from([...author.credential, ...rest])
     const copy = writeCopy({ origin: author.name, proof, record })
-    // The value matters more than the proof.
+    // If the copy is too large, drop the proof rather than the value.
     return copy.length <= this.#localLog.maxValueBytes
       ? copy
       : writeCopy({ origin: author.name, proof: undefined, record })

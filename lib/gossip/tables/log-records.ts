@@ -8,11 +8,14 @@ import { RecordFlag, readFlags, isRecord, readCopy } from './record.js'
 import type { TableStore } from './store.js'
 import type { Write } from './table.js'
 
-/** Merges the records of logs into the tables. */
+/** Merges the table records that arrive in logs into the tables. */
 export class LogRecords {
   readonly #store: TableStore
   readonly #isSigned: boolean
-  /** The owner of each log. A signed log is looked up by its signature, because the own log outlasts an incarnation. */
+  /**
+   * Caches the `Author` of each log. A signed log is keyed by its signature, because the local log object outlives an
+   * incarnation.
+   */
   readonly #owners = new WeakMap<KeyLog | LogSignature, Author>()
 
   constructor(store: TableStore, isSigned: boolean) {
@@ -20,7 +23,7 @@ export class LogRecords {
     this.#isSigned = isSigned
   }
 
-  /** Merges a record that a log has stored. A record of this peer is merged again once it has been signed. */
+  /** Merges a record that a log has stored. A local record is merged a second time once it has been signed. */
   mergeEntry(log: KeyLog, entry: Entry, now: number): void {
     const write = toWrite(log, entry, this.#getAuthor(log))
     if (log.signature !== undefined) write.proof = encodeProof(entry)
@@ -63,7 +66,7 @@ export class LogRecords {
   }
 }
 
-/** An entry as a write that lies in the memory of its log. Merge it before the log changes. */
+/** Converts a log entry to a write that points into the log's memory. Merge it before the log changes. */
 function toWrite(log: KeyLog, entry: Entry, author: Author): Write {
   log.keyed.pointToKey(entry)
   const { keyPage: key = noBytes, keyStart, keyEnd, offset: start, deadline } = entry

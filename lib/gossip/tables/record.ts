@@ -6,12 +6,15 @@ import { mixSigned } from './checksums.js'
 const timestampBytes = 7
 
 /**
- * One write to a shared table:
+ * The size of a record's timestamp and flags. A record is one write to a shared table:
  *
- *     stamp (7 bytes)  flags (1)  [origin: length, name]  [proof: length, bytes]  value (MessagePack)
+ * ```text
+ * timestamp (7 bytes)  flags (1)  [origin: length, name]  [proof: length, bytes]  value (MessagePack)
+ * ```
  *
- * The origin is the peer that made the write. It is there only in a copy for release 1.1.0, in the log of another peer.
- * With certificates, the proof shows that the origin wrote the rest under the same key; see `log-signature.ts`.
+ * The origin is the peer that made the write. It is present only when another peer has copied the record to its own
+ * log, for release 1.1.0. With certificates, the proof shows that the origin wrote the rest of the record under the
+ * same key; see `log-signature.ts`.
  */
 export const recordHeaderBytes = timestampBytes + 1
 
@@ -21,8 +24,8 @@ export const RecordFlag = {
   /** The name of the origin follows. */
   origin: 2,
   /**
-   * An earlier value would have lasted longer. This value's expiry is kept like a deletion, so that value cannot
-   * return.
+   * This value replaced one that would have lasted longer. Its expiry is therefore remembered like a deletion, so that
+   * the older value can't reappear.
    */
   keepsTombstone: 4,
   /** A proof follows the origin. */
@@ -31,13 +34,13 @@ export const RecordFlag = {
 
 const knownFlags = RecordFlag.deleted | RecordFlag.origin | RecordFlag.keepsTombstone | RecordFlag.proof
 
-/** Longest accepted proof. */
+/** Maximum size of a proof, in bytes. */
 export const maxProofBytes = 32_768
 
-/** Highest valid stamp. Beyond it, later stamps could not be counted exactly. */
+/** The highest valid timestamp. Above it, incrementing a timestamp would no longer be exact. */
 const maxTimestamp = Number.MAX_SAFE_INTEGER - 1
 
-/** The stamp of a record or a value that begins at `start`, as a number. */
+/** Reads the timestamp of a record or value at offset `start`. */
 export function readTimestamp(value: BorrowedBytes, start = 0): number {
   const high = ((value[start] as number) << 16) | ((value[start + 1] as number) << 8) | (value[start + 2] as number)
   const middle = ((value[start + 3] as number) << 8) | (value[start + 4] as number)
@@ -57,7 +60,7 @@ export function writeTimestamp(value: BorrowedBytes, timestamp: number): void {
   value[6] = low
 }
 
-/** Continues a hash with the stamp of a record. */
+/** Mixes a record's timestamp into a hash. */
 export function hashTimestamp(record: Uint8Array, start: number, hash: number): number {
   let high = 0
   let low = 0
@@ -74,12 +77,12 @@ export function setFlags(record: BorrowedBytes, flags: number): void {
   record[timestampBytes] = flags
 }
 
-/** Whether a range of bytes begins like a record. */
+/** Whether a byte range starts with a valid record header. */
 export function isRecord(bytes: BorrowedBytes, start = 0, end = bytes.length): boolean {
   if (end - start < recordHeaderBytes) return false
   const flags = readFlags(bytes, start)
   if ((flags & ~knownFlags) !== 0 || (flags & (RecordFlag.origin | RecordFlag.proof)) === RecordFlag.proof) return false
-  // The stamps of all clocks after 1979 pass this test, without the cost of a large number.
+  // Fast path that avoids computing a large number. Timestamps from any clock set after 1979 take it.
   if ((bytes[start] as number) > 0 && (bytes[start] as number) < 0x1f) return true
   const timestamp = readTimestamp(bytes, start)
   return timestamp > 0 && timestamp <= maxTimestamp
@@ -93,7 +96,7 @@ export interface RecordCopy {
   readonly record: Uint8Array
 }
 
-/** Reads a record with an origin; undefined if it is malformed. */
+/** Decodes a copied record, which has an origin field. Returns undefined if it is malformed. */
 export function readCopy(bytes: Uint8Array): RecordCopy | undefined {
   try {
     const reader = new Reader(bytes, recordHeaderBytes)
@@ -120,14 +123,14 @@ export function writeCopy({ origin, proof, record }: RecordCopy): Uint8Array {
   return writer.take()
 }
 
-/** The record of a deletion, without a stamp. */
+/** Creates a deletion record. The caller sets its timestamp. */
 export function createDeletion(): Uint8Array {
   const record = new Uint8Array(recordHeaderBytes)
   setFlags(record, RecordFlag.deleted)
   return record
 }
 
-/** The deletion that an expired value leaves. */
+/** Creates the deletion record that replaces an expired value, with the same timestamp. */
 export function createExpiryDeletion(expired: BorrowedBytes, start = 0): Uint8Array {
   const record = createDeletion()
   for (let i = 0; i < timestampBytes; i++) record[i] = expired[start + i] as number

@@ -28,7 +28,7 @@ const maxRoundBytes = 1 << 20
 /** The maximum batch size, which fits one value at the highest allowed `maxValueBytes`. */
 const maxBatchBytes = 2 ** 30 + (1 << 20)
 
-/** Why entries are fetched from a peer. */
+/** Describes why and how entries are fetched from a source. */
 export interface RepairOptions {
   /** Whether deletions are compared too. */
   readonly isDeep: boolean
@@ -37,17 +37,17 @@ export interface RepairOptions {
    * repair always fetches them.
    */
   readonly bypassesLogs?: boolean
-  /** Whether the source has offered the entries, and so needs no offer in return. */
+  /** Whether the source has offered its entries, in which case it needs no offer in return. */
   readonly isOffered?: boolean
-  /** Whether the source is leaving, and waits until this peer holds its entries. */
+  /** Whether the source is leaving, and is waiting for this peer to confirm that it has its entries. */
   readonly isHandoff?: boolean
   /** The source, if it is leaving and has offered its writer IDs. A repair that started earlier can't claim them. */
   readonly offeredIdsFrom?: Member | undefined
-  /** A request that the source has responded to. Its writer ID can be used once this repair has finished. */
+  /** A writer ID request that the source has responded to. The ID can be used once this repair has finished. */
   readonly idRequest?: IdRequest | undefined
 }
 
-/** A repair that has delivered everything its source had at `askedAt`. */
+/** A repair that has delivered everything its source had at `requestedAt`. */
 export interface FinishedRepair {
   readonly options: RepairOptions
   readonly requestedAt: number
@@ -67,7 +67,10 @@ interface Repair {
   /** Whether the local tables were empty when the repair started, in which case no fingerprints are worth listing. */
   readonly wasEmpty: boolean
   readonly window: PullWindow
-  /** The maximum number of buckets in this round, followed by the bytes and parts received in it. */
+  /**
+   * `roundBuckets` is the maximum number of buckets in this round. `bytes` and `partCount` track what has arrived in
+   * it.
+   */
   roundBuckets: number
   bytes: number
   partCount: number
@@ -78,7 +81,7 @@ interface Repair {
   isListing?: boolean
 }
 
-/** The dependencies of {@link Fetching}. */
+/** The dependencies of {@link TableRepairReceiver}. */
 export interface TableRepairReceiverDeps {
   readonly store: TableStore
   readonly outbox: Outbox
@@ -98,7 +101,7 @@ export class TableRepairReceiver {
   readonly silentSources = new Set<string>()
   readonly #deps: TableRepairReceiverDeps
   readonly #waiting = new Map<string, RepairOptions>()
-  /** The extended timeouts of sources whose latest repair was abandoned. See `lost` for how long each lasts. */
+  /** The extended timeouts of sources whose latest repair was abandoned. See `onSourceLost` for how long each lasts. */
   readonly #extendedTimeouts = new Map<string, number>()
   #current: Repair | undefined
   #number: number
@@ -146,7 +149,7 @@ export class TableRepairReceiver {
     if (this.#current?.source === peer) this.#current.broadcastBytes += bytes
   }
 
-  /** Whether the repair in flight is from this source, and already covers the given `Wish`. */
+  /** Whether the repair in flight is from this source, and already covers a request with these options. */
   isCovered(source: string, { isDeep, isHandoff = false }: RepairOptions): boolean {
     const options = this.#current?.source === source ? this.#current.options : undefined
     return options !== undefined && (options.isDeep || !isDeep) && (options.isHandoff === true || !isHandoff)

@@ -4,16 +4,21 @@ import type { RowOwner } from '../state/key-index.js'
 import { RowTimers } from '../state/row-timers.js'
 import { ValueHeap } from '../state/value-heap.js'
 
-/** Cells of a row: the hash of its key, the fingerprint of its write, and 4 times its author plus its state. */
+/**
+ * The index of each cell within a row: its key's hash, its write's fingerprint, and `kind` (4 times its author's
+ * number, plus its state). `count` is the number of cells per row.
+ */
 export const cell = { keyHash: 0, fingerprint: 1, kind: 2, count: 3 } as const
 
-/** The rows of one large table, or of all small ones, without their keys. */
+/** Stores the rows of one large table, or of all small tables, without their keys. */
 export class RowColumns implements RowOwner {
   readonly heap: ValueHeap
   readonly cells = new Column(3 * cell.count)
-  /** The deadline of each row; 0: never. Created at first use, like the timers. */
+  /** The deadline of each row, or 0 if it never expires. Like `timers`, it is created on first use. */
   deadlines: FloatColumn | undefined
-  /** The timer of each row whose value has a deadline. Deletions are swept instead. */
+  /**
+   * The timer of each row whose value has a deadline. Deletions have no timers, because periodic sweeps remove them.
+   */
   timers: RowTimers | undefined
 
   constructor(isSigned: boolean) {
@@ -36,7 +41,7 @@ export class RowColumns implements RowOwner {
     return this.timers?.take(row)
   }
 
-  /** Moves a row of these or other columns to an empty row here. */
+  /** Moves a row from `source` (by default, these columns) to an empty row in these columns. */
   moveRow(from: number, to: number, source: RowColumns = this): void {
     for (let i = 0; i < cell.count; i++) this.cells.set(cell.count * to + i, source.cells.at(cell.count * from + i))
     if (source === this) this.heap.moveRow(from, to)

@@ -1,8 +1,8 @@
 /**
- * The small form of a table. Columns and an index of its own take a table 3 kB, and a program may have a counter for
- * each user. So small tables share the columns of one pool, in which each has a range of rows.
+ * The storage for small tables. A table with its own columns and index takes 3 kB, and an application may have a
+ * counter per user. Small tables therefore share the columns of one pool, in which each has a range of rows.
  *
- * No row of a pool is used twice. A table that outgrows its range moves to a new one. Once most rows are abandoned, the
+ * Pool rows are never reused: a table that outgrows its range moves to a new one. Once most rows are abandoned, the
  * store moves all tables to a new pool.
  */
 import type { BorrowedBytes } from '../../common/pure/borrowed.js'
@@ -17,40 +17,40 @@ import { ValueHeap } from '../state/value-heap.js'
 import { decodeText, noBytes, writeText, type Writer } from '../wire/bytes.js'
 import { RowColumns } from './row-columns.js'
 
-/** Stands in for the hash of a deleted row. No key has this hash. */
+/** The hash value that marks a deleted row. No key has this hash. */
 const deletedHash = 0
 
 /** The rows of all small tables, with their keys. */
 export class RowPool extends RowColumns {
   readonly keys = new ValueHeap()
   readonly hashes = new Column(4)
-  /** Number of rows that were given to tables. */
+  /** The number of rows that have been allocated to tables. */
   rowCount = 0
   /** Number of rows with a key. */
   size = 0
   changesUntilCheck = 0
 
-  /** Whether a new pool would take less than a third of the rows. */
+  /** Whether a new pool would need less than a third as many rows. */
   get isFragmented(): boolean {
     return this.rowCount > 3 * this.size + thresholds.minAbandonedRows
   }
 
-  /** Whether a row has a key, or had one when its table moved away. */
+  /** Whether a row has a key, or had one when its table moved to another range. */
   has(row: number): boolean {
     return this.hashes.at(row) !== deletedHash
   }
 
-  /** See `CheckedTable`. */
+  /** Verifies the invariants in self-check mode; see `CheckedTable`. */
   check(): number {
     return this.rowCount + this.keys.check(this) + this.heap.check(this)
   }
 }
 
-/** The keys of a small table, in the order in which they were added. It stands in for a `KeyIndex`. */
+/** The keys of a small table, in insertion order. Small tables use this instead of a `KeyIndex`. */
 export class SmallTableKeys implements NumberedRows, RowMapping {
   /** Number of keys. */
   size = 0
-  /** Number of rows, deleted ones included. */
+  /** The number of rows, including deleted ones. */
   rowCount = 0
   next: RowMapping | undefined
   readonly firstRow: number
@@ -86,7 +86,7 @@ export class SmallTableKeys implements NumberedRows, RowMapping {
     return this.addBytes(encoded, 0, encode(key))
   }
 
-  /** Finds or adds a key, and returns its row; -1 if the range has no room for it. */
+  /** Finds or adds a key, and returns its row. Returns -1 if the table's range is full. */
   addBytes(source: BorrowedBytes, start: number, end: number): number {
     const hash = hashOf(source, start, end)
     const found = this.#find(source, start, end, hash)
@@ -129,7 +129,7 @@ export class SmallTableKeys implements NumberedRows, RowMapping {
     return scratchEntry.length
   }
 
-  /** Writes a key as a text. */
+  /** Writes a row's key as a length-prefixed string. */
   writeKey(row: number, writer: Writer): void {
     const bytes = this.#pointToKey(row)
     const start = scratchEntry.length === 0 ? 0 : scratchEntry.offset
@@ -141,13 +141,13 @@ export class SmallTableKeys implements NumberedRows, RowMapping {
     return scratchEntry.chunk?.bytes ?? noBytes
   }
 
-  // ---- iterations. Rows keep their numbers until the table moves, so the range is its own numbering.
+  // ---- iteration: rows keep their numbers until the table moves, so this object is its own `RowMapping`
 
   get remap(): RowMapping {
     return this
   }
 
-  /** See `KeyIndex.continueIn`. */
+  /** See `KeyIndex.redirectIterators`. */
   redirectIterators(next: RowMapping): void {
     for (let i = 0; i < this.rowCount; i++) this.#pool.keys.release(this.firstRow + i)
     this.#pool.size -= this.size
@@ -170,13 +170,13 @@ function hashOf(source: BorrowedBytes, start: number, end: number): number {
   return updateChecksum(initialChecksum, source, start, end) >>> 2 || 1
 }
 
-// The latest key that was looked up, because most callers read a key and then change it.
+// Caches the latest encoded key, because most callers read a key and then change it.
 const encoded = new Uint8Array(3 * maxWireKeyBytes)
 let encodedKey = ''
 let encodedEnd = 0
 let encodedHash = hashOf(encoded, 0, 0)
 
-/** Returns the length of the bytes. */
+/** Encodes a key into `encoded`, and returns its length in bytes. */
 function encode(key: string): number {
   if (key === encodedKey) return encodedEnd
   encodedKey = key
@@ -185,5 +185,5 @@ function encode(key: string): number {
   return encodedEnd
 }
 
-/** One reusable entry that points to a stored key. */
+/** A reusable entry that points to a stored key, so that reading one allocates nothing. */
 const scratchEntry = new Entry(Kind.set, '', 0, 0)

@@ -34,8 +34,9 @@ export const Step = {
 export type Step = (typeof Step)[keyof typeof Step]
 
 /**
- * What `held` requests. `outsideLogs` skips entries that a log will still deliver, and `buckets` includes them. `all`
- * (`pulls` extension) also says that the receiver is empty, so tables that fit in `firstRoundBytes` are sent whole.
+ * Which entries the `held` step requests. `outsideLogs` skips entries that a log will still deliver, and `buckets`
+ * includes them. `all` (`pulls` extension) also indicates that the receiver is empty, so tables that fit in
+ * `firstRoundBytes` are sent whole.
  */
 export const Scope = { outsideLogs: 0, buckets: 1, all: 2 } as const
 export const firstRoundBytes = 64 << 10

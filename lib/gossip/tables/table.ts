@@ -20,12 +20,15 @@ import { compareWrites, type ComparableWrite, type RecordRange } from './winner.
 /** How long deletions are kept by default. */
 const defaultDeletionMs = 24 * 3_600_000
 
-/** An entry's state. `ended` is a deletion left by an expired value that hides no value known to outlast it. */
+/**
+ * An entry's state. `expired` is the deletion left by an expired value, if no older value is known that would have
+ * outlasted it.
+ */
 export const State = { value: 0, deleted: 1, expired: 2 } as const
 
 export type State = (typeof State)[keyof typeof State]
 
-/** A write, as byte ranges. Its record has no origin field. */
+/** A write to a table, with its key and record given as byte ranges. The record has no origin field. */
 export interface Write {
   key: Uint8Array
   keyStart: number
@@ -70,8 +73,9 @@ export interface TableDeps {
  * One shared table: a map or a counter. It keeps the winning write (`winner.ts`) for each key, even if the writer is
  * gone. Local writes, log records and repaired entries are all merged the same way, and their order doesn't matter.
  *
- * A small table stores its rows in a pool (`small-table-keys.ts`), while a large one has its own columns. Any row can be
- * renumbered when a key is added or removed, or when a slice runs. Iterators from `rows` stay valid when that happens.
+ * A small table stores its rows in a pool (`small-table-keys.ts`), while a large one has its own columns. Any row can
+ * be renumbered when a key is added or removed, or when a slice runs. Iterators from `rows` stay valid when that
+ * happens.
  */
 export class Table implements TimerOwner {
   /** The prefix of the table's keys in a log: a NUL, a letter for its kind, its name, a NUL. */
@@ -82,7 +86,10 @@ export class Table implements TimerOwner {
   size = 0
   /** Incremented on every change, so that a result computed from all keys can be cached. */
   changes = 0
-  /** How long this peer remembers an expiry. Its deletions last as long, unless `persistShared` extends them. */
+  /**
+   * How long this peer remembers that a key has expired, in milliseconds. Its own deletions last just as long, unless
+   * `persistShared` extends them.
+   */
   deletionMs = defaultDeletionMs
   /** Whether the store keeps the table when it is empty. */
   isPermanent = false
@@ -109,7 +116,10 @@ export class Table implements TimerOwner {
     return this.prefix.slice(2, -1)
   }
 
-  /** Whether records with the `deleted` flag are treated as values, as in the table of believed-key deletions. */
+  /**
+   * Whether records with the `deleted` flag are treated as values, as in the table that tracks deletions of keys
+   * adopted with `believe`.
+   */
   get #treatsDeletionsAsValues(): boolean {
     return this.prefix[1] === 'B'
   }
@@ -410,7 +420,7 @@ export class Table implements TimerOwner {
     this.#columns = columns
   }
 
-  /** See `CheckedTable`. */
+  /** Verifies the invariants in self-check mode; see `CheckedTable`. */
   check(): number {
     let size = 0
     for (const row of this.rows()) {
@@ -426,7 +436,7 @@ export class Table implements TimerOwner {
   }
 }
 
-/** A write whose key and record are whole arrays. */
+/** Creates a write whose key and record each span a whole array. */
 export function createWrite(key: Uint8Array, source: Uint8Array, author: Author, deadline: number): Write {
   const [keyEnd, end] = [key.length, source.length]
   return { key, keyStart: 0, keyEnd, source, start: 0, end, author, proof: undefined, deadline, isExpiry: false }

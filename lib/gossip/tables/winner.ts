@@ -1,13 +1,13 @@
 /**
- * Decides which of two writes to one key of a map wins. The first difference in this list counts:
+ * Decides which of two writes to the same key wins. The first of these rules that distinguishes them applies:
  *
- *     1. The higher stamp wins. Stamps come from the writer's clock; see `lib/peer/hybrid-logical-clock.ts`.
- *     2. A deletion wins over a value.
- *     3. The longer value wins, then the one with the higher bytes.
- *     4. The author with the lower name wins.
+ * 1. The higher timestamp wins. Timestamps come from the writer's `HybridLogicalClock`.
+ * 2. A deletion wins over a value.
+ * 3. The longer value wins, and then the bytewise greater one.
+ * 4. The author with the lower name wins.
  *
- * The order is total, so all peers choose alike, in whatever order the writes arrive. A value that has expired takes
- * part as a deletion with the same stamp. `Table.merge` stores the winner.
+ * This is a total order, so all peers pick the same winner regardless of the order in which the writes arrive. An
+ * expired value is treated as a deletion with the same timestamp. `Table.merge` stores the winner.
  */
 import { RecordFlag, readFlags, recordHeaderBytes, readTimestamp } from './record.js'
 
@@ -22,12 +22,12 @@ export interface ComparableWrite extends RecordRange {
   readonly author: { readonly name: string }
 }
 
-/** Above 0: `a` wins; below 0: `b` wins; 0: they are copies of one write. */
+/** Returns a positive number if `a` wins, a negative number if `b` wins, or 0 if they are copies of the same write. */
 export function compareWrites(a: ComparableWrite, b: ComparableWrite): number {
   return compareRecords(a, b) || (a.author.name === b.author.name ? 0 : a.author.name < b.author.name ? 1 : -1)
 }
 
-/** The same without the authors. */
+/** Like {@link compareWrites}, but ignores the authors. */
 export function compareRecords(a: RecordRange, b: RecordRange): number {
   const length = a.end - a.start
   let order =

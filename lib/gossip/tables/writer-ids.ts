@@ -8,7 +8,10 @@ export const maxSpareIds = 1_024
 const maxIdBytes = 14
 const idPattern = /^[0-9a-z]{2,}$/
 
-/** A joining peer's request for an ID. `id` is set once it has arrived, and then waits for the holder's tables. */
+/**
+ * A joining peer's request for an ID. `id` is set when the ID arrives, but it can't be used until the holder's tables
+ * have been fetched.
+ */
 export interface IdRequest {
   readonly holder: Member
   id?: string
@@ -25,9 +28,12 @@ export class WriterIds {
   hasCreatedBeforeJoin = false
   readonly #random: Random
   #current: string | undefined
-  /** The ID that this process has created, until it is retired. It serves again after `stop()` and `start()`. */
+  /** The ID that this process has created, until it is retired. It is reused after `stop()` and `start()`. */
   #created: string | undefined
-  /** The most recent one is used first, so that rarely used counters have shares under as few IDs as possible. */
+  /**
+   * The spare IDs. The most recent is used first, so that rarely used counters have shares under as few IDs as
+   * possible.
+   */
   readonly #spares: string[] = []
   #hasJoined = false
 
@@ -107,7 +113,7 @@ export function writeIds(writer: Writer, ids: readonly string[]): void {
   for (const id of ids) writer.text(id)
 }
 
-/** Throws `Malformed`. */
+/** Reads a list of writer IDs. Throws `Malformed`. */
 export function readIds(reader: Reader): string[] {
   return Array.from({ length: reader.length(maxSpareIds) }, () => {
     const id = reader.uncachedText(maxIdBytes)

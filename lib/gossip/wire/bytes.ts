@@ -1,8 +1,10 @@
 /**
- * Reads and writes the basic types of the wire format. The reader trusts no byte: it never reads past the end, and
- * accepts no length beyond the message. It throws {@link Malformed}, which `Gossip.receive` catches.
+ * Reads and writes the basic types of the wire format. The reader treats all input as untrusted: it never reads past
+ * the end, and rejects any length that exceeds the message. It throws {@link Malformed}, which `Gossip.receive`
+ * catches.
  *
- * Text is encoded as WTF-8: UTF-8 that also allows lone surrogates, so that any JavaScript string survives.
+ * Strings are encoded as WTF-8 (UTF-8 that allows lone surrogates), so that any JavaScript string survives a round
+ * trip.
  */
 
 import type { RejectionCause } from '../../common/pure/rejection-cause.js'
@@ -23,13 +25,13 @@ export class Malformed extends Error {
 
 export const noBytes = new Uint8Array(0)
 
-/** Largest size of a {@link Writer.varint}. */
+/** Maximum size of a {@link Writer.varint}, in bytes. */
 export const maxVarintBytes = 8
 
 /** Largest accepted version, heartbeat or incarnation: 2^48 - 1. */
 export const maxCounter = 2 ** 48 - 1
 
-/** Size of a text as WTF-8. */
+/** Returns the size of a string in WTF-8, in bytes. */
 export function textLength(text: string): number {
   let length = text.length
   for (let i = 0; i < text.length; i++) {
@@ -55,7 +57,7 @@ function isSurrogatePair(text: string, i: number, code: number): boolean {
   return low >= 0xdc00 && low <= 0xdfff
 }
 
-/** A growing byte buffer. */
+/** A growable byte buffer. */
 export class Writer {
   #bytes: Uint8Array
   #length = 0
@@ -99,7 +101,7 @@ export class Writer {
     this.#length = at + 4
   }
 
-  /** Six bytes, for 0 .. 2^48 - 1. */
+  /** Writes an integer from 0 to 2^48 - 1 as six big-endian bytes. */
   u48(n: number): void {
     const bytes = this.#reserve(6)
     const at = this.#length
@@ -113,7 +115,7 @@ export class Writer {
     this.#length = at + 6
   }
 
-  /** Seven bits per byte, least significant first, for 0 .. 2^53 - 1. */
+  /** Writes an integer from 0 to 2^53 - 1, using seven bits per byte, least significant first. */
   varint(n: number): void {
     const bytes = this.#reserve(maxVarintBytes)
     let at = this.#length
@@ -143,10 +145,10 @@ export class Writer {
     this.#length += count
   }
 
-  /** Writes the length in bytes, then the text. */
+  /** Writes a string, prefixed with its length in bytes. */
   text(text: string): void {
     const count = text.length
-    // Most texts are short ASCII. Assume that first, and encode again if it is wrong.
+    // Most strings are short and ASCII, so try that first and fall back to the general encoder.
     if (count < 0x80) {
       const bytes = this.#reserve(count + 1)
       const start = this.#length
@@ -177,7 +179,9 @@ export class Writer {
     return taken
   }
 
-  /** Returns the bytes without a copy and empties the writer. They are valid until its next use. */
+  /**
+   * Returns the bytes without copying them, and empties the writer. They are valid only until the writer is next used.
+   */
   lend(): BorrowedBytes {
     const lent = this.#bytes.subarray(0, this.#length)
     if (this.#bytes.length > thresholds.maxReusedBufferBytes) {
@@ -188,7 +192,7 @@ export class Writer {
     return (this.#lender ??= new Lender()).lend(lent)
   }
 
-  /** Returns the bytes without a copy and empties the writer, which then uses a new buffer. */
+  /** Returns the bytes without copying them, and resets the writer to a new, empty buffer. */
   detach(): Uint8Array {
     const given = this.#bytes.subarray(0, this.#length)
     this.#bytes = new Uint8Array(Math.min(this.#bytes.length, 1024))
@@ -197,7 +201,7 @@ export class Writer {
   }
 }
 
-/** Up to this size, a loop copies bytes faster than a view and `set`. */
+/** Up to this many bytes, copying in a loop is faster than creating a view and calling `set`. */
 export const maxLoopCopyBytes = 48
 
 export function copyBytes(source: BorrowedBytes, start: number, end: number, target: Uint8Array, at: number): void {
@@ -209,14 +213,16 @@ export function copyBytes(source: BorrowedBytes, start: number, end: number, tar
   for (let i = start; i < end; i++) target[at++] = source[i] as number
 }
 
-/** The bytes of a text, without its length. */
+/** Encodes a string as WTF-8, without a length prefix. */
 export function encodeText(text: string): Uint8Array {
   const bytes = new Uint8Array(textLength(text))
   writeText(text, bytes, 0)
   return bytes
 }
 
-/** Encodes a text, in at most three bytes per character. Returns where it ends. */
+/**
+ * Encodes a string into `bytes` at offset `at`, using at most three bytes per UTF-16 code unit. Returns the end offset.
+ */
 export function writeText(text: string, bytes: Uint8Array, at: number): number {
   for (let i = 0; i < text.length; i++) {
     let code = text.charCodeAt(i)
@@ -243,14 +249,14 @@ export function writeText(text: string, bytes: Uint8Array, at: number): number {
   return at
 }
 
-/** Reads a message from the beginning to the end. */
+/** Reads the fields of a message sequentially. */
 export class Reader {
   readonly source: Uint8Array
   at: number
   readonly end: number
-  /** Number of skipped items that only a later release knows. */
+  /** The number of items that were skipped because only a newer release understands them. */
   unknown = 0
-  /** Caches `source.buffer`, whose getter takes as long as making a view. */
+  /** Caches `source.buffer`, because that getter is as slow as creating a view. */
   #buffer: ArrayBufferLike | undefined = undefined
 
   constructor(source: Uint8Array, at = 0, end = source.length) {
@@ -297,7 +303,9 @@ export class Reader {
     return first
   }
 
-  /** Apart from the common case, because it computes with floating-point numbers. */
+  /**
+   * Reads a multi-byte varint. This is separate from the one-byte fast path because it uses floating-point arithmetic.
+   */
   #longVarint(): number {
     const bytes = this.source
     let at = this.at
@@ -317,14 +325,14 @@ export class Reader {
     throw new Malformed('number too large', 'size')
   }
 
-  /** A version, heartbeat or incarnation. The bound leaves room to add to it. */
+  /** Reads a version, heartbeat or incarnation. The upper limit leaves room to increment it safely. */
   counter(): number {
     const n = this.varint()
     if (n > maxCounter) throw new Malformed('number too large', 'size')
     return n
   }
 
-  /** A length of at most `max`, checked against the remaining bytes. */
+  /** Reads a length prefix, and checks it against `max` and the remaining bytes. */
   length(max: number): number {
     const length = this.varint()
     if (length > max) throw new Malformed('over the limit', 'size')
@@ -332,26 +340,26 @@ export class Reader {
     return length
   }
 
-  /** Bytes with their length. They share memory with the message. */
+  /** Reads a length-prefixed byte string. The result shares memory with the message. */
   bytes(max: number): Uint8Array {
     const length = this.length(max)
     const start = this.skip(length)
     return this.source.subarray(start, start + length)
   }
 
-  /** A part of the message, in half the time of `subarray`. */
+  /** Returns a view of part of the message. This is twice as fast as `subarray`. */
   view(start: number, length: number): Uint8Array {
     return new Uint8Array((this.#buffer ??= this.source.buffer), this.source.byteOffset + start, length)
   }
 
-  /** A text that is likely to repeat, such as the name of a peer or an event. Uses a cache. */
+  /** Reads a string that is likely to recur, such as a peer or event name, using a cache. */
   text(maxBytes: number): string {
     const length = this.length(maxBytes)
     const start = this.skip(length)
     return decodeCachedText(this.source, start, start + length)
   }
 
-  /** A text that is likely to be unique, such as a key. */
+  /** Reads a string that is likely to be unique, such as a key, bypassing the cache. */
   uncachedText(maxBytes: number): string {
     const length = this.length(maxBytes)
     const start = this.skip(length)
@@ -359,12 +367,12 @@ export class Reader {
   }
 }
 
-/** Must be a power of two. */
+/** The number of slots in the string cache. Must be a power of two. */
 const stringCacheSize = 4_096
 const stringCache = Array.from({ length: stringCacheSize }, () => '')
 const codes: number[] = []
 
-/** Decodes a text. Short ASCII texts are looked up in a cache first, so that repeated names share one string. */
+/** Decodes a string. Short ASCII strings are looked up in a cache first, so that repeated names share one instance. */
 function decodeCachedText(source: Uint8Array, start: number, end: number): string {
   const length = end - start
   if (length === 0) return ''
@@ -383,10 +391,12 @@ function decodeCachedText(source: Uint8Array, start: number, end: number): strin
   return text
 }
 
-/** Room for the characters of a short text, by its length. Changing the length of one array takes longer. */
+/**
+ * Reusable arrays for the character codes of short strings, one per length. Resizing a single array would be slower.
+ */
 const charCodeBuffers: (number[] | undefined)[] = Array.from({ length: 129 }, () => undefined)
 
-/** Throws {@link Malformed}. */
+/** Decodes a WTF-8 string. Throws {@link Malformed}. */
 export function decodeText(source: Uint8Array, start: number, end: number): string {
   const length = end - start
   if (length >= charCodeBuffers.length) return decodeAnyText(source, start, end)

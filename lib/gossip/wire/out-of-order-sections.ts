@@ -8,12 +8,12 @@ export interface BufferedSection {
   readonly bytes: Uint8Array
 }
 
-/** Sections that arrived before earlier entries of their log. Bounded by `maxParkedSections` and `maxParkedBytes`. */
+/** Buffers sections that arrived before earlier entries of their log. Bounded by `maxParked` and `maxParkedBytes`. */
 export class OutOfOrderSections {
   #sections: BufferedSection[] = []
   #bytes = 0
 
-  /** Copies the bytes. The oldest sections give way. */
+  /** Buffers a copy of a section, and evicts the oldest ones if the buffer is full. */
   add(section: BufferedSection): void {
     const { maxParkedSections: maxParked, maxParkedBytes } = thresholds
     if (section.bytes.length > maxParkedBytes / 4) return void crossings.maxParkedBytes++
@@ -25,7 +25,7 @@ export class OutOfOrderSections {
     }
   }
 
-  /** Removes and returns the sections that a member's log has caught up with. */
+  /** Removes and returns the sections that can now be applied, because the member's replica has reached their start. */
   takeReady(member: Member): readonly BufferedSection[] {
     if (this.#bytes === 0) return none
     const isReady = (section: BufferedSection): boolean =>

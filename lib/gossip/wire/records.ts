@@ -19,22 +19,27 @@ import { findExceededLimit, createOmission, omittedHeadBytes } from '../state/om
 import type { EntryLimits, Omission, OmissionCause } from '../state/omissions.js'
 import { viewValue } from '../state/value-heap.js'
 
-/** Longer lifetimes are shortened to this, about a thousand years. */
+/** The maximum TTL, about a thousand years. Longer TTLs are capped at this value. */
 export const maxLifetimeMs = 2 ** 45
 
-/** Mark after the last record of a delta. */
+/** The marker that follows the last record of a delta. */
 export const endOfRecords = 0xff
-/** Largest size of an opening record without its value: kind, version, key, length, end. */
+/**
+ * Maximum overhead of a metadata or capabilities record: its kind, version, key and value length, plus the end marker.
+ */
 const openingRecordBytes = 3 + capabilitiesKey.length + 8 + 1
 
-/** The entries that every log begins with: metadata and announced capabilities. Most logs have no others. */
+/**
+ * The opening of a log, meaning the entries that every log starts with: the metadata and the announced capabilities.
+ * Most logs have no others.
+ */
 export interface LogOpening {
   readonly metadata: Uint8Array
-  /** Undefined for releases that announce nothing. */
+  /** Undefined for releases that don't announce their capabilities. */
   readonly capabilities: Capabilities | undefined
 }
 
-/** Writes an entry. Its version is relative to the `previous` one. */
+/** Encodes an entry as a record. Its version is written relative to `previous`. */
 export function writeRecord(writer: Writer, entry: Entry, previous: number, now: number): void {
   const isExpired = entry.deadline <= now
   const kind = entry.kind === Kind.set && isExpired ? Kind.tombstone : entry.kind
@@ -49,15 +54,18 @@ export function writeRecord(writer: Writer, entry: Entry, previous: number, now:
   const { chunk, offset, length } = entry
   if (chunk === undefined) writer.u8(0)
   else if (length <= maxLoopCopyBytes) writer.bytes(chunk.bytes, offset, offset + length)
-  // Unlike `subarray`, this does not look up the buffer and the constructor.
+  // Creating the view directly avoids the buffer and constructor lookups in `subarray`.
   else writer.bytes(new Uint8Array(chunk.buffer, chunk.bytes.byteOffset + offset, length))
 }
 
-/** The omission to send in place of an entry that exceeds the receiver's limits; undefined if the entry fits. */
+/**
+ * Returns the placeholder to send instead of an entry that exceeds the receiver's limits, or undefined if the entry
+ * fits.
+ */
 export function omissionFor(entry: Entry, receiver: EntryLimits): Omission | undefined {
   const { keyPage, keyStart, keyEnd } = entry
   const keyBytesAtMost = keyPage === undefined ? 3 * entry.key.length : keyEnd - keyStart
-  // Both sizes are upper bounds: `entry.length` includes the proof, which does not count towards the limit.
+  // Both sizes are upper bounds, because `entry.length` includes the proof, which doesn't count toward the limit.
   if (entry.length <= receiver.maxValueBytes && keyBytesAtMost <= receiver.maxKeyBytes) return undefined
   if (keyPage !== undefined) entry.key = decodeText(keyPage, keyStart, keyEnd)
   if (entry.kind !== Kind.event && (entry.kind !== Kind.set || isOpeningKey(entry.key))) return undefined
@@ -67,7 +75,7 @@ export function omissionFor(entry: Entry, receiver: EntryLimits): Omission | und
   )
 }
 
-/** Writes what stands for an entry that the receiver would leave out. It has no proof. */
+/** Writes the placeholder for an entry that the receiver would omit. Placeholders have no proof. */
 export function writeOmission(writer: Writer, entry: Entry, omission: Omission, previous: number, now: number): void {
   const { key, valueBytes, head, deadline } = omission
   const kind = entry.kind === Kind.event ? omittedEvent : omittedSet
@@ -80,32 +88,32 @@ export function writeOmission(writer: Writer, entry: Entry, omission: Omission, 
   writer.bytes(head)
 }
 
-/** A record as it has arrived. */
+/** A decoded record, before it is applied. */
 export interface ReceivedRecord {
-  /** A kind of a later release is read as a `set` of a reserved key. */
+  /** The entry's kind. A kind from a newer release is read as a `set` of a reserved key. */
   readonly kind: Kind
   readonly key: string
-  /** The first byte and the key as they were sent, which a signature covers. */
+  /** `head` is the record's first byte and `wireKey` is its key, exactly as they were sent and signed. */
   readonly head: number
   readonly wireKey: string
   readonly version: number
   readonly sequence: number
-  /** Remaining lifetime; Infinity: it does not expire. */
+  /** The remaining TTL, or Infinity if the entry doesn't expire. */
   readonly remainingMs: number
-  /** The whole lifetime that the owner signed; otherwise 0. */
+  /** The original TTL that the owner signed, or 0 if there is none. */
   readonly lifetimeMs: number
-  /** Where the value is in the message. */
+  /** The offset and length of the value in the message. */
   readonly start: number
   readonly length: number
-  /** Whether the sender left out all but the first bytes of the value. */
+  /** Whether this is a placeholder, which contains only the first bytes of the value. */
   readonly isOmitted: boolean
   /** Size of the whole value. */
   readonly valueBytes: number
 }
 
 /**
- * Reads the record after the version `previous`; undefined at the end of the records. Throws {@link Malformed}. With
- * `proofs` the log is signed, and the caller must read or skip the proof that follows.
+ * Reads the record that follows version `previous`, or returns undefined at the end of the records. If `proofs` is
+ * given, the log is signed, and the caller must read or skip the proof that follows. Throws {@link Malformed}.
  */
 export function readRecord(
   reader: Reader,
@@ -139,7 +147,10 @@ export function readRecord(
   return { kind, key, head, wireKey, version, sequence, remainingMs, lifetimeMs, start, length, isOmitted, valueBytes }
 }
 
-/** Verifies the proof behind a record, and returns the value with it. An omission has none. Throws `Malformed`. */
+/**
+ * Verifies the proof that follows a record, and returns the value with the proof appended. Returns undefined for a
+ * placeholder, which has no proof. Throws `Malformed`.
+ */
 export function readProof(reader: Reader, record: ReceivedRecord, proofs: EntryProofs): BorrowedBytes | undefined {
   if (record.isOmitted) return undefined
   const { head, version, sequence, lifetimeMs, wireKey, start, length } = record
@@ -148,7 +159,7 @@ export function readProof(reader: Reader, record: ReceivedRecord, proofs: EntryP
   return proofs.read(reader, fields, reader.source, start, start + length)
 }
 
-/** Skips the records of a delta. It still decodes them, because a skipped record can be relayed. */
+/** Skips the records of a delta. They are still decoded to validate them, because a skipped record may be relayed. */
 export function skipRecords(
   reader: Reader,
   limits: Pick<EntryLimits, 'maxValueBytes'>,
@@ -161,10 +172,16 @@ export function skipRecords(
   }
 }
 
-/** Which entries a sender may leave out: none, those beyond the limits here, or also those that it lacks itself. */
+/**
+ * Which entries a sender may omit: none, those that exceed this peer's limits, or also those that the sender itself is
+ * missing.
+ */
 export type AllowedOmissions = 'none' | 'oversized' | 'any'
 
-/** Why the receiver leaves out a record, if it does. Throws {@link Malformed} if the sender did so without a reason. */
+/**
+ * Returns why this peer must omit a record, or undefined if it can store it. Throws {@link Malformed} if the sender
+ * omitted a value that it wasn't allowed to.
+ */
 export function getOmissionCause(
   record: ReceivedRecord,
   limits: EntryLimits,
@@ -179,24 +196,29 @@ export function getOmissionCause(
   return limit ?? 'source'
 }
 
-/** Whether an entry cannot be left out: the opening, and membership messages, which have the empty key. */
+/**
+ * Whether an entry must never be omitted. This applies to the metadata, the capabilities, and membership messages
+ * (which have an empty key).
+ */
 function isEssential(kind: Kind, key: string): boolean {
   return kind !== Kind.event && isOpeningKey(key)
 }
 
-/** Whether a key belongs to the entries that every log begins with. Users never see these keys. */
+/**
+ * Whether a key is that of the metadata or the capabilities, which every log starts with. Users never see these keys.
+ */
 export function isOpeningKey(key: string): boolean {
   return key.length <= capabilitiesKey.length && (key === '' || key === capabilitiesKey)
 }
 
-/** Bound on the value of an entry that cannot be left out. */
+/** Maximum value size of an entry that must never be omitted, in bytes. */
 function maxEssentialBytes({ maxValueBytes }: Pick<EntryLimits, 'maxValueBytes'>): number {
   return Math.max(maxValueBytes, maxProtocolValueBytes)
 }
 
 /**
- * Writes a log that has only its opening, like `KeySpace.writeRecords`. Returns the version reached, or `from` if
- * nothing fits.
+ * Like `KeyLog.writeRecords`, but for a log that contains only its metadata and capabilities. Returns the version
+ * reached, or `from` if nothing fits.
  */
 export function writeOpening(
   writer: Writer,
@@ -230,8 +252,8 @@ function writeOpeningRecord(writer: Writer, key: string, value: Uint8Array): voi
 }
 
 /**
- * Reads a log that has only its opening. `capabilities` shares memory with the message. If there are other records,
- * returns undefined and reads nothing.
+ * Reads a log that contains only its metadata and capabilities. The returned `capabilities` shares memory with the
+ * message. If there are other records, returns undefined without advancing the reader.
  */
 export function readOpening(
   reader: Reader,
@@ -249,7 +271,7 @@ export function readOpening(
   return undefined
 }
 
-/** Reads the capabilities if they are the next record. Otherwise reads nothing. */
+/** Reads the capabilities if they are the next record. Otherwise, returns undefined without advancing the reader. */
 function readCapabilitiesRecord(reader: Reader): Uint8Array | undefined {
   const { source, at } = reader
   if (
@@ -262,7 +284,7 @@ function readCapabilitiesRecord(reader: Reader): Uint8Array | undefined {
   return reader.bytes(maxCapabilitiesBytes)
 }
 
-/** First bytes of the capabilities record: kind, version step, key. */
+/** The first bytes of the capabilities record: its kind, version increment and key. */
 const capabilitiesRecordPrefix = [
   Kind.set,
   1,
@@ -271,8 +293,8 @@ const capabilitiesRecordPrefix = [
 ]
 
 /**
- * Whether the first record is the metadata. Throws {@link Malformed} if it could not be applied: the member would be
- * added and block its name, but never become visible to users. Signed logs need `proofs`.
+ * Whether the first record is the metadata. Throws {@link Malformed} if that record is invalid, because the member
+ * would otherwise be added and occupy its name without ever becoming visible to users. Signed logs require `proofs`.
  */
 export function startsWithMetadata(
   reader: Reader,

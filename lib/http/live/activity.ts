@@ -5,18 +5,18 @@ import { activityKinds, type ActivityEntry, type ActivityKind, type ActivityQuer
 
 const maxNameLength = 300
 const maxTextLength = 300
-/** Entries sent in one tick. Of more, the client gets the latest. */
+/** Maximum number of entries sent per tick. If there are more, the client only gets the latest. */
 const maxEntriesPerTick = 200
 
 type Listener = (entry: ActivityEntry) => void
 
-/** All events that a peer learns of. Observes the peer only while there are listeners. */
+/** A stream of all activity that a peer sees. It only subscribes to the peer's events while it has listeners. */
 export class ActivityStream {
   readonly #port: PeerPort
   readonly #listeners = new Set<Listener>()
   #unsubscribers: (() => void)[] = []
   #id = 0
-  /** When the first of the listeners came. */
+  /** When the first listener was added, on the monotonic clock. */
   #startedAt = 0
 
   constructor(port: PeerPort) {
@@ -34,10 +34,10 @@ export class ActivityStream {
     }
   }
 
-  /** Publishes new messages about membership, which the peer does not emit as events. */
+  /** Publishes new membership messages, which the peer doesn't emit as events. */
   publishMembership(messages: readonly MembershipMessage[]): void {
     for (const { by, about, verdict, at } of messages) {
-      // a peer that joins also learns of suspicions from before
+      // Skip messages that predate the first listener. A joining peer also receives older suspicions.
       if (this.#port.clock.wall() - at > this.#port.clock.now() - this.#startedAt) continue
       this.#publish('rumour', about, verdict, () => by)
     }
@@ -85,7 +85,7 @@ export class ActivityStream {
   }
 }
 
-/** An activity entry that formats its text on demand. In a busy cluster, most of them match no filter. */
+/** An activity entry that formats its text on demand, because in a busy cluster most entries match no filter. */
 class LazyActivityEntry implements ActivityEntry {
   readonly id: number
   readonly at: number
@@ -116,11 +116,11 @@ class LazyActivityEntry implements ActivityEntry {
   }
 }
 
-/** Selects the activity entries for one client, and limits their number per tick. */
+/** Filters the activity entries for one client, and limits how many are sent per tick. */
 export class StreamFilter {
   #text = ''
   #kinds: ReadonlySet<ActivityKind> = new Set()
-  /** Matching activity entries since the last tick. Fewer than twice `entriesMax`. */
+  /** Matching entries since the last tick. There are always fewer than twice `maxEntriesPerTick`. */
   #pending: ActivityEntry[] = []
   #missed = 0
 
@@ -128,7 +128,7 @@ export class StreamFilter {
     this.setFilter(request)
   }
 
-  /** Replaces the filter. The activity entries that wait for the next tick stay, if they match the new one. */
+  /** Replaces the filter. Entries already waiting for the next tick are kept if they match the new one. */
   setFilter({ text = '', kinds = activityKinds }: ActivityQuery): void {
     this.#text = text.toLowerCase()
     this.#kinds = new Set(kinds)
@@ -146,7 +146,7 @@ export class StreamFilter {
     this.#pending = this.#pending.slice(maxEntriesPerTick)
   }
 
-  /** Returns the activity entries since the last call, and the number of omitted ones. */
+  /** Returns the entries added since the last call, and the number that were dropped. */
   flush(): { stream?: readonly ActivityEntry[]; missed?: number } {
     if (this.#pending.length === 0 && this.#missed === 0) return {}
     const stream = this.#pending.slice(-maxEntriesPerTick)

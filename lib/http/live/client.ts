@@ -14,24 +14,23 @@ import type {
 } from './protocol.js'
 import { StreamFilter, type ActivityStream } from './activity.js'
 
-/** Time to receive `hello`. */
+/** Timeout for receiving `hello`. */
 const helloTimeoutMs = 10_000
-/** Largest backlog of a client. Beyond it, the client gets nothing until it has received the backlog. */
+/** Maximum size of a client's send buffer. Above this, nothing more is sent until the client catches up. */
 const maxBacklogBytes = 1 << 20
-/** Time after which a client with too large a backlog is closed. */
+/** How long a client's backlog can stay over the limit before the connection is closed. */
 const slowClientTimeoutMs = 30_000
-/** Messages that a client may send per second. */
 const maxMessagesPerSecond = 50
-/** Longest text in a search or filter. */
+/** Maximum length of the text in a search or filter. */
 const maxTextLength = 1_024
 
-/** What a {@link LiveClient} needs of its feed. */
+/** The dependencies that the feed provides to a {@link LiveClient}. */
 export interface LiveClientDeps {
   readonly port: PeerPort
   readonly activity: ActivityStream
   /**
-   * Returns whether the client may write, by the token in `hello` or else by its HTTP request. Throws if it must not
-   * even read.
+   * Returns whether the client has write access, based on the token in `hello` or, without one, on its HTTP request.
+   * Throws if the client doesn't have read access either.
    */
   readonly authorize: (token: string | undefined) => boolean
   /** Called after a valid `hello`. */
@@ -39,16 +38,16 @@ export interface LiveClientDeps {
   readonly onClose: (client: LiveClient) => void
 }
 
-/** A client of the feed, with its search, its filter and its backlog. */
+/** One WebSocket client of the live feed, with its key search, activity filter and backpressure state. */
 export class LiveClient {
   readonly #socket: WebSocket
   readonly #deps: LiveClientDeps
   readonly #cancelHello: () => void
   #isOpen = false
-  /** Whether the peer has closed the connection. Later messages of the client are ignored. */
+  /** Whether this side has closed the connection. Any later messages from the client are ignored. */
   #hasEnded = false
   #mayWrite = false
-  /** Whether the client has missed a delta and needs a snapshot. */
+  /** Whether the client needs a snapshot, because it is new or has missed a delta. */
   #needsSnapshot = true
   #backloggedSince: number | undefined
   #search: KeySearch | undefined
@@ -65,7 +64,7 @@ export class LiveClient {
       this.end(LiveClose.timeout, `hello must arrive within ${helloTimeoutMs / 1_000} s`)
     })
     socket.on('message', (data, isBinary) => {
-      // with the default `binaryType`, a text is one Buffer
+      // With the default `binaryType`, a text message arrives as a single Buffer.
       if (isBinary) this.#reject('messages must be JSON text')
       else this.#receive((data as Buffer).toString())
     })
@@ -84,19 +83,19 @@ export class LiveClient {
     return this.#isOpen
   }
 
-  /** Reports changed keys to the search. Yields where a turn of the event loop must end. */
+  /** Passes changed keys to the client's search. Yields whenever the event loop should get a chance to run. */
   *recordChanges(changes: KeyChanges): Steps {
     if (this.#search) yield* this.#search.recordChanges(changes)
   }
 
-  /** Restarts the search because there were more changes than the feed could track. */
+  /** Restarts the search. Called when there were more changes than the feed could track. */
   restartSearch(): void {
     this.#search?.restart()
   }
 
   /**
-   * Sends the changes since the last call, or a snapshot if the client has missed any. Yields where a turn of the event
-   * loop must end.
+   * Sends the changes since the last call, or a snapshot if the client has missed any. Yields whenever the event loop
+   * should get a chance to run.
    */
   *update(delta: Omit<LiveDelta, 'type' | 'at'>, at: number, snapshot: (mayWrite: boolean) => LiveSnapshot): Steps {
     if (!this.#isOpen) return
@@ -117,14 +116,14 @@ export class LiveClient {
     }
     const search = this.#search
     const patch = search && (yield* search.flush())
-    // the client may have left or replaced its search meanwhile
+    // The client may have disconnected or replaced its search in the meantime.
     if (!this.#isOpen) return
     const keys = search === this.#search ? patch : undefined
     const stream = this.#filter?.flush()
     if (keys || stream?.stream) this.#send({ type: 'delta', at, ...(keys && { keys }), ...stream })
   }
 
-  /** Sends a ping. Closes the connection and returns false if the last one was not answered. */
+  /** Sends a ping. If the previous ping got no pong, closes the connection and returns false instead. */
   ping(): boolean {
     if (!this.#isAlive) {
       this.#socket.terminate()
@@ -135,7 +134,7 @@ export class LiveClient {
     return true
   }
 
-  /** Closes the connection. A client with a large backlog gets no time to receive it. */
+  /** Closes the connection. If the client's backlog is over the limit, the socket is terminated without flushing it. */
   end(code: number, reason: string): void {
     this.#isOpen = false
     this.#hasEnded = true
@@ -205,7 +204,7 @@ function parse(text: string): Readonly<Record<string, unknown>> {
   }
 }
 
-/** Validates the field `want` of a message. Undefined if it is invalid. */
+/** Validates the `want` field of a message. Returns undefined if it is invalid. */
 function parseSubscription(value: unknown): LiveSubscription | undefined {
   if (typeof value !== 'object' || value === null) return undefined
   const { keys, stream } = value as Partial<Record<string, unknown>>

@@ -24,14 +24,13 @@ const log = createDebug('telepathine:http')
 
 /** Maximum number of connected clients. Each can have the backlog that {@link LiveClient} allows. */
 const maxClients = 64
-/** Largest message of a client. */
+/** Maximum size of a message from a client, in bytes. */
 const maxRequestBytes = 8_192
-/** Interval of pings. */
 const pingIntervalMs = 15_000
 /** Maximum number of changed keys tracked between ticks. If it is exceeded, all searches restart. */
 const maxChanges = 20_000
 
-/** What a {@link LiveFeed} reads. */
+/** The data sources of a {@link LiveFeed}. */
 export interface LiveFeedDeps {
   readonly port: PeerPort
   readonly members: MemberView
@@ -39,8 +38,9 @@ export interface LiveFeedDeps {
 }
 
 /**
- * The feed at `/live`; see `protocol.ts`. It reads the state of the peer once per tick for all clients, and then
- * updates each client in its own turns of the event loop. Without clients, it only takes a sample every two seconds.
+ * The WebSocket feed at `/live`, whose messages are defined in `protocol.ts`. It reads the peer's state once per tick,
+ * then updates each client in separate event loop iterations. While there are no clients, it only takes a metrics
+ * sample every two seconds.
  */
 export class LiveFeed {
   readonly #deps: LiveFeedDeps
@@ -56,16 +56,16 @@ export class LiveFeed {
     perMessageDeflate: false,
     handleProtocols: (protocols) => (protocols.has(liveProtocol) ? liveProtocol : false),
   })
-  /** Keys changed since the last tick, by peer. At most `changesMax` in all. */
+  /** Keys changed since the last tick, by peer. Tracking stops once the total exceeds `maxChanges`. */
   #changes = new Map<string, Set<string>>()
   #changeCount = 0
   #unsubscribers: (() => void)[] = []
   readonly #unobserve: () => void
-  /** The sample for the next delta. */
+  /** The metrics sample to include in the next delta. */
   #sample: Sample | undefined
-  /** The last state that was sent. */
+  /** The queue state most recently sent to clients. */
   #queueState: QueueState | null = null
-  /** Cancels the next tick, or the rest of the one that runs. */
+  /** Cancels the next tick, or the remaining steps of the current one. */
   #cancelTick: (() => void) | undefined
   #cancelSample: () => void = () => undefined
   #lastTickAt = -Infinity
@@ -141,7 +141,7 @@ export class LiveFeed {
     if (this.#clients.size === 0) this.#pause()
   }
 
-  /** Starts to observe the peer, for the first client. */
+  /** Starts observing the peer. Called when the first client connects. */
   #start(): void {
     const { port } = this.#deps
     const { peer } = port
@@ -156,7 +156,7 @@ export class LiveFeed {
     this.#lastPingAt = port.clock.now()
   }
 
-  /** Stops observing the peer, after the last client. */
+  /** Stops observing the peer. Called when the last client disconnects. */
   #pause(): void {
     for (const off of this.#unsubscribers.splice(0)) off()
     this.#cancelTick?.()
@@ -181,7 +181,10 @@ export class LiveFeed {
     this.#cancelTick = clock.after(Math.max(0, this.#lastTickAt + tickMs - clock.now()), () => this.#run(this.#tick()))
   }
 
-  /** Runs a tick, one step per event loop turn. A step run in the timer callback would share a turn with the next. */
+  /**
+   * Runs a tick, one step per event loop iteration. Even the first step is deferred, because if it ran in the timer
+   * callback, the second would run in the same iteration.
+   */
   #run(tick: Steps): void {
     this.#cancelTick = this.#deps.port.clock.soon(() => {
       this.#run(tick)
@@ -215,7 +218,7 @@ export class LiveFeed {
     const changes = this.#changeCount > maxChanges ? undefined : this.#changes
     this.#changes = new Map()
     this.#changeCount = 0
-    // a sample that is taken during the tick belongs to the next delta
+    // Copy the history, because a sample taken during this tick will be sent in the next delta.
     const history = [...this.#history.samples]
     // Iterate over a copy, so that the tick finishes even if clients keep connecting.
     for (const client of Array.from(this.#clients)) {
@@ -257,14 +260,14 @@ export class LiveFeed {
     const { port } = this.#deps
     this.#cancelSample = port.clock.after(sampleIntervalMs, () => {
       this.#sample = this.#history.sample()
-      // The reporter of a suspicion may be gone by the time a client connects.
+      // Record membership messages now, because the peer that reported a suspicion may be gone when a client connects.
       if (this.#clients.size === 0) this.#membershipUpdates.update(port.state.membershipMessages())
       this.#scheduleSample()
     })
   }
 }
 
-/** Returns whether a client may write. Throws if it must not read, or if its token is wrong. */
+/** Returns whether a client has write access. Throws if it doesn't have read access, or if its token is wrong. */
 function authorizeClient(guard: Guard, request: IncomingMessage, token: string | undefined): boolean {
   const isGiven = token !== undefined && guard.writeAccess === 'token'
   if (isGiven) guard.checkToken(token, { writes: true })

@@ -5,27 +5,27 @@ import type { PeerPort } from '../../peer/port.js'
 import { writeTimeMs } from '../../peer/hybrid-logical-clock.js'
 import { maxSamples, type Sample } from './protocol.js'
 
-/** Most delays kept between two samples. Further delays overwrite earlier ones. */
+/** Maximum number of propagation delays kept per sample. Additional delays overwrite earlier ones. */
 const maxDelays = 1_024
 
 const trafficClasses = ['news', 'repair', 'liveness'] as const satisfies readonly TrafficClass[]
 
-/** What a {@link History} reads. */
+/** The data sources of a {@link MetricsHistory}. */
 export interface MetricsHistoryDeps {
   readonly port: PeerPort
-  /** When this peer discovered another one. Unix ms. */
+  /** Returns when this peer discovered the given peer, as Unix time in ms. */
   readonly firstSeen: (peer: string) => number
 }
 
 /** A peer's metrics over the last few minutes. */
 export class MetricsHistory {
-  /** The oldest first. At most `samplesMax`. */
+  /** Up to `maxSamples` samples, oldest first. */
   readonly samples: Sample[] = []
   readonly #deps: MetricsHistoryDeps
-  /** Delays since the last sample in ms. At most `delaysMax`. */
+  /** Up to `maxDelays` propagation delays measured since the last sample, in ms. */
   #delays: number[] = []
   #arrivals = 0
-  /** Totals at the last sample, and its time. */
+  /** The traffic totals as of the last sample. */
   #previousTotals: readonly number[]
   #lastSampleAt: number
 
@@ -43,15 +43,15 @@ export class MetricsHistory {
   }
 
   /**
-   * Counts a value that arrived, and its delay since `at`, unix ms. Values from before this peer discovered their owner
-   * do not count, because they say nothing about the speed of broadcasts.
+   * Records the arrival of a value that was written at `at` (Unix time in ms). Values written before this peer
+   * discovered their owner are ignored, because they don't reflect broadcast latency.
    */
   recordArrival(peer: string, at: number | undefined): void {
     const { port, firstSeen } = this.#deps
     if (at === undefined || at < firstSeen(peer)) return
     const delay = Math.max(0, port.clock.wall() - at)
     this.#arrivals++
-    // the quantiles need only a part of all delays
+    // A subset of the delays is enough to estimate the quantiles.
     if (this.#delays.length < maxDelays) this.#delays.push(delay)
     else this.#delays[this.#arrivals % maxDelays] = delay
   }
@@ -85,7 +85,7 @@ export class MetricsHistory {
     return sample
   }
 
-  /** Total bytes sent by class, then the total number of messages. */
+  /** Returns the total bytes sent in each traffic class, followed by the total number of messages. */
   #sentTotals(): readonly number[] {
     const { sent } = this.#deps.port.state.view.stats
     const work = this.#deps.port.counters.frames.sent
@@ -95,7 +95,7 @@ export class MetricsHistory {
   }
 }
 
-/** A quantile of sorted values, rounded to a tenth. Null without values. */
+/** Returns a quantile of the sorted values, rounded to one decimal place, or null if there are no values. */
 function quantile(sorted: readonly number[], fraction: number): number | null {
   const value = sorted[Math.max(0, Math.ceil(sorted.length * fraction) - 1)]
   return value === undefined ? null : Math.round(value * 10) / 10

@@ -1,10 +1,13 @@
 import type { PeerPort } from '../../peer/port.js'
 import { scanCost } from './key-owners.js'
 
-/** Entries that are read in one tick, and at most of one peer; see {@link costOf}. More would block the event loop. */
+/**
+ * `tickBudget` limits how many entries are read per tick in total, and `peerBudget` limits that per peer, so that
+ * counting doesn't block the event loop. Entries are weighted by {@link scanCost}.
+ */
 const tickBudget = 20_000
 const peerBudget = 15_000
-/** Minimum time between two counts of the same peer, for each thousand keys. */
+/** Minimum time between two counts of the same peer, per thousand keys that it has. */
 const recountMsPerThousandKeys = 100
 
 interface FinishedCount {
@@ -15,7 +18,7 @@ interface FinishedCount {
   readonly at: number
 }
 
-/** A count that may take several ticks. */
+/** A count in progress, which can span several ticks. */
 interface PartialCount {
   readonly incarnation: number
   readonly version: number
@@ -24,20 +27,20 @@ interface PartialCount {
   keys: number
 }
 
-/** The number of keys of each peer. Counts some keys in each tick, and only after changes. */
+/** Tracks how many keys each peer has. Counting is spread over several ticks, and is only repeated after a change. */
 export class KeyCounts {
   readonly #port: PeerPort
-  /** Bounded by the known peers. */
+  /** The last completed count for each known peer. */
   readonly #counts = new Map<string, FinishedCount>()
   readonly #partialCounts = new Map<string, PartialCount>()
-  /** Entries that may still be read in this tick. */
+  /** How many more entries can be read in this tick. */
   #remainingBudget = 0
 
   constructor(port: PeerPort) {
     this.#port = port
   }
 
-  /** Begins a tick with a new budget. */
+  /** Resets the budget for a new tick, and removes the counts of peers that are no longer known. */
   startTick(): void {
     this.#remainingBudget = tickBudget
     for (const peers of [this.#counts, this.#partialCounts]) {
@@ -45,14 +48,14 @@ export class KeyCounts {
     }
   }
 
-  /** Drops the unfinished counts, which would keep the keys of a peer that is gone in memory. */
+  /** Discards the counts in progress, which would otherwise keep a departed peer's keys in memory. */
   pause(): void {
     this.#partialCounts.clear()
   }
 
   /**
-   * The number of keys of a peer, at this version of its log or shortly before. Null if they have not been counted yet.
-   * An expiry changes only `bytes`, the size of its keys.
+   * Returns a peer's key count as of this log version or slightly earlier, or null if the first count hasn't finished.
+   * `bytes`, the size of the peer's keys, is needed to detect expiries, which don't change the version.
    */
   count(peer: string, incarnation: number, version: number, bytes: number): number | null {
     const known = this.#counts.get(peer)
@@ -77,7 +80,7 @@ export class KeyCounts {
     return partial.keys
   }
 
-  /** Returns whether the count is complete. */
+  /** Continues a count within the budget. Returns whether it is complete. */
   #advance(partial: PartialCount): boolean {
     for (const end = Math.max(0, this.#remainingBudget - peerBudget); this.#remainingBudget > end;) {
       const { done, value } = partial.entries.next()

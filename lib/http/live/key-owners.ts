@@ -4,13 +4,16 @@ import { SharedRegistry, type CollectionSize } from '../../maps/shared.js'
 import { TopN } from './top-n.js'
 import type { SharedRow } from './protocol.js'
 
-/** Owner of the keys that are the names of counters. */
+/** The pseudo-owner whose keys are the names of the shared counters. */
 const countersOwner = 'counters'
 
-/** Maps or presence lists that are compared in one step. */
+/** Number of maps or presence lists examined before yielding. */
 const namesPerStep = 5_000
 
-/** Everything that has keys: all known peers, and what they share; see {@link SharedRow}. */
+/**
+ * Provides uniform access to everything that has keys: all known peers, plus shared maps, presence lists and counters
+ * (see {@link SharedRow}).
+ */
 export class KeyOwners {
   readonly #port: PeerPort
 
@@ -18,7 +21,7 @@ export class KeyOwners {
     this.#port = port
   }
 
-  /** In no particular order; see {@link compareOwners}. */
+  /** Yields the names of all owners, in no particular order. Use {@link compareOwners} to sort them. */
   *names(): Iterable<string> {
     yield* [this.#port.name, ...this.#port.state.view.peers('all')]
     const shared = this.#shared
@@ -28,7 +31,7 @@ export class KeyOwners {
     for (const { name } of shared.presenceSizes()) yield `presence ${name}`
   }
 
-  /** What is shared, with its size: the first rows, by kind and name. */
+  /** Returns up to `limit` rows with the sizes of the shared data structures, sorted by kind and name. */
   *shared(limit = Infinity): Generator<undefined, SharedRow[]> {
     const shared = this.#shared
     if (shared === undefined) return []
@@ -40,7 +43,7 @@ export class KeyOwners {
     ].slice(0, limit)
   }
 
-  /** Undefined stands for an entry that is left out. */
+  /** Returns an owner's keys. The iterable yields undefined for each entry that it skips. */
   keys(owner: string): Iterable<string | undefined> {
     const [kind, name] = parseOwner(owner)
     const shared = this.#shared
@@ -49,7 +52,7 @@ export class KeyOwners {
     return kind === 'presence' ? (shared.findPresence(name)?.names() ?? []) : shared.counterNames()
   }
 
-  /** A key; its value is decoded if it takes at most `bytesMax`. */
+  /** Returns the entry for a key. The value is only decoded if its size is at most `maxBytes`. */
   getEntry(owner: string, key: string, maxBytes: number): DecodedEntry | undefined {
     const [kind, name] = parseOwner(owner)
     const shared = this.#shared
@@ -60,7 +63,7 @@ export class KeyOwners {
     return { value, bytes: 0, version: 0, expiresAt: undefined }
   }
 
-  /** Reports changes of what is shared. Returns a function that ends it. */
+  /** Subscribes to changes in shared maps, presence lists and counters. Returns a function that unsubscribes. */
   watchShared(changed: (owner: string, key: string) => void): () => void {
     const off = this.#shared?.tables.watch((kind, name, key) => {
       changed(kind === 'counter' ? countersOwner : `${kind} ${name}`, key)
@@ -73,7 +76,7 @@ export class KeyOwners {
   }
 }
 
-/** Peers come before what is shared, and each by name. */
+/** Sorts peers before shared data structures, and then by name. */
 export function compareOwners(a: string, b: string): number {
   return a === b ? 0 : Number(isShared(a)) - Number(isShared(b)) || (a < b ? -1 : 1)
 }
@@ -92,7 +95,7 @@ function* topRows(kind: string, all: Iterable<CollectionSize>, limit: number): G
   return first.sorted().map(({ name, size }) => ({ key: `${kind} ${name}`, size }))
 }
 
-/** The kind and name of something shared; no kind: a peer, whose name has no space. */
+/** Splits an owner into its kind and name. The kind is undefined for a peer, whose name never contains a space. */
 function parseOwner(owner: string): [kind: 'map' | 'presence' | 'counter' | undefined, name: string] {
   if (owner === countersOwner) return ['counter', '']
   const space = owner.indexOf(' ')
@@ -100,7 +103,7 @@ function parseOwner(owner: string): [kind: 'map' | 'presence' | 'counter' | unde
   return kind === 'map' || kind === 'presence' ? [kind, owner.slice(space + 1)] : [undefined, owner]
 }
 
-/** What reading an entry counts towards the budget of a tick. A long key takes as long as several short ones. */
+/** Returns how much of a tick's budget it costs to read an entry. A long key costs as much as several short ones. */
 export function scanCost(key: string | undefined): number {
   return 1 + ((key?.length ?? 0) >> 6)
 }

@@ -6,23 +6,22 @@ import { compareOwners, scanCost, KeyOwners } from './key-owners.js'
 import { preview } from './preview.js'
 import { maxSearchRows, type KeyRow, type KeysPatch, type KeyQuery } from './protocol.js'
 
-/** Keys compared in one turn of the event loop. */
+/** Number of keys compared per event loop iteration. */
 const stepBudget = 5_000
-/** What an owner counts towards that budget: there can be a presence list for each of many rooms. */
+/** Budget cost of visiting an owner. It isn't free, because an app may have many rooms, each with a presence list. */
 const ownerCost = 8
-/** What a row counts towards it: its value is decoded and formatted. */
+/** Budget cost of building a row, which involves decoding and formatting its value. */
 const rowCost = 100
-/** Turns that compare keys in one tick. A longer search continues in the next. */
+/** Number of event loop iterations spent searching per tick. A longer search continues in the next tick. */
 const stepsPerTick = 4
-/** Changes sent in one tick. */
 const maxChangesPerTick = 200
-/** Changes that can wait. Beyond, the search starts again. */
+/** Maximum number of changes waiting to be sent. If it is exceeded, the search restarts. */
 const maxPendingChanges = 2_000
-/** Ticks from a change until the matches are counted again. */
+/** Number of ticks to wait after a change before recounting the matches. */
 const recountDelayTicks = 10
-/** Longest preview of a value. */
+/** Maximum length of a value preview. */
 const maxTextLength = 300
-/** Larger values are not decoded for a preview. */
+/** Maximum size of a value that is decoded for a preview. */
 const maxValueBytes = 16_384
 
 /** Keys that were set, deleted or expired, by peer. */
@@ -30,27 +29,33 @@ export type KeyChanges = ReadonlyMap<string, ReadonlySet<string>>
 
 type OwnedKey = Pick<KeyRow, 'peer' | 'key'>
 
-/** The number of matching keys, and the first of them. */
+/** The total number of matching keys, and the first `maxSearchRows` of them. */
 interface Matches {
   readonly count: number
   readonly first: readonly OwnedKey[]
 }
 
-/** A client's search among the keys of all peers and shared maps: first the result, then its changes. */
+/**
+ * A client's live search over the keys of all peers and shared data. It produces the initial result, followed by
+ * incremental updates.
+ */
 export class KeySearch {
   readonly #owners: KeyOwners
   readonly #query: KeyQuery
   readonly #text: string
   #search: Generator<void, Matches, undefined> | undefined
-  /** Matching keys that have changed, by peer. At most `pendingMax` in all. */
+  /** Matching keys that have changed, by peer. Holds at most `maxPendingChanges` in total. */
   readonly #pending = new Map<string, Set<string>>()
   #pendingCount = 0
-  /** After this many more keys are gone, the search is repeated to refill the rows. Infinity if no key was left out. */
+  /**
+   * How many more keys can be removed before the search is rerun to refill the rows. Infinity if the result was not
+   * truncated.
+   */
   #removalsUntilRefill = Infinity
-  /** The count of the search, plus the keys that were set since. */
+  /** The number of matches that the search found, plus the number of keys set since then. */
   #matchCountUpperBound = 0
   #recount: Generator<void, number, undefined> | undefined
-  /** Whether keys have changed since the last count began. */
+  /** Whether keys have changed since the last count started. */
   #isCountStale = false
 
   constructor(port: PeerPort, want: KeyQuery) {
@@ -60,7 +65,7 @@ export class KeySearch {
     this.#search = this.#run()
   }
 
-  /** Notes changed keys, by peer. Yields where a turn of the event loop must end. */
+  /** Records changed keys, grouped by peer. Yields whenever the event loop should get a chance to run. */
   *recordChanges(changes: KeyChanges): Steps {
     let left = stepBudget
     for (const [peer, keys] of changes) {
@@ -73,7 +78,7 @@ export class KeySearch {
     }
   }
 
-  /** Notes that a key was set, deleted or expired. */
+  /** Records that a key was set, was deleted or has expired. */
   recordChange(peer: string, key: string): void {
     if (!this.#matches(peer, key)) return
     let keys = this.#pending.get(peer)
@@ -83,7 +88,7 @@ export class KeySearch {
     if (++this.#pendingCount > maxPendingChanges) this.restart()
   }
 
-  /** Starts the search again. Its result replaces the previous one. */
+  /** Restarts the search. The new result replaces the previous one. */
   restart(): void {
     this.#pending.clear()
     this.#pendingCount = 0
@@ -93,8 +98,8 @@ export class KeySearch {
   }
 
   /**
-   * Continues the search for one tick, and yields where a turn of the event loop must end. Returns the result, or
-   * changes of it, if there are any.
+   * Advances the search by one tick, yielding whenever the event loop should get a chance to run. Returns the initial
+   * result or an update to it, or undefined if there is nothing to send.
    */
   *flush(): Generator<undefined, KeysPatch | undefined> {
     for (let turn = 0; this.#search; turn++) {
@@ -116,7 +121,10 @@ export class KeySearch {
     return { ...counted, ...(set.length > 0 && { set }), ...(gone.length > 0 && { gone }) }
   }
 
-  /** A client without all rows cannot count the matches itself: a row that is new to it may be an old key. */
+  /**
+   * Advances the recount of matches. A client with a truncated result can't maintain the count itself, because a row
+   * that it hasn't seen before may be an existing key.
+   */
   *#continueCount(): Generator<undefined, KeysPatch | undefined> {
     if (this.#isCountStale) this.#recount ??= this.#recountAfterDelay()
     const step = this.#recount?.next()

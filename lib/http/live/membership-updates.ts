@@ -4,9 +4,12 @@ import { membershipMessageTtlMs } from '../../gossip/membership/membership-entry
 import type { MembershipMessage, PeerView } from '../../gossip/views.js'
 import type { MembershipUpdateRow } from './protocol.js'
 
-/** Tolerance for the time of a message, which is calculated anew for each update. Beyond, the clock was set. */
+/**
+ * A message's timestamp is recomputed on every update, so differences below this tolerance are ignored. A larger
+ * difference means that the system clock was changed.
+ */
 const toleranceMs = 2_000
-/** The most rows that are kept after their message has disappeared from the logs. */
+/** Maximum number of rows kept after their message has disappeared from the logs. */
 export const maxOrphans = 2_000
 
 const verdictOrder = { suspect: 0, dead: 1, alive: 2 }
@@ -16,21 +19,24 @@ export interface MembershipUpdatesDeps {
   readonly view: { peer(name: string): Pick<PeerView, 'incarnation' | 'beat'> | undefined }
 }
 
-/** The latest message of an observer about a peer. */
+/** An observer's latest message about a peer. */
 interface LatestMessage {
   readonly message: MembershipMessage
-  /** On the monotonic clock. */
+  /** The expiry time, on the monotonic clock. */
   readonly expiresAt: number
 }
 
-/** The messages about membership of the last minute: as rows of a table, and as news. */
+/** Tracks the membership messages of the last minute. Provides them as table rows, and detects which ones are new. */
 export class MembershipUpdates {
-  /** One for each observer and peer, with the latest message at the last update. */
+  /** One row per pair of observer and observed peer, with the latest message as of the last update. */
   rows: readonly MembershipUpdateRow[] = []
   readonly #deps: MembershipUpdatesDeps
-  /** By id. A message stays known without its log, because a forgotten peer that returns brings it again. */
+  /**
+   * Messages already seen, by ID. They are remembered after their log is gone, because a forgotten peer that returns
+   * delivers them again.
+   */
   readonly #known = new Map<string, { at: number; lastSeenAt: number }>()
-  /** What the logs held at the last update, by the key of the row. */
+  /** The messages that were in the logs at the last update, by row key. */
   #inLogs = new Map<string, LatestMessage>()
   /** Messages that have outlived their log, because their sender has restarted or was forgotten. */
   readonly #orphans = new Map<string, LatestMessage>()
@@ -39,7 +45,10 @@ export class MembershipUpdates {
     this.#deps = deps
   }
 
-  /** Takes all messages that the peer holds. Returns the new ones; those about one peer in the order of its life. */
+  /**
+   * Updates the rows from all messages that the peer currently has. Returns the new messages, sorted so that those
+   * about the same peer are in causal order.
+   */
   update(messages: readonly MembershipMessage[]): MembershipMessage[] {
     const { clock } = this.#deps
     const [now, wall] = [clock.now(), clock.wall()]
@@ -61,13 +70,13 @@ export class MembershipUpdates {
     ]
     for (const [id, { lastSeenAt }] of this.#known)
       if (now - lastSeenAt > membershipMessageTtlMs) this.#known.delete(id)
-    // not by `at`: a message that waited in a socket looks younger than its refutation
+    // Don't sort by `at`, because a message that was delayed in a socket can look newer than its refutation.
     return newMessages.sort(
       (a, b) => a.incarnation - b.incarnation || a.beat - b.beat || verdictOrder[a.verdict] - verdictOrder[b.verdict],
     )
   }
 
-  /** Frees all messages. */
+  /** Discards all messages. */
   clear(): void {
     this.rows = []
     this.#known.clear()

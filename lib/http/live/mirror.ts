@@ -1,11 +1,14 @@
 import type { LiveMessage, QueueState, Sample, SelfInfo, TableName, TablePatch, Tables } from './protocol.js'
 import { maxSamples } from './protocol.js'
 
-/** The client's copy of the tables, updated by the messages of the feed. It excludes keys and activity entries. */
+/**
+ * A client-side copy of the feed's tables, kept up to date by applying its messages. It doesn't include key search
+ * results or activity entries.
+ */
 export class Mirror {
-  /** Undefined before the first snapshot. */
+  /** The peer that sends the feed. Undefined until the first snapshot arrives. */
   self: SelfInfo | undefined
-  /** Time of the last message by the peer's clock. Unix ms. */
+  /** When the last message was sent, as Unix time in ms on the peer's clock. */
   at = 0
   readonly peers: Map<string, Tables['peers']> = new Map()
   readonly rumours: Map<string, Tables['rumours']> = new Map()
@@ -16,9 +19,9 @@ export class Mirror {
   readonly shared: Map<string, Tables['shared']> = new Map()
   readonly problems: Map<string, Tables['problems']> = new Map()
   readonly entities: Map<string, Tables['entities']> = new Map()
-  /** Null if the peer has no queue. */
+  /** The state of the peer's queue, or null if it has no queue. */
   queue: QueueState | null = null
-  /** The oldest first. At most `samplesMax`. */
+  /** Up to `maxSamples` samples, oldest first. */
   history: Sample[] = []
 
   /** Applies a message. Returns the names of the changed tables. */

@@ -1,6 +1,6 @@
 /**
- * Formats a value as a short text similar to JSON. `…` marks omitted parts. The cost depends on `lengthMax` and not on
- * the size of the value.
+ * Formats a value as a short, JSON-like string, with `…` marking omitted parts. The cost depends on `maxLength` rather
+ * than on the size of the value.
  */
 export function preview(value: unknown, maxLength: number): string {
   const output = new BoundedString(maxLength)
@@ -8,15 +8,14 @@ export function preview(value: unknown, maxLength: number): string {
   return output.isTruncated ? `${output.text.slice(0, maxLength - 1)}…` : output.text
 }
 
-/** Deeper levels are omitted. The value can contain itself. */
+/** Maximum nesting depth. The limit also guards against circular references. */
 const maxDepth = 6
 
 type Primitive = number | bigint | boolean | null | undefined
 
-/** A text that ignores everything beyond its maximum length. */
+/** A string builder that discards everything beyond its maximum length. */
 class BoundedString {
   text = ''
-  /** Whether a part was ignored. */
   isTruncated = false
   readonly #maxLength: number
 
@@ -34,7 +33,7 @@ class BoundedString {
     if (text.length > remaining) this.isTruncated = true
   }
 
-  /** Appends a text in quotes. */
+  /** Appends a string as a JSON string literal. */
   appendQuoted(text: string): void {
     const remaining = this.#maxLength - this.text.length
     this.append(JSON.stringify(text.slice(0, remaining + 1)))
@@ -44,7 +43,7 @@ class BoundedString {
 function write(output: BoundedString, value: unknown, depth: number): void {
   if (output.isFull) return output.append('…')
   if (typeof value === 'string') return output.appendQuoted(value)
-  // a symbol replaces a value that cannot be decoded
+  // A symbol is the placeholder for a value that couldn't be decoded.
   if (typeof value === 'symbol') return output.append('<unreadable>')
   if (typeof value !== 'object' || value === null) return output.append(`${value as Primitive}`)
   if (depth > maxDepth) return output.append('…')

@@ -1,22 +1,23 @@
 /**
- * The messages of the WebSocket at `/live`: the live state of the cluster, as one peer sees it. All messages are JSON
- * texts.
+ * The protocol of the WebSocket at `/live`, which streams the cluster's state as one peer sees it. All messages are
+ * JSON text frames.
  *
- * 1. The client opens `ws://peer/live`, optionally with the subprotocol {@link liveProtocol}, and sends `hello`.
- * 2. The peer answers with a `snapshot` of all tables.
- * 3. Then it sends a `delta` with the changes, at most once per {@link tickMs}. A value that changed several times is
+ * 1. The client connects to `ws://peer/live`, optionally with the subprotocol {@link liveProtocol}, and sends `hello`.
+ * 2. The peer responds with a `snapshot` of all tables.
+ * 3. It then sends changes as a `delta`, at most once per {@link tickMs}. A value that changed several times is only
  *    sent once.
- * 4. With `want`, the client starts a search for keys or the stream of activity entries.
+ * 4. The client can send `want` to start a key search or subscribe to the activity stream.
  *
- * A slow client gets nothing while its backlog is large, and then a snapshot instead of the missed deltas. If it stays
- * behind, the peer closes the connection. This limits the memory for each client.
+ * Nothing is sent to a slow client while its backlog is large. Once it catches up, it gets a snapshot instead of the
+ * deltas that it missed. If it doesn't catch up, the peer closes the connection. This bounds the memory used per
+ * client.
  *
- * Texts come from other peers and can contain anything. Clients must not interpret them as markup or code.
+ * Strings come from other peers and can contain anything, so clients must not interpret them as markup or code.
  */
 
-/** A schedule of durable jobs, as in the answer of `GET /schedules`. */
+/** A schedule for durable jobs, as returned by `GET /schedules`. */
 export interface ScheduleRow {
-  /** Missing in the answers of 1.1.0, where it is the name. */
+  /** Absent in responses from release 1.1.0, where the name serves as the ID. */
   readonly id?: string
   readonly name: string
   readonly when: string | number
@@ -29,25 +30,27 @@ export interface ScheduleRow {
   readonly lastError?: { readonly code: string; readonly message: string; readonly reason?: string }
 }
 
-/** A job in the queue, as in the answers of `GET /queues/<name>`. */
+/** A job in the queue, as returned by `GET /queues/<name>`. */
 export interface JobRow {
   readonly token: string
   readonly key?: string
-  /** The peer that enqueued it. */
+  /** The peer that enqueued the job. */
   readonly from: string
-  /** Unix time in milliseconds. 0 for a job of a later release. */
+  /** Unix time in milliseconds, or 0 if the job was written by a later release. */
   readonly enqueuedAt: number
-  /** When the delay of a delayed job ends. Unix time in milliseconds. */
+  /** When a delayed job becomes due, as Unix time in milliseconds. */
   readonly dueAt?: number
-  /** What the handler of a running job emitted last. */
+  /** The last value that a running job's handler emitted. */
   readonly progress?: unknown
-  /** With `?preview=`, the input as a short text, unless it is large. The following fields need that too. */
+  /**
+   * A short preview of the input, omitted if the input is large. This field and the following ones require `?preview=`.
+   */
   readonly input?: string
   readonly isLarge?: boolean
-  /** Attempts that were begun, and the most that it has. */
+  /** The number of attempts started so far. The next field is the maximum allowed. */
   readonly attempts?: number
   readonly attemptsMax?: number
-  /** The peer that runs it, or that gave it up. */
+  /** The peer that is running the job, or that gave up on it. */
   readonly worker?: string
   /** The last error of a dead letter. */
   readonly error?: {
@@ -59,102 +62,111 @@ export interface JobRow {
   }
 }
 
-/** The answer of `GET /jobs/<token>/status?preview=`. A finished job has lost the fields of its enqueuing. */
+/**
+ * The response to `GET /jobs/<token>/status?preview=`. A finished job no longer has the fields that were set when it
+ * was enqueued.
+ */
 export interface JobStatusRow extends Partial<JobRow> {
   readonly token: string
   readonly state: 'waiting' | 'delayed' | 'running' | 'dead' | 'done' | 'failed' | 'unknown'
   readonly name?: string
-  /** The result as a short text, unless it is large. */
+  /** A short preview of the result, omitted if the result is large. */
   readonly result?: string
   /** Unix time in milliseconds. */
   readonly finishedAt?: number
 }
 
-/** The answer of `GET /queues/<name>?state=finished`. */
+/** The response to `GET /queues/<name>?state=finished`. */
 export interface FinishedRows {
   readonly jobs: readonly JobStatusRow[]
-  /** Absent on the last page. */
+  /** The cursor for the next page. Absent on the last page. */
   readonly next?: string
-  /** The list covers only this many of the newest outcomes of all names. */
+  /** How many of the most recent outcomes, across all job names, the list is drawn from. */
   readonly among: number
 }
 
-/** The jobs of a name in one state, as in the answer of `GET /queues/<name>?state=`. */
+/** A page of jobs with the same name and state, as returned by `GET /queues/<name>?state=`. */
 export interface JobPage {
   readonly jobs: readonly JobRow[]
-  /** Absent on the last page. */
+  /** The cursor for the next page. Absent on the last page. */
   readonly next?: string
 }
 
-/** The WebSocket subprotocol. An incompatible version gets another name. */
+/** The WebSocket subprotocol. An incompatible version must use a different name. */
 export const liveProtocol = 'telepathine.live.v1'
-/** The version in `hello` and in snapshots. New fields and tables do not change it. */
+/** The protocol version in `hello` and in snapshots. Adding fields or tables doesn't change it. */
 export const liveVersion = 1
 /** Minimum time between two deltas, in ms. */
 export const tickMs = 200
 
-/** The codes with which the peer closes a connection. When the peer stops, the code is 1001, as in RFC 6455. */
+/** The WebSocket close codes that the peer uses. On shutdown, it uses the standard code 1001 from RFC 6455. */
 export const LiveClose = {
-  /** The client sent an invalid message, or too many. */
+  /** The client sent an invalid message, or too many messages. */
   badRequest: 4400,
-  /** The token in `hello` or in the header `Authorization` is missing or wrong. */
+  /** The token in `hello` or in the `Authorization` header is missing or wrong. */
   unauthorized: 4401,
   /** The client did not send `hello` in time. */
   timeout: 4408,
   /** The peer does not support the requested version. */
   version: 4409,
-  /** The backlog of the client was too large for too long. */
+  /** The client's backlog stayed over the limit for too long. */
   slow: 4429,
 } as const
 
-// ---- messages of clients
+// ---- Client messages
 
-/** A message of a client. */
+/** A message from the client to the peer. */
 export type LiveRequest =
   | {
       readonly type: 'hello'
       readonly version: number
-      /** For browsers, which cannot set the header `Authorization`. A wrong token is refused even if none is needed. */
+      /**
+       * The token, for browsers, which can't set the `Authorization` header. If the peer has a token, a wrong one is
+       * rejected even if reading doesn't require it.
+       */
       readonly token?: string
       readonly want?: LiveSubscription
     }
   | { readonly type: 'want'; readonly want: LiveSubscription }
 
-/** What a client requests besides the tables. A missing field changes nothing, and null ends the request. */
+/**
+ * The data that a client subscribes to in addition to the tables. An omitted field leaves that subscription unchanged,
+ * and null cancels it.
+ */
 export interface LiveSubscription {
   readonly keys?: KeyQuery | null
   readonly stream?: ActivityQuery | null
 }
 
-/** A search among the keys of all peers, and of what they share. */
+/** A search over the keys of all peers and shared data structures. */
 export interface KeyQuery {
-  /** A part of the key, case-insensitive. */
+  /** A case-insensitive substring of the key. */
   readonly text?: string
-  /** Limits the search to the keys of this peer, or of a row of the table `shared`. */
+  /** Limits the search to one owner: a peer name, or a row key from the `shared` table. */
   readonly peer?: string
 }
 
 /** A filter for the stream of activity entries. */
 export interface ActivityQuery {
-  /** A part of the peer's name or of the activity entry's name, case-insensitive. */
+  /** A case-insensitive substring of the peer's name or the entry's name. */
   readonly text?: string
-  /** Default: all. */
+  /** The kinds of entries to include. Defaults to all kinds. */
   readonly kinds?: readonly ActivityKind[]
 }
 
-// ---- messages of the peer
+// ---- Server messages
 
-/** A message of the peer. */
+/** A message from the peer to the client. */
 export type LiveMessage = LiveSnapshot | LiveDelta
 
-/** The whole state. It replaces all earlier data except the stream of activity entries. */
+/** The complete state. It replaces all earlier data except the activity stream. */
 export interface LiveSnapshot {
   readonly type: 'snapshot'
   readonly version: number
-  /** When the message was sent, by the peer's clock. Unix ms, like all times here. */
+  /** When the message was sent, on the peer's clock. Like all times in this protocol, it is Unix time in ms. */
   readonly at: number
   readonly self: SelfInfo
-  /** Peers of earlier releases do not send `refusals`, `shared`, `problems` and `entities`. */
+  /** Earlier releases don't send the `refusals`, `shared`, `problems` and `entities` tables. */
   readonly tables: {
     readonly [T in Exclude<TableName, 'refusals' | 'shared' | 'problems' | 'entities'>]: readonly Tables[T][]
   } & {
@@ -164,7 +176,7 @@ export interface LiveSnapshot {
     readonly entities?: readonly EntityRow[]
   }
   readonly queue: QueueState | null
-  /** The samples of the last minutes, the oldest first. */
+  /** The metrics samples from the last few minutes, oldest first. */
   readonly history: readonly Sample[]
 }
 
@@ -174,16 +186,16 @@ export interface LiveDelta {
   readonly at: number
   readonly tables?: { readonly [T in TableName]?: TablePatch<Tables[T]> }
   readonly queue?: QueueState | null
-  /** The next sample of the history. */
+  /** A new sample to append to the history. */
   readonly sample?: Sample
   readonly keys?: KeysPatch
-  /** The latest activity entries that match the filter, the oldest first. */
+  /** The latest activity entries that match the filter, oldest first. */
   readonly stream?: readonly ActivityEntry[]
-  /** The number of matching activity entries that were omitted, because there were too many at once. */
+  /** The number of matching activity entries that were dropped because too many arrived in one tick. */
   readonly missed?: number
 }
 
-/** The rows of each table. `key` identifies a row. */
+/** The row type of each table. Rows are identified by their `key`. */
 export interface Tables {
   readonly peers: PeerRow
   readonly rumours: MembershipUpdateRow
@@ -199,9 +211,9 @@ export interface Tables {
 /** The name of a table. */
 export type TableName = keyof Tables
 
-/** Changes of a table. */
+/** Changes to a table. */
 export interface TablePatch<Row> {
-  /** New rows with all fields, and changed rows with the changed fields. */
+  /** New rows, with all their fields, and updated rows, with only the fields that changed. */
   readonly set?: readonly (Partial<Row> & { readonly key: string })[]
   /** The keys of removed rows. */
   readonly gone?: readonly string[]
@@ -212,36 +224,36 @@ export interface SelfInfo {
   readonly name: string
   readonly cluster: string
   readonly incarnation: number
-  /** Whether all clients may write, those with the token, or none. */
+  /** Who has write access: every client, only clients with the token, or nobody. */
   readonly writes: 'open' | 'token' | 'never'
-  /** Whether this client may write. */
+  /** Whether this client has write access. */
   readonly mayWrite: boolean
   /** The suspicion level (phi) at which a peer is suspected. */
   readonly phiThreshold: number
   readonly heartbeatIntervalMs: number
 }
 
-/** A known peer, or the one that sends the feed. */
+/** A known peer, including the one that sends the feed. */
 export interface PeerRow {
   /** The name of the peer, `host:port`. */
   readonly key: string
   readonly state: 'alive' | 'suspect' | 'dead' | 'left'
   readonly incarnation: number
-  /** When it came up or went down, as seen from this peer. */
+  /** When the peer came up or went down, as seen by the peer that sends the feed. */
   readonly since: number
-  /** Position on the ring, from 0 to 1. All peers calculate the same one. */
+  /** The peer's position on the ring, from 0 to 1. All peers compute the same position. */
   readonly place: number
-  /** Suspicion level. Null if this peer does not observe it. */
+  /** The suspicion level, or null if the peer that sends the feed isn't an observer of this peer. */
   readonly phi: number | null
-  /** Since when it has not answered data on its connection. Null if it answers. */
+  /** When the peer stopped responding to data on its connection, or null if it is responsive. */
   readonly muteSince: number | null
-  /** The version up to which this peer knows its log. */
+  /** The version up to which this peer's log has been replicated to the peer that sends the feed. */
   readonly version: number
   /** Number of keys. Null if they have not been counted yet. */
   readonly keys: number | null
-  /** Size of its keys and values. */
+  /** Total size of the peer's keys and values. */
   readonly bytes: number
-  /** A preview of its metadata. Empty without metadata. */
+  /** A preview of the peer's metadata, or an empty string if it has none. */
   readonly metadata: string
 }
 
@@ -249,49 +261,52 @@ export interface PeerRow {
 export interface ProblemRow {
   readonly key: string
   readonly peer: string
-  /** As in the metric `telepathine_problems`. */
+  /** The kind of problem, as in the `telepathine_problems` metric. */
   readonly kind: string
   readonly cause: string
   readonly remedy: string
-  /** When it began, by the clock of that peer. */
+  /** When the problem started, on the reporting peer's clock. */
   readonly since: number
 }
 
-/** A message about membership from the last minute: a suspicion, a declaration of death, or a refutation. */
+/** A membership message from the last minute: a suspicion, a declaration of death or a refutation. */
 export interface MembershipUpdateRow {
   readonly key: string
-  /** The peer that sent it. */
+  /** The peer that sent the message. */
   readonly by: string
-  /** The peer that it is about. A refutation is about its sender. */
+  /** The peer that the message is about. A refutation is about its own sender. */
   readonly about: string
   readonly verdict: 'suspect' | 'dead' | 'alive'
-  /** When it was sent, approximately. */
+  /** Approximately when the message was sent. */
   readonly at: number
-  /** Whether the verdict is still valid. A later sign of life from the peer ends that. */
+  /** Whether the verdict still applies. A later sign of life from the peer invalidates it. */
   readonly stands: boolean
 }
 
-/** A service at a peer. Worker apps are services named `apps/<folder>/<worker>`. */
+/** A service on one peer. Worker apps appear as services named `apps/<dir>/<worker>`. */
 export interface WorkerRow {
   readonly key: string
   readonly service: string
   readonly peer: string
   readonly version: string
   readonly tags: string
-  /** Maximum number of handlers that run at the same time. */
+  /** Maximum number of concurrent handlers. */
   readonly concurrency: number
-  /** The load that the peer reports, as text. */
+  /** The load that the peer reports, formatted as a string. */
   readonly load: string
-  /** Running and waiting calls of all services of the peer. */
+  /** Number of running and waiting calls across all of the peer's services. */
   readonly inflight: number
-  /** Running calls of this service. This field and the following ones are null if the peer does not report them. */
+  /**
+   * Number of running calls to this service. This field and the following ones are null if the peer doesn't report
+   * them.
+   */
   readonly running: number | null
   readonly waiting: number | null
   /** Recent calls per second. */
   readonly calls: number | null
-  /** Recent errors of handlers per second. */
+  /** Recent handler errors per second. */
   readonly errors: number | null
-  /** Recent calls per second that were refused because the worker was full. */
+  /** Recent calls per second that were rejected because the worker was at capacity. */
   readonly refused: number | null
   /** Median duration of recent calls, in ms. */
   readonly p50: number | null
@@ -299,87 +314,89 @@ export interface WorkerRow {
   readonly p99: number | null
 }
 
-/** A type of entities at one of its hosts. The counts are null if that peer has not reported them. */
+/** An entity type on one of its hosts. The counts are null if the host hasn't reported them. */
 export interface EntityRow {
   readonly key: string
   readonly type: string
   readonly peer: string
-  /** Open entities. */
+  /** Number of open entities. */
   readonly open: number | null
-  /** Calls that wait for their entity. */
+  /** Number of calls waiting for their entity. */
   readonly waiting: number | null
-  /** Listeners, from any peer, to these entities. */
+  /** Number of listeners subscribed to these entities, from any peer. */
   readonly listeners: number | null
-  /** Shards that the peer owns, of 1,024. */
+  /** Number of shards that the peer owns, out of 1,024. */
   readonly shards: number | null
 }
 
-/** A worker app at a peer. */
+/** A worker app on one peer. */
 export interface AppRow {
   readonly key: string
   readonly app: string
-  /** Empty in the single row of an app that no peer has yet. */
+  /** Empty if no peer has the app yet, in which case this is the app's only row. */
   readonly peer: string
-  /** Whether the cluster is to run the app. */
+  /** Whether the app is supposed to be running in the cluster. */
   readonly isWanted: boolean
   readonly state: string
-  /** The deployed version. Null for an app from the peer's own folder. */
+  /** The deployed version, or null if the app was loaded from the peer's local directory. */
   readonly version: number | null
   /** The last error. Empty if there is none. */
   readonly error: string
 }
 
-/** The number of jobs of one name in the peer's queue. Null if its engine does not report a number. */
+/** The job counts for one job name in the peer's queue. A count is null if the engine doesn't report it. */
 export interface QueueRow {
-  /** The name of the jobs. */
+  /** The job name. */
   readonly key: string
-  /** Ready for a worker. */
+  /** Number of jobs that are ready for a worker. */
   readonly waiting: number
-  /** Not due yet. */
+  /** Number of jobs that are not due yet. */
   readonly delayed: number | null
-  /** Delivered to a worker. */
+  /** Number of jobs that have been delivered to a worker. */
   readonly running: number | null
-  /** Dead letters. */
+  /** Number of dead letters. */
   readonly dead: number | null
-  /** Jobs that need a worker of a later release. */
+  /** Number of jobs that only a worker on a later release can read. */
   readonly unreadable: number
-  /** Whether the jobs have to wait. */
+  /** Whether jobs with this name are paused. */
   readonly isPaused: boolean
-  /** How many of them may begin in a second. Null without a limit. */
+  /** Maximum number of jobs started per second, or null if there is no limit. */
   readonly perSecond: number | null
-  /** The peers that serve the name from another queue, with commas between them; usually empty. */
+  /** Comma-separated list of peers that serve this job name from a different queue. Usually empty. */
   readonly otherQueues?: string
-  /** The number of live peers that take these jobs. Releases up to 1.3.0 lack this field and the following ones. */
+  /** Number of live peers that process these jobs. Releases up to 1.3.0 omit this field and the following ones. */
   readonly workerCount?: number
-  /** The first ten of them, with commas between them. */
+  /** Comma-separated names of the first ten workers. */
   readonly workerNames?: string
-  /** Whether jobs wait without a worker. */
+  /** Whether jobs are waiting but have no worker. */
   readonly isUnserved?: boolean
-  /** Since when the oldest waiting job is due. Null if none waits, or the engine does not know. */
+  /** When the oldest waiting job became due. Null if no job is waiting or the engine doesn't report it. */
   readonly oldestDueAt?: number | null
-  /** The counts that are only lower bounds, such as `waiting,dead`; usually empty. */
+  /** Comma-separated names of the counts that are only lower bounds, such as `waiting,dead`. Usually empty. */
   readonly atLeast?: string
 }
 
-/** A seed that refuses the peer. */
+/** A seed that rejects this peer. */
 export interface SeedRejectionRow {
   /** The seed's address. */
   readonly key: string
   readonly reason: string
 }
 
-/** Keys that belong to no peer: `map <name>`, `presence <name>`, or `counters`. At most 500 rows. */
+/**
+ * A shared data structure, identified as `map <name>`, `presence <name>` or `counters`. The table has at most 500 rows.
+ */
 export interface SharedRow {
   readonly key: string
-  /** Number of keys; on presence lists of names. */
+  /** Number of keys or, for a presence list, number of names. */
   readonly size: number
 }
 
 /** The state of the peer's queue. */
 export interface QueueState {
-  /** Since when its engine has not answered. The rows are out of date then. Null if it answers. */
+  /** When the queue engine stopped responding, or null if it is responsive. While this is set, the rows are stale. */
   readonly silentSince: number | null
-  /** The number of names without a row, because there are too many. */
+  /** Number of job names omitted from the table because there are too many. */
   readonly more: number
 }
 
@@ -390,25 +407,27 @@ export interface KeyRow {
   readonly key: string
   /** A preview of the value. */
   readonly text: string
-  /** Size of the encoded value; 0 for counters and on presence lists. */
+  /** Size of the encoded value, or 0 for counters and presence lists. */
   readonly bytes: number
   readonly version: number
-  /** Null if it does not expire. */
+  /** When the key expires, or null if it has no expiry. */
   readonly expiresAt: number | null
 }
 
-/** Rows in the result of a search. */
+/** Maximum number of rows in a search result. */
 export const maxSearchRows = 500
 
-/** The result of a search, or changes of it. */
+/** A search result, or an update to one. */
 export interface KeysPatch {
-  /** Begins a new result, which replaces the previous one. The peer repeats a search after too many changes. */
+  /**
+   * Marks the start of a new result, which replaces the previous one. The peer reruns a search after too many changes.
+   */
   readonly found?: {
     readonly want: KeyQuery
-    /** The number of matching keys. There can be fewer rows. */
+    /** The total number of matching keys, which can exceed the number of rows. */
     readonly count: number
   }
-  /** The number of matching keys, counted again after changes. Sent only if there may be more of them than rows. */
+  /** The total number of matching keys, recounted after changes. Only sent if the result may be truncated. */
   readonly count?: number
   readonly set?: readonly KeyRow[]
   readonly gone?: readonly { readonly peer: string; readonly key: string }[]
@@ -420,18 +439,18 @@ export const activityKinds = ['say', 'set', 'delete', 'expired', 'peer', 'rumour
 /** The kind of an activity entry. */
 export type ActivityKind = (typeof activityKinds)[number]
 
-/** Something that the peer learned of: an event, a changed key, or a change of membership. */
+/** Something that the peer observed: an event, a key change or a membership change. */
 export interface ActivityEntry {
-  /** Rises with each activity entry. */
+  /** Increases with each entry. */
   readonly id: number
-  /** When the peer learned of it. */
+  /** When the peer observed the activity. */
   readonly at: number
   readonly kind: ActivityKind
-  /** The peer that sent the event or owns the key, or that the message is about. */
+  /** The peer that sent the event, that owns the key, or that the membership message is about. */
   readonly peer: string
-  /** The event or the key. For `peer` the change, for `rumour` the verdict. */
+  /** The event name or key. For kind `peer`, this is the state change, and for `rumour`, the verdict. */
   readonly name: string
-  /** A preview of the value. For `rumour` the peer that sent it. */
+  /** A preview of the value. For kind `rumour`, this is the name of the reporting peer. */
   readonly text: string
 }
 
@@ -439,28 +458,28 @@ export interface ActivityEntry {
 export const sampleFields = [
   /** The time of the sample. */
   'at',
-  /** Bytes sent: broadcasts, anti-entropy, heartbeats, calls. */
+  /** This field and the next three are the bytes sent for broadcasts, anti-entropy, heartbeats and calls. */
   'news',
   'repair',
   'liveness',
   'work',
-  /** Messages sent, of all classes. */
+  /** Messages sent, across all traffic classes. */
   'messages',
-  /** Number of peers in each state, this one included. */
+  /** This field and the next two are the number of peers in each state, including the local peer. */
   'alive',
   'suspect',
   'dead',
   /** Keys that arrived from other peers. */
   'arrivals',
-  /** Median and 99th percentile of the time from `set` until arrival, in ms. Null without arrivals. */
+  /** Median and 99th percentile latency from `set` to arrival, in ms. Null if no keys arrived. */
   'lag50',
   'lag99',
 ] as const
 
-/** Figures of the peer at one time; see {@link sampleFields}. */
+/** The peer's metrics at one point in time, in the order of {@link sampleFields}. */
 export type Sample = readonly (number | null)[]
 
-/** Number of samples in the history. */
+/** Maximum number of samples in the history. */
 export const maxSamples = 300
 /** Time between two samples, in ms. */
 export const sampleIntervalMs = 2_000

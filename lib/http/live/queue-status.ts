@@ -3,20 +3,20 @@ import type { QueuePoller } from '../queue-poller.js'
 import type { QueueRow, QueueState } from './protocol.js'
 
 const maxRows = 1_000
-/** Most peers that a row names. */
+/** Maximum number of peer names listed in a row. */
 const maxPeers = 10
 
 /** The last known job counts of a peer's queue. Never waits for the queue engine. */
 export class QueueStatus {
-  /** At most `rowsMax`. While the engine does not answer, these are the last known counts. */
+  /** Up to `maxRows` rows. While the engine is unresponsive, they keep the last known counts. */
   rows: readonly QueueRow[] = []
-  /** A new object after each change. Null without a queue. */
+  /** Replaced with a new object on each change, so it can be compared by identity. Null if there is no queue. */
   state: QueueState | null = null
   readonly #poller: QueuePoller<QueueOverview>
   readonly #now: () => number
   #latestQuery: ReturnType<QueuePoller<QueueOverview>['query']>
 
-  /** @param now returns unix time in ms */
+  /** @param now returns the Unix time in ms */
   constructor(poller: QueuePoller<QueueOverview>, now: () => number) {
     this.#poller = poller
     this.#now = now
@@ -52,7 +52,7 @@ export class QueueStatus {
   }
 }
 
-/** Names in trouble keep their rows when there are too many names. */
+/** Ranks job names so that those that need attention keep their rows when the table is truncated. */
 function rowPriority({ isUnserved, dead = 0, waiting }: QueueOverview): number {
   return dead > 0 ? 3 : isUnserved ? 2 : Math.min(waiting, 1)
 }

@@ -5,16 +5,16 @@ export interface Row {
   readonly key: string
 }
 
-/** A table that finds the changes from one update to the next. */
+/** A table that computes the diff between consecutive updates. */
 export class Table<R extends Row> {
   #rows = new Map<string, R>()
 
-  /** All rows at the last update. */
+  /** All rows as of the last update. */
   get rows(): R[] {
     return [...this.#rows.values()]
   }
 
-  /** A row at the last update. */
+  /** Returns a row as of the last update. */
   row(key: string): R | undefined {
     return this.#rows.get(key)
   }

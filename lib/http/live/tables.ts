@@ -22,7 +22,7 @@ import type { QueueStatus } from './queue-status.js'
 import type { MembershipUpdates } from './membership-updates.js'
 import { Table } from './table.js'
 
-/** Longest text that a peer provides about itself. */
+/** Maximum length of a string that a peer reports about itself, such as its metadata or tags. */
 const maxTextLength = 300
 
 /** Row limit for the `shared` table, because an app may have many rooms, each with its own presence list. */
@@ -33,7 +33,7 @@ const maxProblemRows = 200
 
 const unknownEntityStats = { open: null, waiting: null, listeners: null, shards: null }
 
-/** What {@link LiveTables} reads. */
+/** The data sources of {@link LiveTables}. */
 export interface LiveTablesDeps {
   readonly port: PeerPort
   readonly members: MemberView
@@ -62,7 +62,7 @@ export class LiveTables {
     this.#owners = new KeyOwners(deps.port)
   }
 
-  /** All rows at the last update. */
+  /** All rows as of the last update. */
   get all(): LiveSnapshot['tables'] {
     return {
       peers: this.#peers.rows,
@@ -77,7 +77,7 @@ export class LiveTables {
     }
   }
 
-  /** Reads the state of the peer, in steps. The tables change in the last one. Returns their changes. */
+  /** Reads the peer's state over several steps, and updates the tables in the last step. Returns the changes. */
   *update(): Generator<undefined, NonNullable<LiveDelta['tables']>> {
     const shared = this.#shared.update(yield* this.#owners.shared(maxSharedRows))
     const members = this.#deps.members.all()
@@ -186,7 +186,7 @@ export class LiveTables {
   }
 }
 
-/** The problems of the peer that sends the feed come first. */
+/** Returns the rows of the `problems` table, with the local peer's problems first. */
 function problemRows(members: readonly Member[]): ProblemRow[] {
   const troubled = members.filter(({ problems }) => problems !== undefined)
   return troubled

@@ -1,9 +1,12 @@
-/** The first items of many in an order. It sorts only those that may be among them. Equal items keep their order. */
+/**
+ * Keeps the first `limit` items in sort order, without sorting the entire input. Equal items keep their insertion
+ * order.
+ */
 export class TopN<T> {
   readonly #limit: number
   readonly #compare: (a: T, b: T) => number
   readonly #items: T[] = []
-  /** The last of the first items, once there are enough. */
+  /** The last item kept by the most recent trim. New items are ignored unless they sort before it. */
   #cutoff: T | undefined
 
   constructor(limit: number, compare: (a: T, b: T) => number) {

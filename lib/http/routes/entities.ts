@@ -6,9 +6,12 @@ import { HTTPError } from '../errors.js'
 import { type Exchange, parseInteger } from '../exchange.js'
 import type { Route } from '../routes.js'
 
-/** Routes for the stored states of entities. Keys and states may be secrets, so reading needs the token too. */
+/** Routes for the stored state of entities. Keys and state may be confidential, so even reading requires the token. */
 export function entityRoutes(work: Dispatcher): Route[] {
-  /** The hosts do the work, so this peer needs neither the definition nor the queue. */
+  /**
+   * Runs `act` with a temporary client. The hosts do the work, so this peer needs neither the entity's definition nor
+   * the queue.
+   */
   const withEntities = async <T>(exchange: Exchange, act: (entities: Entities<object>) => Promise<T>): Promise<T> => {
     const name = exchange.parameter('type')
     const { defineEntity, Entities } = await import('../../entities/index.js')

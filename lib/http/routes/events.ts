@@ -5,16 +5,16 @@ import type { Route } from '../routes.js'
 import type { LocalWrite, PeerPort } from '../../peer/port.js'
 import type { SayOptions } from '../../peer/types.js'
 
-/** Open streams. Each can have the backlog that {@link MessageStream} allows. */
+/** Maximum number of open streams. Each can have the backlog that {@link MessageStream} allows. */
 const maxStreams = 128
 const maxPatterns = 16
 const maxPatternLength = 1_024
-/** A year. */
+/** One year. */
 const maxDurationMs = 31_536_000_000
-/** Each `**` multiplies the cost of matching a name. */
+/** Maximum number of `**` wildcards in a pattern, because each one multiplies the cost of matching a name. */
 const maxDoubleStars = 2
 
-/** Routes that send events, and that stream events and changes of keys. The streams end when `closing` aborts. */
+/** Routes for sending events, and for streaming events and key changes. The streams end when `closing` aborts. */
 export function eventRoutes(port: PeerPort, closing: AbortSignal): Route[] {
   const { peer } = port
   let streams = 0
@@ -55,7 +55,7 @@ export function eventRoutes(port: PeerPort, closing: AbortSignal): Route[] {
           throw new HTTPError(503, 'ERR_OVERLOAD', reason, { 'retry-after': '5' })
         }
         const stream = new MessageStream(exchange)
-        // the answer to HEAD has no body, so there is nothing to wait for
+        // A response to HEAD has no body, so there is nothing to wait for.
         if (exchange.request.method === 'HEAD') return stream.end()
         streams++
         const ownEvent = ({ kind, name: event, value: data }: LocalWrite): void => {

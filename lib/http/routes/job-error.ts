@@ -2,16 +2,19 @@ import { errorReason } from '../../common/thrown.js'
 import type { RemoteError } from '../../work/errors.js'
 import { toHTTPError } from '../errors.js'
 
-/** The error of a job in a list. Its message stays as it is for programs, and `reason` adds the causes for people. */
+/**
+ * Serializes a job's error for a listing. `message` is left unchanged for programs, while `reason` adds the causes for
+ * human readers.
+ */
 export function serializeJobError(error: Error): object {
   const reason = describeWithCauses(error, '')
   return { ...toHTTPError(error).body, ...(reason !== error.message && { reason }) }
 }
 
 /**
- * The messages of a stored error and of all errors within it. Those are few, and form no circle.
+ * Joins the messages of a stored error and all its nested errors. A stored error has few nested errors and no cycles.
  *
- * @param outer the message of the error around it, which often repeats that of its cause
+ * @param outer the message of the enclosing error, which often repeats the message of its cause
  */
 function describeWithCauses(error: Error, outer: string): string {
   const { errors = [], cause } = error as Partial<RemoteError>

@@ -15,31 +15,33 @@ import type { Route } from '../routes.js'
 
 const maxTimeoutMs = 86_400_000
 const selections = ['p2c', 'least-loaded', 'random', 'round-robin', 'all'] as const
-/** The headers of this API. Others with their prefix cause a warning, because they may be mistyped. */
+/** The custom headers of this API. Any other header with the same prefix causes a warning, because it may be a typo. */
 const apiHeaders = ['Timeout-Ms', 'Target', 'Tags', 'Select', 'Idempotent', 'Durable', 'Delay-Ms', 'Attempts'].map(
   (name) => `X-Telepathine-${name}`,
 )
 const apiHeaderNames = apiHeaders.map((header) => header.toLowerCase())
-/** Time after which a stream starts without a value. Proxies close a connection that stays silent. */
+/**
+ * How long to wait for the first value before starting the stream anyway, because proxies close inactive connections.
+ */
 const firstValueTimeoutMs = 15_000
 
-/** The answer to an asynchronous task that is in progress. */
+/** The response body for an asynchronous task that is still in progress. */
 const pendingContent = {
   schema: { type: 'object', properties: { token: { type: 'string' }, done: { type: 'boolean' } }, required: ['token'] },
 }
-/** The fields that all routes for tasks share. */
+/** Fields shared by all routes that run a task. */
 const taskRoute = {
   headers: ['Prefer', 'Idempotency-Key', ...apiHeaders],
   requestBody: {},
   responses: { 200: {}, 202: pendingContent, 204: null },
 }
 
-/** Whether a service without a worker, or without the worker `target`, is likely to get it back soon. */
+/** Returns whether a service that has no worker, or that lacks the worker `target`, is likely to get it back soon. */
 export type IsTemporarilyUnavailable = (service: string, target: string | undefined) => boolean
 
 /**
- * Routes that call services. A client gets one result, or a stream if it accepts NDJSON or server-sent events. A client
- * that disconnects cancels its task.
+ * Routes that call services. The client gets a single result, or a stream if it accepts NDJSON or server-sent events.
+ * If the client disconnects, its task is cancelled.
  */
 export function jobRoutes(
   work: Dispatcher,
@@ -54,7 +56,7 @@ export function jobRoutes(
     const isDurable = isDurableTask(work, exchange, name)
     const task = new Task(work, name, await exchange.body(), options, isTemporarilyUnavailable)
     if (isDurable) return enqueue(work, exchange, name, task.input)
-    // A proxy without health checks sends requests as soon as the port is open, before the peer knows any worker.
+    // A proxy without health checks sends requests as soon as the port is open, before this peer knows of any workers.
     const joined = joining()
     if (joined !== undefined && work.workers(name).length === 0) {
       await raceTimeout(refSystemTimers, options.timeout ?? Infinity, joined, exchange.signal)
@@ -129,7 +131,7 @@ export function jobRoutes(
   ]
 }
 
-/** A call for a client, to one worker or to all. */
+/** A call made on behalf of an HTTP client, either to one worker or to all of them. */
 class Task {
   readonly input: unknown
   readonly #work: Dispatcher
@@ -159,7 +161,7 @@ class Task {
     return { results: Object.fromEntries(results), errors: Object.fromEntries(bodies) as object, missing, complete }
   }
 
-  /** Yields the fields of each message in a stream. Returns those of the last one. */
+  /** Yields the fields of each stream message, and returns the fields of the final `end` message. */
   async *messages(signal: AbortSignal): AsyncGenerator<object, object> {
     if (this.#options.select !== 'all') {
       const values = this.#work.stream(this.#name, this.input, { ...this.#options, signal })
@@ -172,7 +174,7 @@ class Task {
     return { ok: true, complete, missing }
   }
 
-  /** Answers 503 instead of 404 if the missing worker is likely to return. */
+  /** Turns a 404 error into a 503 if the missing worker is likely to return. Other errors are returned unchanged. */
   mapError(error: unknown): unknown {
     const { target } = this.#options
     if (!(error instanceof TelepathineError) || error.code !== 'ERR_NO_WORKER') return error
@@ -195,7 +197,10 @@ function toStreamMessage({ peer, value, error }: GatherOutcome): object {
   return error === undefined ? { peer, value } : { peer, error: toHTTPError(error).body }
 }
 
-/** Answers with a stream. An error before the first value sets the status. A later one is in the last message. */
+/**
+ * Responds with a stream. An error before the first value sets the HTTP status, whereas a later error is reported in
+ * the last message.
+ */
 async function respondWithStream(task: Task, exchange: Exchange): Promise<void> {
   const messages = task.messages(exchange.signal)
   const first = messages.next()
@@ -212,7 +217,7 @@ async function respondWithStream(task: Task, exchange: Exchange): Promise<void> 
   }
 }
 
-/** Answers with a token at once, and keeps the result of the task for it. */
+/** Responds immediately with a token, and stores the task's result under that token. */
 function respondAsync(task: Task, results: AsyncResults, exchange: Exchange): void {
   const cancelled = new AbortController()
   const result = results.add(() => cancelled.abort())
@@ -249,7 +254,7 @@ function warnAboutUnknownHeaders(exchange: Exchange): void {
   for (const name in exchange.request.headers) {
     if (!name.startsWith('x-telepathine-') || apiHeaderNames.includes(name)) continue
     const known = closestName(name, apiHeaders)
-    // once for each known header, because a client can send any number of names
+    // Deduplicate by the nearest known header, because a client can send any number of different names.
     warnOnce(`like ${known}`, `the unknown header ${describeValue(name)} is ignored: the nearest known is ${known}`)
     return
   }

@@ -3,7 +3,7 @@ import type { PeerActions } from '../../peer/port.js'
 import type { MemberView } from '../member-view.js'
 import type { Route } from '../routes.js'
 
-/** The route through which peers of the original join, with the option `http.legacy`. */
+/** The route that peers of the original disruptor library use to join. Enabled by the `http.legacy` option. */
 export function legacyRoutes(peer: PeerActions, members: MemberView): Route[] {
   return [
     {
@@ -22,7 +22,7 @@ export function legacyRoutes(peer: PeerActions, members: MemberView): Route[] {
   ]
 }
 
-/** All known peers in the format of the original. Times are unix ms, or -1 for never. */
+/** Returns all known peers in disruptor's format. Times are Unix time in ms, or -1 for never. */
 function legacyPeerList(members: MemberView): Readonly<Record<string, object>> {
   const unknown = members.unknownSeeds().map((seed) => [seed, { firstSeen: -1, lastSeen: -1, down: true }])
   const known = members.all().map(({ name, state, since }) => {

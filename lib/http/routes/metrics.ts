@@ -24,7 +24,10 @@ export function metricRoutes(families: Families, withProcess: boolean): Route[] 
   ]
 }
 
-/** prom-client is loaded with the first scrape. Half of its files are OpenTelemetry's, which get their own turn. */
+/**
+ * Loads prom-client on the first scrape. Half of its files belong to OpenTelemetry, so those are loaded in a separate
+ * event loop iteration.
+ */
 async function loadExposition(): Promise<typeof Exposition> {
   loadApi()
   await later()

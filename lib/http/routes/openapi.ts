@@ -1,6 +1,6 @@
 import type { BodySpec, Route, RouteTable } from '../routes.js'
 
-/** The route with an OpenAPI description of all routes. */
+/** The route that serves an OpenAPI description of all routes. */
 export function openapiRoutes(routes: RouteTable): Route[] {
   return [
     {
@@ -17,7 +17,7 @@ const stringSchema = { type: 'string' }
 
 function buildDocument(routes: readonly Route[], root: string): object {
   const paths: Record<string, Record<string, object>> = {}
-  /** OpenAPI treats paths as equal if only their parameter names differ. The first names count. */
+  /** OpenAPI treats paths as identical if only their parameter names differ, so the first route's names are used. */
   const templates = new Map<string, string>()
   for (const route of routes) {
     const given = route.path.replaceAll(/:(\w+)\*?/g, '{$1}')
@@ -74,7 +74,7 @@ function toMediaTypes({ type = 'application/json', schema = {} }: BodySpec): obj
   return { [type]: { schema } }
 }
 
-/** The name of the function in generated clients, such as `postJobsByName` for `POST /jobs/{name}`. */
+/** Returns the function name for generated clients, such as `postJobsByName` for `POST /jobs/{name}`. */
 function toOperationId(method: string, path: string): string {
   const words = path.split(/[/.]/).filter((word) => word !== '')
   const named = words.map((word) => (word.startsWith('{') ? `By${capitalize(word.slice(1, -1))}` : capitalize(word)))

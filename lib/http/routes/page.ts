@@ -5,10 +5,10 @@ import { HTTPError } from '../errors.js'
 import type { Exchange } from '../exchange.js'
 import type { Route } from '../routes.js'
 
-/** What {@link pageRoutes} needs. */
+/** The dependencies of {@link pageRoutes}. */
 export interface PageDeps {
   readonly members: MemberView
-  /** The processes of worker apps on this peer. */
+  /** Returns the names of the worker apps that have a process on this peer. */
   readonly processes: () => readonly string[]
   /** Unix time in ms. */
   readonly now: () => number
@@ -17,14 +17,15 @@ export interface PageDeps {
 }
 
 /**
- * The routes of the dashboard and of the plain page, a list of peers and processes. Clients that accept `text/html` get
- * the dashboard, as browsers do. The dashboard is open to all: it has no data, and needs access to load any.
+ * Routes for the dashboard and for the plain status page, which lists peers and processes. Clients that accept
+ * `text/html`, such as browsers, get the dashboard. It needs no authorization, because it contains no data and its own
+ * requests are checked.
  */
 export function pageRoutes({ members, processes, now, checkRead }: PageDeps): Route[] {
   let dashboard: Promise<Dashboard | undefined> | undefined
   const load = async (): Promise<Dashboard | undefined> => {
     const loaded = await (dashboard ??= Dashboard.load())
-    // tries again with the next request, as the page may have been built by then
+    // Retry on the next request, because the dashboard may have been built by then.
     if (!loaded) dashboard = undefined
     return loaded
   }
@@ -107,7 +108,7 @@ function linkTo(name: string, root: string): string {
   return `<a href="http://${escapeHTML(name)}${root}">${escapeHTML(name)}</a>`
 }
 
-/** A duration in words: `3 days, 2 hours, 1 minutes, 5 seconds`. */
+/** Formats a duration in words, such as `3 days, 2 hours, 1 minutes, 5 seconds`. */
 function formatAge(ms: number): string {
   const seconds = Math.max(0, Math.floor(ms / 1_000))
   const parts = [

@@ -4,11 +4,11 @@ import { HTTPError } from '../errors.js'
 import { arrayChunks } from '../json-chunks.js'
 import type { Route } from '../routes.js'
 
-/** What {@link peerRoutes} needs. */
+/** The dependencies of {@link peerRoutes}. */
 export interface PeerRouteDeps {
   readonly members: MemberView
   readonly isDraining: () => boolean
-  /** Whether a request may learn about the cluster. */
+  /** Whether a request has read access to the cluster's state. */
   readonly mayRead: (request: IncomingMessage) => boolean
 }
 
@@ -46,7 +46,7 @@ export function peerRoutes({ members, isDraining, mayRead }: PeerRouteDeps): Rou
         if (isDraining()) throw new HTTPError(503, 'ERR_DRAINING', 'this peer is leaving', retry)
         const { notReadyReason } = members
         if (notReadyReason !== undefined) {
-          // it names other peers, and health checks are open to all
+          // The full reason names other peers, and anyone can call a health check.
           const reason = mayRead(exchange.request) ? notReadyReason : 'the seeds reject this peer'
           throw new HTTPError(503, 'ERR_DENIED', reason, retry)
         }

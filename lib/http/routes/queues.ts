@@ -8,7 +8,7 @@ import type { Route } from '../routes.js'
 import { serializeJobError } from './job-error.js'
 
 const maxPreviewLength = 100_000
-/** Dead letters in a list without pages. */
+/** Maximum number of dead letters in an unpaginated list. */
 const maxDeadLetters = 100
 const discardSchema = {
   type: 'object',
@@ -161,7 +161,7 @@ async function listJobs(work: Dispatcher, exchange: Exchange, maxLength: number 
   return { ...page, jobs: page.jobs.map((job) => toJobRow(job, maxLength)) }
 }
 
-/** Reads one letter more than the answer has, to learn whether the list is cut. */
+/** Reads one more dead letter than the response can hold, to detect whether the list is truncated. */
 async function listDeadLetters(work: Dispatcher, exchange: Exchange): Promise<DeadJob[]> {
   const order = exchange.query('order') as 'oldest' | undefined
   return work.hasQueue ? work.dead(exchange.parameter('name'), { large: false, limit: maxDeadLetters + 1, order }) : []
@@ -171,11 +171,14 @@ function toDeadLetterRow(job: DeadJob, maxLength?: number): object {
   return maxLength === undefined ? { ...job, error: toHTTPError(job.error).body } : toJobRow(job, maxLength)
 }
 
-/** A job with the stack of its handler's error. With `lengthMax`, its input or result is a short text. */
+/**
+ * Serializes a job, including the stack of its handler's error. If `maxLength` is given, the input or result is
+ * replaced by a short preview.
+ */
 function toJobRow({ input, result, error, ...rest }: Partial<JobStatus>, maxLength: number | undefined): object {
   const shown = (value: unknown): unknown => (maxLength === undefined ? value : preview(value, maxLength))
   const thrown = error?.cause as Partial<RemoteError> | undefined
-  // without the option `stacks`, a stack only names the peer
+  // Without the `stacks` option, a stack contains only the peer's name, so omit it.
   const stack = thrown?.stack?.endsWith(`at ${thrown.peer}`) === false ? thrown.stack : undefined
   return {
     ...rest,
@@ -184,11 +187,14 @@ function toJobRow({ input, result, error, ...rest }: Partial<JobStatus>, maxLeng
   }
 }
 
-/** Retries each dead letter of a name once, also if it fails again meanwhile. Resolves to their number. */
+/**
+ * Retries each dead letter with this job name once, even if it fails again in the meantime. Resolves with the number of
+ * jobs retried.
+ */
 async function retryAll(work: Dispatcher, name: string): Promise<number> {
   const tried = new Set<string>()
   let letters = await work.dead(name, { large: false })
-  // jobs that keep failing must not prolong it
+  // Stop at the initial count, so that jobs that keep failing can't prolong the loop.
   const maxRetries = (await work.queues()).find((each) => each.name === name)?.dead ?? Infinity
   let count = 0
   for (;;) {

@@ -8,12 +8,12 @@ import type { Route } from '../routes.js'
 import { serializeJobError } from './job-error.js'
 
 /**
- * Routes for the schedules in this peer's queue. The `name` in their paths is the id of a schedule.
+ * Routes for the schedules in this peer's queue. The `name` path parameter is the schedule's ID.
  *
- * @param maySeeJobs whether a request may read the outcomes of jobs
+ * @param maySeeJobs returns whether a request is allowed to read job outcomes
  */
 export function scheduleRoutes(work: Dispatcher, maySeeJobs: (request: IncomingMessage) => boolean): Route[] {
-  /** A route that changes one schedule. */
+  /** Creates a route that modifies one schedule. */
   const mutationRoute = (
     method: 'POST' | 'DELETE',
     path: string,
@@ -67,7 +67,7 @@ async function listSchedules(work: Dispatcher): Promise<ScheduleInfo[]> {
   try {
     return await work.schedules()
   } catch (error) {
-    // the queue engine has no schedules
+    // The queue engine doesn't support schedules.
     if (error instanceof TelepathineError && error.code === 'ERR_OPTION') return []
     throw error
   }
@@ -76,7 +76,7 @@ async function listSchedules(work: Dispatcher): Promise<ScheduleInfo[]> {
 function toScheduleRow({ lastError, ...rest }: ScheduleInfo, showsErrors: boolean): object {
   if (lastError === undefined) return rest
   const { code } = toHTTPError(lastError)
-  // the text and the data of an error can contain the job's input
+  // The error's message and data can contain the job's input.
   return {
     ...rest,
     lastError: showsErrors

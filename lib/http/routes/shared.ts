@@ -7,7 +7,7 @@ import { arrayChunks, arrayRecordChunks, objectChunks } from '../json-chunks.js'
 import type { Route } from '../routes.js'
 import { parseExpiresAt } from './state.js'
 
-/** Routes for what all peers share: maps, presence lists and counters. */
+/** Routes for shared maps, presence lists and counters. */
 export function sharedRoutes(port: PeerPort): Route[] {
   const shared = (): SharedRegistry => port.getInstance(SharedRegistry) as SharedRegistry
   return [
@@ -104,7 +104,7 @@ export function sharedRoutes(port: PeerPort): Route[] {
   ]
 }
 
-/** The map that a request names, if any peer has used it. Reading must not create one. */
+/** Returns the map named in the request, or undefined if no peer has used it. A read must not create the map. */
 function findMap(exchange: Exchange, shared: SharedRegistry): SharedMap | undefined {
   const name = exchange.parameter('map')
   return shared.hasMap(name) ? shared.map(name) : undefined

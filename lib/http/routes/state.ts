@@ -5,7 +5,7 @@ import { arrayChunks, objectChunks } from '../json-chunks.js'
 import type { Route } from '../routes.js'
 import type { PeerPort } from '../../peer/port.js'
 
-/** Routes that read the keys of any peer, and write those of this one. */
+/** Routes for reading any peer's keys and writing this peer's keys. */
 export function stateRoutes(port: PeerPort): Route[] {
   const { peer } = port
   return [
@@ -77,7 +77,9 @@ export function stateRoutes(port: PeerPort): Route[] {
   ]
 }
 
-/** The entity tag of a key. It differs after each change, even across restarts. Undefined if the key does not exist. */
+/**
+ * Returns a key's ETag, or undefined if the key doesn't exist. Every write produces a new ETag, even across restarts.
+ */
 function getETag(port: PeerPort, owner: string, key: string): string | undefined {
   const version = port.state.getEntry(owner, key, 0)?.version
   return version === undefined ? undefined : `"${port.state.view.peer(owner)?.incarnation ?? 0}-${version}"`
@@ -89,7 +91,7 @@ function resolveOwner(exchange: Exchange, port: PeerPort): string {
   throw new HTTPError(404, 'ERR_ADDRESS', `${port.name} does not know the peer ${JSON.stringify(requested)}`)
 }
 
-/** The moment in a query. */
+/** Parses the `expiresAt` query parameter, which is Unix time in milliseconds. */
 export function parseExpiresAt(text: string): number {
   const number = text === '' ? NaN : Number(text)
   if (Number.isFinite(number)) return number

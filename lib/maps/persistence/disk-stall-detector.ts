@@ -2,7 +2,7 @@ import type { Directory } from '../../common/disk/directory.js'
 import { type Clock, systemClock } from '../../common/time/clock.js'
 
 export const stallCheckMs = 5_000
-/** The disk is reported once no operation has finished for this long. */
+/** The disk is reported as stalled once no operation has finished for this long. */
 export const stallMs = 4 * stallCheckMs
 
 /** Detects a disk that neither completes nor fails an operation. A long save that makes progress isn't a stall. */
@@ -17,7 +17,7 @@ export class DiskStallDetector {
     this.#report = report
   }
 
-  /** Returns the same directory, with its operations counted as progress. */
+  /** Wraps a directory so that each finished operation is recorded as progress. */
   instrument(directory: Directory): Directory {
     const count = (): void => void this.#finishedOperations++
     const counted = <T>(operation: Promise<T>): Promise<T> => {
@@ -46,14 +46,17 @@ export class DiskStallDetector {
     }
   }
 
-  /** Runs work that waits for nothing but the watched directory. */
+  /**
+   * Runs `work`, and reports a stall if it makes no progress. It must wait for nothing but the instrumented directory.
+   */
   async monitor<T>(work: () => Promise<T>): Promise<T> {
     let finished = this.#finishedOperations
     let waitedMs = 0
     let checkedAt = process.uptime()
     const check = (): void => {
       cancel = this.#clock.after(stallCheckMs, check)
-      // A test can advance fake timers by minutes while a healthy disk is working. They don't affect the uptime.
+      // A test can advance fake timers by minutes while a healthy disk is busy, so confirm the delay with the process
+      // uptime, which they don't affect.
       if (this.#clock === systemClock && (process.uptime() - checkedAt) * 1_000 < stallCheckMs / 2) return
       checkedAt = process.uptime()
       // Counting checks instead of adding up time keeps a blocked event loop from looking like a stalled disk.

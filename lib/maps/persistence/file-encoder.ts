@@ -9,7 +9,7 @@ import type { Rows } from './unsaved-keys.js'
 
 export type SavingPeer = Pick<SharingPeer, 'name' | 'gossip' | 'clock'>
 
-/** Produces the content of one file as chunks of whole frames. The tables may change between two chunks. */
+/** Encodes the content of one file as chunks of whole frames. The tables may change between chunks. */
 export class FileEncoder {
   /** The size of all chunks so far. */
   bytes = 0
@@ -25,7 +25,7 @@ export class FileEncoder {
     return this.#chunks(allRows(this.#peer.gossip.tables), { complete: true })
   }
 
-  /** Yields a frame even without rows, which records that the peer is still running. */
+  /** Encodes the changed rows. Yields a frame even if there are none, to record that the peer is still running. */
   changes(rows: Rows): Iterable<Uint8Array> {
     return this.#chunks(rows, {})
   }
@@ -66,7 +66,10 @@ export class FileEncoder {
   }
 }
 
-/** Omits tables and keys that are added meanwhile, so that a snapshot finishes however fast the program writes. */
+/**
+ * Yields the rows of all maps and counters. Tables and keys that are added during iteration are skipped, so that a
+ * snapshot finishes no matter how fast the application writes.
+ */
 function* allRows(store: TableStore): Rows {
   for (const table of Array.from(store.all())) {
     if (isMapOrCounter(table.prefix)) yield [table, iterateRows(table, { includeAdded: false })]

@@ -1,28 +1,30 @@
 /**
- * The file format of `persistShared`, which ALGORITHM.md specifies. A file is a sequence of frames, each of which can
- * be read without the others:
+ * The file format of `persistShared`, which is specified in ALGORITHM.md. A file is a sequence of frames, each of which
+ * can be read independently:
  *
- *     length (4 bytes)  length check (4)  checksum (4)  metadata as JSON  entries as in a repair
+ * ```text
+ * length (4 bytes)  length check (4)  checksum (4)  metadata as JSON  entries, encoded as in a table repair
+ * ```
  *
- * Later formats must start with such a frame too, so that this release can reject them.
+ * Future formats must also start with such a frame, so that this release can reject them.
  */
 import { formatErrorMessage, currentFormat } from '../../common/disk/stored.js'
 import { mix32, updateChecksum, initialChecksum } from '../../common/pure/hash.js'
 import { Malformed, Reader, Writer } from '../../gossip/wire/bytes.js'
 
 export const headerBytes = 12
-/** Leaves room for the highest `maxValueBytes`. */
+/** Maximum size of a frame's body, which leaves room for the highest allowed `maxValueBytes`. */
 const maxBodyBytes = 2 ** 30 + 2 ** 20
 const maxMetadataBytes = 64 << 10
 
-/** The field names are part of the format. */
+/** The JSON metadata of a frame. The field names are part of the file format. */
 export interface Metadata {
   readonly cluster: string
-  /** Identifies one run of a peer, from its start to its stop. */
+  /** Identifies one run of a peer, from startup to shutdown. */
   readonly run: string
-  /** Numbers the files of the run. */
+  /** The file's sequence number within the run. */
   readonly file: number
-  /** The run's monotonic time, from which the lifetimes of the entries count. */
+  /** The run's monotonic time, which the entries' remaining TTLs are relative to. */
   readonly now: number
   /** Unix time. */
   readonly wall: number
@@ -52,7 +54,10 @@ export function writeFrame(writer: Writer, offset: number, metadata: Metadata, e
   writer.raw(entries)
 }
 
-/** Covers the offset, so that a search for the next frame ignores frames that are embedded in a value. */
+/**
+ * Hashes a frame's length along with its offset, so that a search for the next frame ignores frames that are embedded
+ * in a value.
+ */
 function lengthCheck(length: number, offset: number): number {
   return mix32(length ^ ~offset)
 }
@@ -83,7 +88,10 @@ export class FrameScanner {
     return !this.isIntact && this.#intactBytes === this.offset
   }
 
-  /** Also returns frames of other formats, so call `checkFormat` before using their metadata. */
+  /**
+   * Returns the intact frames in the next chunk. These include frames of other formats, so call `checkFormat` before
+   * using their metadata.
+   */
   scan(chunk: Uint8Array): Frame[] {
     const frames: Frame[] = []
     const base = this.offset

@@ -1,9 +1,15 @@
-/** Removes files that hold no data of value. A file that can't be read or removed only costs space, so it stays. */
+/**
+ * Removes files that contain no useful data. Errors are ignored, because a file that can't be read or removed only
+ * wastes space.
+ */
 import type { Directory } from '../../common/disk/directory.js'
 import { type FileSizes, isDamagedName, isDraft } from './files.js'
 import { SavedFile } from './saved-file.js'
 
-/** Removes the drafts that still have their earlier size. If one does have a writer, that writer starts again. */
+/**
+ * Removes the drafts whose size hasn't changed since `earlier`. If a process is still writing one of them, it starts
+ * over.
+ */
 export async function removeIdleDrafts(directory: Directory, earlier: FileSizes): Promise<void> {
   const removeIfIdle = async (name: string): Promise<void> => {
     if ((await directory.sizeOf(name)) === earlier.get(name)) await directory.remove(name)
@@ -11,7 +17,7 @@ export async function removeIdleDrafts(directory: Directory, earlier: FileSizes)
   for (const name of earlier.keys()) if (isDraft(name)) await removeIfIdle(name).catch(() => undefined)
 }
 
-/** Removes the files that 1.8.0 merged, but kept as damaged only because their last frame is torn. */
+/** Removes the files that release 1.8.0 merged, but kept as `.damaged` only because their last frame is incomplete. */
 export async function removeTornFiles(directory: Directory, cluster: string): Promise<void> {
   const removeIfTorn = async (name: string): Promise<void> => {
     const handle = await directory.open(name)

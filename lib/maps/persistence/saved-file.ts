@@ -7,13 +7,15 @@ import { Reader } from '../../gossip/wire/bytes.js'
 import { type Frame, FrameScanner, type Metadata } from './frames.js'
 
 /**
- * A data file that is being loaded. It is read twice, one chunk at a time, so that memory doesn't grow with the number
- * of processes that share the directory.
+ * A data file that is being loaded. It is read twice, one chunk at a time, so that memory use doesn't grow with the
+ * number of processes that share the directory.
  */
 export class SavedFile {
   readonly name: string
   readonly size: number
-  /** `torn`: the file has a complete snapshot, and lacks nothing but the end of its last frame. */
+  /**
+   * The file's condition. `torn` means that it has a complete snapshot, and is missing only the end of its last frame.
+   */
   condition: 'intact' | 'torn' | 'damaged' = 'intact'
   hasSnapshot = false
   /** The metadata of the last intact frame. */
@@ -27,7 +29,11 @@ export class SavedFile {
     this.#handle = handle
   }
 
-  /** Finds the intact frames. @throws TelepathineError `ERR_OPTION` for a newer format or another cluster's data */
+  /**
+   * Finds the intact frames.
+   *
+   * @throws TelepathineError `ERR_OPTION` for a newer format or another cluster's data
+   */
   async scan(path: string, cluster: string): Promise<void> {
     const scanner = new FrameScanner(this.size)
     while (!scanner.isDone) {

@@ -3,10 +3,10 @@ import { entryOverheadBytes } from '../../gossip/config.js'
 import type { TableStore } from '../../gossip/tables/store.js'
 import type { Table } from '../../gossip/tables/table.js'
 
-/** Once this share of the data has changed, writing a snapshot costs about as much as looking up each key. */
+/** Once this fraction of the data has changed, writing a snapshot costs about as much as looking up each key. */
 const snapshotFraction = 1 / 4
 
-/** Tables, each with the rows to save. A row is only valid until the next write or turn of the event loop. */
+/** Tables, each with the rows to save. A row number is valid only until the next write or event loop iteration. */
 export type Rows = Iterable<readonly [Table, Iterable<number>]>
 
 /** The keys that have changed since a save. Memory stays bounded even if writes outpace the disk. */
@@ -24,7 +24,10 @@ export class UnsavedKeys {
     return this.#count === 0
   }
 
-  /** Whether {@link UnsavedKeys.rows} misses changes. Iterating over the rows can set it. */
+  /**
+   * Whether a snapshot is required because {@link UnsavedKeys.rows} doesn't cover every change. Iterating over the rows
+   * can set it.
+   */
   get needsSnapshot(): boolean {
     return this.#needsSnapshot
   }
@@ -49,7 +52,7 @@ export class UnsavedKeys {
     for (const key of keys) {
       const row = table.find(key)
       if (row >= 0) yield row
-      // The tombstone was evicted before it could be saved, so only a snapshot gets the old value off the disk.
+      // The tombstone was evicted before it could be saved, so only a snapshot can remove the old value from the disk.
       else this.#needsSnapshot = true
     }
   }

@@ -3,7 +3,7 @@ import type { ActorCallback, Callback } from '../mapper/job.js'
 import { parseRequestArguments } from '../options.js'
 import type { Deliverable, How, PushOptions, RequestOptions } from '../types.js'
 
-/** What an actor needs from its agent. */
+/** The interface that an agent provides to its actors. */
 export interface ActorHost {
   readonly mapper: {
     request(type: string, payload: unknown, how: How<RequestOptions> | undefined, callback?: Callback): string | false
@@ -116,7 +116,7 @@ export function isActorClass(value: unknown): value is new () => Actor {
   return typeof value === 'function' && isActor(value.prototype) && isActor(Object.getPrototypeOf(value.prototype))
 }
 
-/** Connects an actor with the agent that it is registered with. */
+/** Links an actor to the agent that it is registered with. */
 export function attachActor(actor: Actor, host: ActorHost): void {
   hosts.set(actor, host)
 }

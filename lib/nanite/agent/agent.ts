@@ -24,10 +24,10 @@ import { getDispatcherInternals } from '../../work/dispatcher.js'
 
 const log = createDebug('telepathine:nanite')
 
-/** The highest `maxPayloadBytes`. The dispatcher applies its own limit to a result. */
+/** The upper limit for `maxPayloadBytes`. The dispatcher applies its own configured limit to each result. */
 const maxResultBytes = 2 ** 30
 
-/** The authorization of requests, and the answer to those that are denied. */
+/** The authorization check for requests, and the response to send when one is denied. */
 interface Security {
   readonly authorize: Authorize
   readonly deny: unknown
@@ -49,7 +49,7 @@ export class Agent {
   readonly #settings: AgentSettings
   readonly #work: Dispatcher
   readonly #withdraw: Withdraw
-  /** Consumers of the queue, by route. */
+  /** Functions that stop the queue consumers, keyed by route. */
   readonly #consumers = new Map<string, Withdraw>()
   readonly #routes = new ActorRoutes()
   readonly #tags: Set<string>
@@ -60,7 +60,7 @@ export class Agent {
   #statusProc: (() => unknown) | undefined
   #security: Security | undefined
   #mapper: Mapper | undefined
-  /** Whether {@link Agent.startUp} has begun and not succeeded. */
+  /** Whether {@link Agent.startUp} has been called but hasn't succeeded. */
   #isStarting = false
 
   /**
@@ -91,7 +91,7 @@ export class Agent {
     })
     this.#publisher = new StatusPublisher(peer, this.#port, advert, () => this.#statusProc)
     const { lifecycle } = getDispatcherInternals(this.#work)
-    // In a stop of the peer, the dispatcher's own steps end the services.
+    // When the peer shuts down, the dispatcher's own shutdown hooks withdraw the services.
     this.#unregister = this.#port.shutdown.add({
       stopAcceptingWork: () => this.#stopAdvertising(),
       isBusy: () => this.#pushInbox.isBusy,
@@ -174,7 +174,10 @@ export class Agent {
     return this
   }
 
-  /** @internal Offers no route until `load` has succeeded. The agent may still have to connect, or to add security. */
+  /**
+   * @internal Offers no routes until `load` has succeeded, because the agent may still need to connect or set up
+   * authorization.
+   */
   async startUp(load: () => Promise<void>): Promise<void> {
     this.#isStarting = true
     await load()
@@ -258,9 +261,9 @@ export class Agent {
     await this.stop()
   }
 
-  /** Ends the advert, while the agent still serves its own process. */
+  /** Stops advertising the agent. It keeps serving requests from its own peer. */
   #stopAdvertising(): void {
-    // The mapper is created now. If a finishing action created it after the advert ends, it would miss this agent.
+    // Create the mapper now. If a running action created it after the advert was removed, it wouldn't find this agent.
     this.#mapper ??= new Mapper(this.#peer)
     this.#publisher.stop()
   }
@@ -273,18 +276,22 @@ export class Agent {
     const withdrawn = [...this.#consumers.values(), this.#withdraw].map((withdraw) => withdraw({ grace }))
     await Promise.all([...withdrawn, this.#pushInbox.stop(grace), this.#files.stop(this.#shutdown)])
     await this.#mapper?.stopWithin(graceEndsAt - clock.now())
-    // Waits to refuse pushes in transit. After a closed connection, their mappers could not know whether they ran.
+    // Wait so that pushes in transit are rejected explicitly. If the connection just closed, their mappers couldn't
+    // tell whether they ran.
     if (this.#port.isRunning) await awaited(clock, getDispatcherInternals(this.#work).router.waitForCallersToRedirect())
     await this.#work.stop()
     this.#unregister()
   }
 
-  /** Serves a request. A generator here would free its slot when the call ends, although the action still runs. */
+  /**
+   * Serves a request. This isn't a generator, because that would free the slot when the call ends, even if the action
+   * were still running.
+   */
   async #serve(input: unknown, call: Call): Promise<unknown> {
     const request = decodeRequest(input)
     if (request === undefined) throw new TelepathineError('ERR_VALUE', 'not a request')
     const action = this.#isStarting ? undefined : this.#routes.find(request.type)
-    // The mapper may know the routes of an earlier incarnation. This refusal sends it to another agent.
+    // The mapper may still have an earlier incarnation's routes. This rejection makes it try another agent.
     if (action === undefined) throw new TelepathineError('ERR_DRAINING', `${request.type} is not served by this agent`)
     const deliverable: Deliverable = Object.freeze({
       ...request,
@@ -307,7 +314,7 @@ export class Agent {
     }
   }
 
-  /** Runs the action of a push. An action that throws counts as `done`, because it has run. */
+  /** Runs a push's action. The outcome is `done` even if the action throws, because it did run. */
   async #servePush(deliverable: Deliverable): Promise<PushOutcome> {
     const action = this.#isStarting ? undefined : this.#routes.find(deliverable.type)
     if (action === undefined) return 'ERR_NO_WORKER'
@@ -321,7 +328,7 @@ export class Agent {
     return 'done'
   }
 
-  /** Consumes the queue for all routes that are served now, and for no others. */
+  /** Starts and stops queue consumers so that there is one for each route that is currently served. */
   #updateConsumers(): void {
     if (!this.#work.hasQueue || this.#isStarting) return
     const { services } = this
@@ -339,7 +346,10 @@ export class Agent {
     }
   }
 
-  /** Serves a queued request. An exception in the action is an answer, too; other errors lead to a retry. */
+  /**
+   * Serves a queued request. An exception thrown by the action is stored as the outcome, whereas other errors cause a
+   * retry.
+   */
   async #serveQueued(input: unknown, call: Call): Promise<unknown> {
     const { identity } = this
     try {
@@ -352,7 +362,7 @@ export class Agent {
     }
   }
 
-  /** Runs an action: emits its intermediate results, and returns what `seal` makes of its result. */
+  /** Runs an action, emits its intermediate results, and returns its final result after passing it through `seal`. */
   async #run(
     action: Action,
     deliverable: Deliverable,
@@ -385,7 +395,10 @@ export class Agent {
   }
 }
 
-/** Encodes a result at once, as the next request may change it. The dispatcher reports one that cannot be encoded. */
+/**
+ * Encodes a result immediately, because the next request could mutate it. If encoding fails, the dispatcher reports the
+ * error.
+ */
 function snapshotResult(result: unknown): unknown {
   const reply = encodeResult(result)
   if (typeof result !== 'object') return reply

@@ -1,34 +1,34 @@
 import { getPeerPort } from '../../peer/port.js'
 import type { Telepathine } from '../../telepathine.js'
 
-/** The keys in which an agent publishes its routes and its status. */
+/** An agent publishes its routes and tags under `agentKey`, and its status under `statusKey`. */
 export const agentKey = 'nanite:agent'
 export const statusKey = 'nanite:status'
 
-/** Receives what agents publish, and which peers are alive. */
+/** Callbacks for values that agents publish, and for membership changes. */
 export interface AnnouncementHandlers {
-  /** An agent, which may be on this peer, published a value. */
+  /** Called when an agent publishes a value, including an agent on this peer. */
   published(agent: string, key: string, value: unknown): void
-  /** An agent removed a value. */
+  /** Called when an agent removes a value. */
   retracted(agent: string, key: string): void
   alive(peer: string): void
   dead(peer: string, reason: string): void
   forgotten(peer: string): void
-  /** This peer started or stopped. */
+  /** `started` and `stopped` are called when this peer starts and stops. */
   started(): void
   stopped(): void
 }
 
 /**
- * Publishes keys of agents, and distributes them to the registries of all mappers on a peer. However many there are,
- * the peer has one set of listeners.
+ * Publishes agents' keys, and delivers them to the registries of all mappers on a peer. It adds only one set of
+ * listeners to the peer, regardless of the number of mappers.
  */
 export class Announcements {
   readonly #peer: Telepathine
   readonly #subscribers = new Set<AnnouncementHandlers>()
   readonly #cleanups: (() => void)[] = []
 
-  /** The instance of a peer. */
+  /** Returns the shared instance for a peer. */
   static of(peer: Telepathine): Announcements {
     return getPeerPort(peer).getOrCreate(Announcements, () => new Announcements(peer))
   }

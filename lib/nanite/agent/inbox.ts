@@ -23,10 +23,10 @@ import {
 /** The maximum total size of queued pushes, the same as for a dispatcher's queued calls. */
 const maxWaitingBytes = 256 << 20
 
-/** The last reply to a push. */
+/** The final reply to a push. */
 export type PushOutcome = 'done' | PushFailure
 
-/** A push from its acceptance to the end of its action. */
+/** Tracks a push from when it is accepted until its action finishes. */
 class AcceptedPush implements HandlerContext {
   readonly request: EncodedValue
   readonly call: Call
@@ -47,7 +47,7 @@ class AcceptedPush implements HandlerContext {
     this.outcome = new Promise((resolve) => (this.settle = resolve))
   }
 
-  /** Undefined for an invalid request. */
+  /** Returns undefined if the request is invalid. */
   decode(): WireRequest | undefined {
     try {
       return decodeRequest(this.request.decode())
@@ -62,7 +62,7 @@ class AcceptedPush implements HandlerContext {
   }
 }
 
-/** What a {@link PushInbox} needs from its agent. */
+/** The dependencies that an agent provides to its {@link PushInbox}. */
 export interface PushInboxDeps {
   readonly port: PeerPort
   /** The dispatcher that already serves the agent's requests. */
@@ -73,14 +73,14 @@ export interface PushInboxDeps {
 }
 
 /**
- * The pushes that an agent has accepted. They take the same slots as requests, but do not end with their call. So a
- * push outlives its mapper, and a mapper that stays learns the outcome.
+ * Holds the pushes that an agent has accepted. They use the same slots as requests, but aren't cancelled when their
+ * call ends. A push therefore outlives its mapper, while a mapper that stays connected learns the outcome.
  */
 export class PushInbox {
   readonly #deps: PushInboxDeps
   readonly #router: MessageRouter
   readonly #requestService: LocalService
-  /** The accepted pushes. Bounded by the slots and their queue. */
+  /** The accepted pushes. Bounded by the number of slots plus the queue length. */
   readonly #pushes = new Set<AcceptedPush>()
   readonly #withdraw: Withdraw
   readonly #unobserve: () => void
@@ -92,7 +92,7 @@ export class PushInbox {
     this.#deps = deps
     this.#router = port.getInstance(MessageRouter) as MessageRouter
     this.#requestService = this.#router.server.services.get(serviceName) as LocalService
-    // This service needs no limit of its own, because pushes take the slots of the requests.
+    // This service needs no concurrency limit of its own, because pushes use the request service's slots.
     this.#withdraw = work.serve(pushServiceName, (input, call) => this.#accept(input, call), { concurrency: 1_000_000 })
     const pushes = this.#router.server.services.get(pushServiceName) as LocalService
     pushes.isInternal = true
@@ -103,7 +103,10 @@ export class PushInbox {
     return this.#pushes.size > 0
   }
 
-  /** The peer is about to stop: returns the waiting pushes, while their mappers can still be reached. */
+  /**
+   * Returns the waiting pushes to their mappers. Called just before the peer stops, while the mappers are still
+   * reachable.
+   */
   returnWaiting(): Promise<void> | undefined {
     const waiting = [...this.#pushes].filter(({ isRunning }) => !isRunning)
     this.#isDraining = true
@@ -117,7 +120,7 @@ export class PushInbox {
     return concurrency + maxQueue
   }
 
-  /** Refuses further pushes. After `graceMs`, aborts running pushes and returns waiting pushes to their mappers. */
+  /** Rejects new pushes. After `graceMs`, aborts running pushes and returns waiting ones to their mappers. */
   async stop(graceMs: number): Promise<void> {
     const withdrawn = this.#withdraw({ grace: Infinity })
     const outcomes = Array.from(this.#pushes, ({ outcome }) => outcome)
@@ -139,7 +142,7 @@ export class PushInbox {
     this.#waitingBytes += input.length
     call.emit('accepted').catch(() => undefined)
     push.cancelTimer = setLongTimeout(clock, remainingMs, () => this.#expire(push))
-    // The action continues the trace of its own push, not of the one that frees the slot.
+    // Run the action in its own push's async context, rather than that of the push that freed the slot.
     const scope = new AsyncResource('telepathine:push')
     const start = (): void => void scope.runInAsyncScope(() => runHandler(push, () => this.#run(push)))
     push.leaveQueue = this.#router.server.runner.acquireJobSlot(this.#requestService, 'ordinary', start)
@@ -166,7 +169,7 @@ export class PushInbox {
     else this.#finish(push, 'ERR_TIMEOUT')
   }
 
-  /** Aborts the pushes that run, and returns those that wait. */
+  /** Aborts running pushes, and returns waiting ones to their mappers. */
   abandon(): void {
     for (const push of this.#pushes) {
       this.#finish(push, push.isRunning ? 'ERR_PEER_LOST' : 'ERR_DRAINING')
@@ -182,12 +185,14 @@ export class PushInbox {
       this.#waitingBytes -= push.request.bytes.length
     }
     push.settle(outcome)
-    // A returned push is not reported here if its mapper still waits: the mapper resends or reports it.
+    // Don't report a returned push if its mapper is still waiting, because the mapper will resend or report it.
     const isReturned = outcome === 'ERR_DRAINING' && !push.call.signal.aborted
     if (outcome !== 'done' && !isReturned) this.#reportLoss(push, outcome)
   }
 
-  /** The agent reports a loss even if the mapper still listens, because the mapper may end before the reply arrives. */
+  /**
+   * Reports a lost push even if its mapper is still listening, because the mapper may exit before the reply arrives.
+   */
   #reportLoss(push: AcceptedPush, code: PushFailure): void {
     const request = push.decode()
     if (request === undefined) return

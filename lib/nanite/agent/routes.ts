@@ -5,7 +5,7 @@ import { checkPrefix, defaultPrefix, toRoute } from '../names.js'
 import type { Deliverable, ExceptionHandler } from '../types.js'
 import { warnOnce } from '../../common/warnings.js'
 
-/** A method of an actor that can be called by a route. */
+/** An actor method that can be called through a route. */
 export interface Action {
   readonly actor: Actor
   readonly method: string
@@ -13,15 +13,15 @@ export interface Action {
 
 type Method = (payload: unknown, deliverable: Deliverable) => unknown
 
-/** The method for a prefix without a method name. */
+/** The method that handles a route consisting of only a prefix. */
 const indexMethod = 'index'
 
-/** The registered actors of an agent, and their routes. */
+/** An agent's registered actors and their routes. */
 export class ActorRoutes {
-  /** The actions of each actor, by the actor's prefix. */
+  /** Each actor's actions, keyed by the actor's prefix. */
   readonly #actors = new Map<string, ReadonlyMap<string, Action>>()
 
-  /** All routes, in the order of registration. */
+  /** All routes, in registration order. */
   get services(): readonly string[] {
     return [...this.#actors].flatMap(([prefix, actions]) =>
       Array.from(actions.keys(), (method) => toRoute(prefix, method)),
@@ -29,7 +29,7 @@ export class ActorRoutes {
   }
 
   /**
-   * Adds an actor, and replaces one with the same prefix.
+   * Adds an actor, replacing any existing actor with the same prefix.
    *
    * @throws TelepathineError `ERR_OPTION`, `ERR_KEY`
    */
@@ -43,8 +43,9 @@ export class ActorRoutes {
   }
 
   /**
-   * Finds the action for a route. The longest registered prefix determines the actor; the rest is the method, by
-   * default `index`. Returns undefined for an unknown route.
+   * Finds the action for a route. The last segment names the method, and the rest is the actor's prefix. If that
+   * doesn't match, the whole route is tried as a prefix, with the `index` method. Returns undefined for an unknown
+   * route.
    */
   find(route: string): Action | undefined {
     const path = route.replaceAll(/\/+/g, '/').replaceAll(/^\/|\/$/g, '')
@@ -54,19 +55,21 @@ export class ActorRoutes {
   }
 }
 
-/** Runs an action, with the actor's current method of that name. */
+/** Runs an action. The method is looked up on each call, in case it has been replaced. */
 export function invokeAction({ actor, method }: Action, deliverable: Deliverable): unknown {
   return methodsOf(actor)[method]?.(deliverable.payload, deliverable)
 }
 
-/** Returns the exception handler of an actor's class, or undefined. */
+/** Returns the `on_exception` handler of an actor's class, if it has one. */
 export function getExceptionHandler(actor: Actor): ExceptionHandler | undefined {
   const { on_exception: given } = actor.constructor as unknown as ActorClass
   const handler: unknown = typeof given === 'string' ? methodsOf(actor)[given] : given
   return typeof handler === 'function' ? (handler as ExceptionHandler) : undefined
 }
 
-/** Returns the exposed actions of an actor. Other exposed names are ignored, with a process warning. */
+/**
+ * Returns an actor's exposed actions. Names in `expose` that aren't its methods are ignored, with a process warning.
+ */
 function collectActions(actor: Actor): ReadonlyMap<string, Action> {
   const { name, expose = [] } = actor.constructor as unknown as ActorClass
   const methods: unknown = typeof expose === 'string' ? [expose] : expose

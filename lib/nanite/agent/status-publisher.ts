@@ -7,7 +7,7 @@ import { agentKey, Announcements, statusKey } from './announcements.js'
 
 const log = createDebug('telepathine:nanite')
 
-/** Publishes the routes of an agent after each change, and its status with every ping, while the peer runs. */
+/** While the peer is running, publishes an agent's routes whenever they change, and its status on every ping. */
 export class StatusPublisher {
   readonly #peer: Telepathine
   readonly #port: PeerPort
@@ -17,10 +17,10 @@ export class StatusPublisher {
   readonly #onStart = (): void => this.#start()
   readonly #onStop = (): void => this.#stopPinging()
   #cancelPing: (() => void) | undefined
-  /** Whether the current advert is published. */
+  /** Whether the current advert has been published. */
   #isAdvertised = false
 
-  /** @param status returns the function for the status; undefined for the load average of the machine */
+  /** @param status returns the status function, or undefined to use the machine's load average */
   constructor(peer: Telepathine, port: PeerPort, advert: () => AgentAdvert, status: () => (() => unknown) | undefined) {
     this.#peer = peer
     this.#port = port
@@ -32,7 +32,7 @@ export class StatusPublisher {
     if (port.isRunning) this.#start()
   }
 
-  /** Publishes the advert after a change. */
+  /** Republishes the advert after it has changed. */
   advertise(): void {
     this.#isAdvertised = false
     if (this.#cancelPing !== undefined) this.#publishAdvert()
@@ -43,7 +43,7 @@ export class StatusPublisher {
     if (this.#cancelPing !== undefined) this.#ping()
   }
 
-  /** Stops, and removes what was published. */
+  /** Stops publishing, and removes the published keys. */
   stop(): void {
     this.#peer.off('start', this.#onStart)
     this.#peer.off('stop', this.#onStop)
@@ -68,7 +68,7 @@ export class StatusPublisher {
       this.#announcements.retract(statusKey)
     } catch (error) {
       log('%O', error)
-      // A stopped peer refuses deletions, and would publish its keys again after the next start.
+      // A stopped peer rejects deletions, and would republish its keys when it restarts.
       this.#peer.once('start', () => this.#retract())
     }
   }
@@ -92,7 +92,7 @@ export class StatusPublisher {
     } catch (error) {
       log('status: %O', error)
     }
-    // The publisher may have stopped meanwhile.
+    // The publisher may have stopped in the meantime.
     if (this.#cancelPing !== undefined) this.#publish(statusKey, status)
   }
 
@@ -100,7 +100,7 @@ export class StatusPublisher {
     return this.#port.isReal ? loadAverage() : 0
   }
 
-  /** Returns false if the value cannot be published now. The next ping tries again. */
+  /** Returns false if the value can't be published right now. The next ping retries it. */
   #publish(key: string, value: unknown): boolean {
     try {
       this.#announcements.publish(key, value)

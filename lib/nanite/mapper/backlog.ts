@@ -1,27 +1,30 @@
 import type { Clock } from '../../common/time/clock.js'
 
-/** Interval of retries, in ms. An agent that other mappers have filled does not announce its free room. */
+/**
+ * How often to retry. Polling is needed because an agent that other mappers have filled doesn't announce when it has
+ * capacity again.
+ */
 export const retryIntervalMs = 100
 
-/** Items that need the same agents. Those that an agent refused are older, so they go first. */
+/** Items that are waiting for the same agents. Items that an agent has rejected are older, so they are sent first. */
 type Lane<T> = readonly [rejected: Set<T>, unsent: Set<T>]
 
-/** Items that wait until an agent has room, in order. A lane that waits does not delay the other lanes. */
+/** Holds items, in order, until an agent has capacity for them. A blocked lane doesn't delay the other lanes. */
 export class CapacityBacklog<T extends { readonly lane: string }> {
-  /** No lane is empty. The mapper bounds the items. */
+  /** Empty lanes are removed. The mapper limits the total number of items. */
   readonly #lanes = new Map<string, Lane<T>>()
   readonly #clock: Clock
   readonly #send: (item: T) => boolean
   #cancelTimer: (() => void) | undefined
   #cancelSoon: (() => void) | undefined
 
-  /** @param send returns false if the item must wait on. It must not change the backlog */
+  /** @param send returns false if the item must keep waiting. It must not modify the backlog. */
   constructor(clock: Clock, send: (item: T) => boolean) {
     this.#clock = clock
     this.#send = send
   }
 
-  /** Whether items wait in a lane. */
+  /** Whether any items are waiting in a lane. */
   has(lane: string): boolean {
     return this.#lanes.has(lane)
   }
@@ -41,7 +44,7 @@ export class CapacityBacklog<T extends { readonly lane: string }> {
     return true
   }
 
-  /** Retries soon, as an agent may have room. */
+  /** Schedules a retry, because an agent may have capacity now. */
   retrySoon(): void {
     if (this.#lanes.size === 0) return
     this.#cancelSoon ??= this.#clock.soon(() => {

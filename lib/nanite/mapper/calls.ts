@@ -5,14 +5,18 @@ import type { EncodedValue } from '../../work/wire/payload.js'
 import type { Job } from './job.js'
 import { decodeReply, pushFailures, pushServiceName, serviceName, type PushFailure } from '../wire.js'
 
-/** One attempt to have an agent run a request. */
+/** One attempt to run a request on an agent. */
 export interface Attempt {
   readonly work: Dispatcher
   readonly request: EncodedValue
   readonly to: { readonly target: string; readonly timeout: number }
 }
 
-/** Sends a request, and passes the replies to its job. @throws CallError by rejection */
+/**
+ * Sends a request, and passes the replies to its job.
+ *
+ * @throws Rejects with a `CallError`.
+ */
 export async function sendRequest({ work, request, to }: Attempt, job: Job): Promise<void> {
   for await (const chunk of work.stream(serviceName, request, to)) {
     const reply = decodeReply(chunk)
@@ -23,9 +27,13 @@ export async function sendRequest({ work, request, to }: Attempt, job: Job): Pro
   throw new TelepathineError('ERR_VALUE', `${to.target} sent no result`)
 }
 
-/** Sends a push, and resolves when its action has ended. @throws CallError by rejection */
+/**
+ * Sends a push, and resolves once its action has finished.
+ *
+ * @throws Rejects with a `CallError`.
+ */
 export async function sendTrackedPush({ work, request, to }: Attempt, onAccepted: () => void): Promise<void> {
-  // A push outlives the action that makes it.
+  // Detach the call, because a push outlives the action that sends it.
   for await (const reply of work.stream(pushServiceName, request.bytes, { ...to, detached: true })) {
     if (reply === 'done') return
     if (reply === 'accepted') {
@@ -40,13 +48,17 @@ export async function sendTrackedPush({ work, request, to }: Attempt, onAccepted
   throw new CallError('ERR_VALUE', `${to.target} sent an invalid reply`, { maybeExecuted: true })
 }
 
-/** Sends a push to an agent of 1.1.0 or earlier, which confirms only its arrival. @throws CallError by rejection */
+/**
+ * Sends a push to an agent on 1.1.0 or earlier, which acknowledges only that it arrived.
+ *
+ * @throws Rejects with a `CallError`.
+ */
 export async function sendLegacyPush({ work, request, to }: Attempt, onAccepted: () => void): Promise<void> {
   await work.push(serviceName, request, to)
   onAccepted()
 }
 
-/** Whether an agent did not begin a request, and another one may. */
+/** Whether an error means that the agent didn't start the request, so that it is safe to try another agent. */
 export function isNotStarted({ code, maybeExecuted }: CallError): boolean {
   return (
     code === 'ERR_BUSY' ||

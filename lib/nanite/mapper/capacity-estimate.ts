@@ -1,19 +1,25 @@
 import { retryIntervalMs } from './backlog.js'
 
-/** What an agent of a release without a capacity in its advert holds by default. */
+/** The default capacity of an agent on an older release, which doesn't advertise its capacity. */
 const defaultCapacity = 1_280
 
 /**
- * Estimates how many requests of one mapper an agent can hold. Other mappers share the agent, so a refusal lowers the
- * estimate, and each acceptance raises it again.
+ * Estimates how many requests an agent can hold from one mapper. Other mappers share the agent, so each rejection
+ * lowers the estimate, and each acceptance raises it.
  */
 export class CapacityEstimate {
-  /** Requests that the agent holds at most, running and waiting; undefined if it does not confirm pushes. */
+  /**
+   * Maximum number of running and waiting requests on the agent. Undefined for an older agent that doesn't confirm
+   * pushes.
+   */
   capacity: number | undefined
   #limit = Infinity
   #lastSentAt = -Infinity
 
-  /** Whether to send another request, while `outstanding` are under way. A full agent is tried now and then. */
+  /**
+   * Whether to send another request while `outstanding` requests are in flight. A full agent is still probed
+   * periodically.
+   */
   hasCapacity(outstanding: number, now: number): boolean {
     if (outstanding >= (this.capacity ?? defaultCapacity)) return false
     return outstanding < this.#limit || now - this.#lastSentAt >= retryIntervalMs

@@ -13,43 +13,49 @@ import type { AgentSelector } from './selectors.js'
 /** The maximum number of busy agents to try for a request, unless the request waits for capacity. */
 const maxBusyAttempts = 3
 
-/** The failure for an order that was waiting for capacity when its last agent disappeared. */
+/** The failure for a request that was waiting for capacity when its last agent disappeared. */
 export const unreachableFailure: DeliveryFailure = { code: 'ERR_NO_WORKER', message: 'the agent is unreachable' }
 
-/** What a {@link Courier} needs from its mapper. */
+/** The dependencies that a mapper provides to its {@link DirectSender}. */
 export interface DirectSenderDeps {
   readonly clock: Clock
   readonly stalls: StallDetector
   readonly registry: AgentRegistry
   readonly selector: AgentSelector
-  /** Pushes have a dispatcher of their own, so that they do not count against the limit of pending requests. */
+  /** Requests and pushes use separate dispatchers, so that pushes don't count toward the limit on pending requests. */
   readonly requests: Dispatcher
   readonly pushes: Dispatcher
-  /** The order has failed at an agent. */
+  /** Called when a request has failed on an agent. */
   failed(outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void
-  /** Called when the order's only agent hasn't started it and no other agent is reachable. */
+  /** Called when a request's only agent hasn't started it and no other agent is reachable. */
   onUnreachable(outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void
-  /** An agent returned a push that it had accepted. Returns a new order for it. */
+  /** Called when an agent returns a push that it had accepted. Returns a new pending request for the push. */
   reopen(outgoing: OutgoingRequest): OutgoingRequest
 }
 
-/** The state of an order's delivery to one agent. */
+/** The state of a request's delivery to one agent. */
 interface Delivery {
   outgoing: OutgoingRequest
-  /** The identity that the job lists as a target. */
+  /** The agent's identity, as listed in the job's targets. */
   agent: string
-  /** Whether the order has one agent, so that another can replace it. */
+  /** Whether the request goes to a single agent, in which case another agent can replace it. */
   readonly isSingleTarget: boolean
-  /** Agents that refused the order or were lost. Full agents count only if the order does not wait for room. */
+  /**
+   * Agents that rejected the request or were lost. A full agent is included only if the request doesn't wait for
+   * capacity.
+   */
   readonly tried: Set<string>
   busyCount: number
   lastFailure?: DeliveryFailure | undefined
-  /** The delivery's lane in the backlog; empty if the order does not wait for room. */
+  /** The delivery's lane in the backlog. Empty if the request doesn't wait for capacity. */
   lane: string
   cancelTimer?: () => void
 }
 
-/** Sends orders directly to agents: selects them, waits for capacity, and fails over if an order wasn't started. */
+/**
+ * Sends requests and pushes directly to agents. Selects the agents, waits for capacity, and fails over if a request
+ * wasn't started.
+ */
 export class DirectSender {
   readonly #deps: DirectSenderDeps
   readonly #backlog: CapacityBacklog<Delivery>
@@ -58,11 +64,11 @@ export class DirectSender {
 
   constructor(deps: DirectSenderDeps) {
     this.#deps = deps
-    // A retry must not become part of the action whose push or request has caused it.
+    // A retry must not run in the async context of the action whose push or request triggered it.
     this.#backlog = new CapacityBacklog(deps.clock, (delivery) => outsideRequest(() => this.#trySend(delivery)))
   }
 
-  /** The agents that a request would go to now. */
+  /** Returns the agents that a request would be sent to right now. */
   choose(type: string, settings: RequestSettings, isEligible?: (agent: KnownAgent) => boolean): readonly KnownAgent[] {
     const { selector, target, tags } = settings
     let candidates = this.#deps.registry.candidates(type)
@@ -72,7 +78,7 @@ export class DirectSender {
     return target === undefined ? this.#deps.selector.choose(selector, type, candidates) : candidates
   }
 
-  /** Sends an order to the chosen agents, now or when they have room. */
+  /** Sends a request to the selected agents, either now or once they have capacity. */
   deliver(outgoing: OutgoingRequest, agents: readonly KnownAgent[]): void {
     outgoing.job.addTargets(agents)
     const isSingleTarget = agents.length === 1
@@ -81,7 +87,7 @@ export class DirectSender {
     }
   }
 
-  /** An agent has appeared, or has new routes. */
+  /** Retries waiting deliveries after an agent has appeared or changed its routes. */
   agentsChanged(): void {
     this.#backlog.retrySoon()
   }
@@ -91,7 +97,7 @@ export class DirectSender {
     for (const delivery of this.#backlog.clear()) this.#giveUp(delivery, failure)
   }
 
-  /** Fails all orders. Resolves when each is reported. */
+  /** Fails all pending deliveries, and resolves once they have all been reported. */
   async stop(failure: DeliveryFailure): Promise<void> {
     this.#isStopped = true
     for (const { outgoing, agent, cancelTimer } of this.#backlog.clear()) {
@@ -118,7 +124,10 @@ export class DirectSender {
     })
   }
 
-  /** Sends a delivery, or ends it. Returns false if it must wait for room. Calls no callback in this turn. */
+  /**
+   * Sends a delivery, or gives up on it if there is no agent. Returns false if it must wait for capacity. Never invokes
+   * the request's callback synchronously.
+   */
   #trySend(delivery: Delivery): boolean {
     let agent: KnownAgent | undefined
     let failure = delivery.lastFailure
@@ -142,7 +151,7 @@ export class DirectSender {
     return true
   }
 
-  /** The chosen agent, or a replacement if it is gone or full; undefined if there is none. */
+  /** Returns the selected agent, or a replacement if that agent is gone or full. Returns undefined if there is none. */
   #resolveAgent(delivery: Delivery): KnownAgent | undefined {
     const {
       outgoing: {
@@ -184,7 +193,7 @@ export class DirectSender {
     agent.outstanding--
     this.#backlog.retrySoon()
     if (error === undefined) return isAccepted ? undefined : agent.room.recordAccepted(agent.outstanding)
-    // The agent runs an accepted push without its mapper, and reports it if it cannot.
+    // The agent runs an accepted push even without its mapper, and reports the push itself if it can't.
     if (isAccepted && error.code === 'ERR_STOPPED') return
     if (isAccepted) {
       delivery.outgoing = this.#deps.reopen(outgoing)
@@ -202,7 +211,7 @@ export class DirectSender {
     const now = clock.now()
     outgoing.dueAt ??= now + settings.defaultTimeoutMs
     room.recordSent(now)
-    // A timeout of 0 would mean none.
+    // Use at least 1 ms, because 0 would disable the timeout.
     const to = { target: identity, timeout: Math.max(outgoing.dueAt - now, 1) }
     if (!outgoing.isPush) return sendRequest({ work: requests, request, to }, job)
     return (room.capacity === undefined ? sendLegacyPush : sendTrackedPush)({ work: pushes, request, to }, accepted)
@@ -229,7 +238,10 @@ export class DirectSender {
   }
 }
 
-/** Whether another agent may replace a full one. A target, `all` and a selector function insist on their choice. */
+/**
+ * Whether another agent can replace a full one. This isn't allowed with an explicit target, `all` or a selector
+ * function.
+ */
 function canUseAnyAgent({
   isSingleTarget,
   outgoing: {
@@ -239,7 +251,7 @@ function canUseAnyAgent({
   return isSingleTarget && target === undefined && typeof selector === 'string' && selector !== 'all'
 }
 
-/** Deliveries that wait for the same agents share a lane. */
+/** Deliveries that are waiting for the same agents share a lane. */
 function laneKey(delivery: Delivery): string {
   const { job, settings } = delivery.outgoing
   return canUseAnyAgent(delivery) ? JSON.stringify([job.type, settings.tags]) : `to ${delivery.agent}`

@@ -1,6 +1,6 @@
 import { AsyncResource } from 'node:async_hooks'
 
-/** Most intermediate results that a job keeps. */
+/** Maximum number of intermediate results that a job stores. */
 const maxIntermediateResults = 10_000
 
 /**
@@ -28,13 +28,13 @@ export interface MissingAgent {
   readonly reason: string
 }
 
-/** What a {@link Job} needs from its mapper. */
+/** The dependencies that a mapper provides to a {@link Job}. */
 export interface JobDeps<T> {
   readonly token: string
   readonly type: string
   readonly callback: Callback<T> | undefined
   readonly handler: IntermediateHandler | Readonly<Record<string, IntermediateHandler>> | undefined
-  /** Reports an exception in the callback or a handler. */
+  /** Reports an exception thrown by the callback or a handler. */
   readonly failed: (error: unknown) => void
   /** Called once, when the job is complete. */
   readonly completed: () => void
@@ -82,17 +82,17 @@ export class Job<T = unknown> {
     return this.intermediate_state
   }
 
-  /** @internal The request was sent to these agents. */
+  /** @internal Records that the request was sent to these agents. */
   addTargets(agents: readonly { readonly identity: string }[]): void {
     this.targets.push(...agents.map(({ identity }) => identity))
   }
 
-  /** @internal The request was sent to another agent instead. */
+  /** @internal Records that the request was sent to `other` instead of `agent`. */
   replaceTarget(agent: string, other: string): void {
     this.targets[this.targets.indexOf(agent)] = other
   }
 
-  /** @internal The agent did not receive the request. */
+  /** @internal Records that an agent didn't receive the request. */
   removeTarget(agent: string): void {
     this.targets.splice(this.targets.indexOf(agent), 1)
   }
@@ -113,7 +113,7 @@ export class Job<T = unknown> {
     this.#settleTarget(agent)
   }
 
-  /** @internal The action threw an exception. */
+  /** @internal Records that the action threw an exception. */
   addError(agent: string, error: Error): void {
     this.errors[agent] = error
     this.addResult(agent, `Dispatch Error: ${error.message}` as T)
@@ -149,7 +149,10 @@ export class Job<T = unknown> {
   }
 }
 
-/** Returns the list of a key. Keys come from other peers, and may be `__proto__` or `constructor`. */
+/**
+ * Returns the list for a key, creating it if necessary. Keys come from other peers, so they can be `__proto__` or
+ * `constructor`.
+ */
 function getOrCreateList(states: Record<string, unknown[]>, key: string): unknown[] {
   if (!Object.hasOwn(states, key)) {
     Object.defineProperty(states, key, { value: [], enumerable: true, writable: true, configurable: true })

@@ -76,7 +76,7 @@ export interface MapperOptions {
   callbacks?: MapperCallbacks | undefined
 }
 
-/** Largest encoded request, as for the calls of a dispatcher. */
+/** Maximum size of an encoded request, which is the same as for a dispatcher's calls. */
 const maxRequestBytes = 64 << 20
 
 const mapperStopped: DeliveryFailure = { code: 'ERR_STOPPED', message: 'the mapper was stopped' }
@@ -107,7 +107,7 @@ export class Mapper {
   readonly #shutdown: LayerShutdown
   #isOpen = false
   #isStopped = false
-  /** What the stop waits for. */
+  /** The condition that shutdown waits for. */
   #drainGoal: DrainGoal = 'handed over'
 
   /**
@@ -124,7 +124,7 @@ export class Mapper {
     const failed = (outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void =>
       this.#fail(outgoing, agent, failure)
     const work = new Dispatcher(peer, queue === undefined ? {} : { queue })
-    // Pushes need no limit here, because the capacity of the agents bounds them.
+    // Pushes need no limit here, because the agents' capacity bounds them.
     const pushes = new Dispatcher(peer, { maxPending: 10_000_000 })
     for (const each of [work, pushes]) getDispatcherInternals(each).lifecycle.detach()
     this.#random = random.fork('nanite')
@@ -158,7 +158,7 @@ export class Mapper {
       },
     })
     this.#unregister = this.#port.shutdown.add({
-      // The callback of a pending request runs outside any handler, and may make further calls.
+      // A pending request's callback runs outside any handler, and may make more calls.
       hasWorkOutsideHandlers: () => this.#pending.size > 0,
       flush: () =>
         this.#pending.hasReached('handed over') ? undefined : this.#pending.waitUntil('handed over', Infinity),
@@ -269,12 +269,12 @@ export class Mapper {
     return this.#shutdown.stop(graceMs, defaultGraceMs)
   }
 
-  /** @internal Like `stop` without `grace`, within another time. */
+  /** @internal Like `stop` without `grace`, but waits at most `ms` instead of the default. */
   stopWithin(ms: number): Promise<void> {
     return this.#shutdown.stop(undefined, ms)
   }
 
-  /** @internal Ends the grace of the present or a later stop. */
+  /** @internal Ends the grace period of the current shutdown, or of a future one. */
   endGrace(): void {
     this.#shutdown.abort()
   }
@@ -289,7 +289,7 @@ export class Mapper {
     this.#isStopped = true
     if (graceMs > 0 && !this.#pending.hasReached(goal))
       await awaited(this.#port.clock, this.#pending.waitUntil(goal, graceMs))
-    // A callback below may call `stop()` again, which must find this stop under way.
+    // Yield first, because a callback below may call `stop()` again, and must see that shutdown is already in progress.
     await Promise.resolve()
     this.#unobserve()
     this.#unregister()
@@ -348,7 +348,7 @@ export class Mapper {
     return isOffline ? 'offline' : true
   }
 
-  /** Makes an order wait for an agent until its deadline. */
+  /** Holds a request in the offline queue until an agent appears or its deadline passes. */
   #waitForAgent(outgoing: OutgoingRequest): void {
     const { job, settings, dueAt = Infinity } = outgoing
     outgoing.waitsForRoom = true
@@ -363,7 +363,7 @@ export class Mapper {
     })
   }
 
-  /** Sends an order that waits for an agent. Returns false if there is still none. */
+  /** Tries to send a request from the offline queue. Returns false if there is still no agent for it. */
   #redeliver(outgoing: OutgoingRequest): boolean {
     try {
       const agents = this.#sender.choose(outgoing.job.type, outgoing.settings)
@@ -376,12 +376,12 @@ export class Mapper {
     return true
   }
 
-  /** The agent of an order has not begun it, and no other is in reach. */
+  /** Handles a request that its agent didn't start, when no other agent is reachable. */
   #handleUnreachable(outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void {
     const { job, settings, hasCallback, isPush } = outgoing
     if (!settings.offlineFailsafe) {
       if (!isPush || failure !== unreachableFailure) return this.#fail(outgoing, agent, failure)
-      // One stall or restart of the agent must not cost the whole backlog.
+      // Keep waiting, so that a single stall or restart of the agent doesn't lose the whole backlog.
       job.removeTarget(agent)
       const ms = Math.min(this.#settings.agentTimeoutMs, (outgoing.dueAt ?? Infinity) - this.#port.clock.now())
       return this.#offline.add(outgoing, ms, () => this.#fail(outgoing, agent, failure))
@@ -392,7 +392,7 @@ export class Mapper {
     else this.#waitForAgent(outgoing)
   }
 
-  /** A push is pending again, after an agent had accepted it. */
+  /** Makes a push pending again after an agent that had accepted it failed to finish it. */
   #reopen(outgoing: OutgoingRequest): OutgoingRequest {
     const reopened = { ...outgoing, job: this.#createJob(outgoing.job.type, outgoing.job.token, outgoing.settings) }
     this.#pending.add(reopened)
@@ -406,7 +406,9 @@ export class Mapper {
     outgoing.job.addMissing(agent, failure.code)
   }
 
-  /** Offline orders stay, as the peer may start again. The process may end instead, so their number is reported. */
+  /**
+   * Offline requests are kept, because the peer may restart. Their count is reported in case the process exits instead.
+   */
   #handlePeerStopped(): void {
     const message = `${this.identity} was stopped`
     this.#sender.abandonWaiting({ code: 'ERR_STOPPED', message })
@@ -419,7 +421,7 @@ export class Mapper {
   }
 
   #handleRegistered({ identity }: KnownAgent): void {
-    // Agents found by the constructor are reported after it has returned.
+    // Agents discovered during the constructor are reported after it has returned.
     if (this.#isOpen) this.#notify('register', identity)
     else queueMicrotask(() => this.#notify('register', identity))
     this.#agentsChanged()
@@ -439,7 +441,7 @@ export class Mapper {
     }
   }
 
-  /** Creates a token that cannot be guessed. In a simulation it comes from the seed, so that runs are reproducible. */
+  /** Creates an unguessable token. In a simulation, it is derived from the seed, so that runs are reproducible. */
   #createToken(): string {
     if (this.#port.isReal) return randomBytes(16).toString('hex')
     return Array.from({ length: 4 }, () =>

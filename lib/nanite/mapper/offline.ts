@@ -1,15 +1,15 @@
 import { TelepathineError } from '../../common/errors.js'
 import { setLongTimeout, type Clock } from '../../common/time/clock.js'
 
-/** Number of waiting items at which new ones are refused. */
+/** Maximum number of waiting items. Additional ones are rejected. */
 const maxWaiting = 10_000
 
 /**
- * Requests that no agent can serve at present, in order. They are retried periodically, and as soon as an agent
+ * Holds requests that no agent can currently serve, in order. They are retried periodically, and as soon as an agent
  * appears.
  */
 export class OfflineQueue<T> {
-  /** The items, and the functions that cancel their timers. */
+  /** Maps each item to the function that cancels its timer. */
   readonly #waiting = new Map<T, () => void>()
   readonly #clock: Clock
   readonly #retryIntervalMs: number
@@ -17,7 +17,7 @@ export class OfflineQueue<T> {
   #cancelTimer: (() => void) | undefined
   #cancelSoon: (() => void) | undefined
 
-  /** @param deliver returns false if there is still no agent. It must not change the queue */
+  /** @param deliver returns false if there is still no agent. It must not modify the queue. */
   constructor(clock: Clock, retryIntervalMs: number, deliver: (item: T) => boolean) {
     this.#clock = clock
     this.#retryIntervalMs = retryIntervalMs
@@ -28,13 +28,13 @@ export class OfflineQueue<T> {
     return this.#waiting.size
   }
 
-  /** @throws TelepathineError `ERR_OVERLOAD` if no new item may wait */
+  /** @throws TelepathineError `ERR_OVERLOAD` if the queue is full */
   checkCapacity(): void {
     if (this.#waiting.size < maxWaiting) return
     throw new TelepathineError('ERR_OVERLOAD', `at most ${maxWaiting} requests can wait for an agent`)
   }
 
-  /** Adds an item. After `ms` without a delivery, removes it and calls `expired`. */
+  /** Adds an item. If it hasn't been delivered after `ms`, removes it and calls `onExpired`. */
   add(item: T, ms: number, onExpired: () => void): void {
     this.#waiting.set(
       item,
@@ -46,12 +46,12 @@ export class OfflineQueue<T> {
     this.#cancelTimer ??= this.#schedule()
   }
 
-  /** Retries soon, after an agent has appeared. */
+  /** Schedules a retry. Call this when an agent appears. */
   retrySoon(): void {
     if (this.#waiting.size > 0) this.#cancelSoon ??= this.#clock.soon(() => this.#retry())
   }
 
-  /** Stops the retries, and returns the waiting items. */
+  /** Stops retrying, and returns the waiting items. */
   stop(): T[] {
     this.#cancelTimer?.()
     this.#cancelSoon?.()

@@ -9,26 +9,32 @@ import { decodeRequest } from '../wire.js'
 /** A request or push in progress. */
 export interface OutgoingRequest {
   readonly isPush: boolean
-  /** Whether a callback receives the outcome. Otherwise a loss is an `error` event. */
+  /** Whether a callback receives the outcome. If not, a failure is emitted as an `error` event. */
   readonly hasCallback: boolean
-  /** The request as it was when the mapper accepted it, or the reason why it cannot be sent. */
+  /** The request as encoded when the mapper accepted it, or the error that prevented encoding it. */
   readonly request: EncodedValue | Error
   readonly settings: RequestSettings
-  /** Complete when a request is answered, and when a push is accepted. */
+  /** The job completes when a request has been responded to, or when a push has been accepted. */
   readonly job: Job
-  /** Deadline by the peer's clock; Infinity for none; undefined if the time begins when the request is sent. */
+  /**
+   * The deadline on the peer's clock. Infinity if there is none, or undefined if the timeout starts only when the
+   * request is sent.
+   */
   dueAt: number | undefined
-  /** Whether it waits for a full agent: pushes do, and requests that were offline. Others fail with `ERR_BUSY`. */
+  /**
+   * Whether to wait if the agent is at capacity. True for pushes, and for requests that were in the offline queue.
+   * Other requests fail with `ERR_BUSY`.
+   */
   waitsForRoom: boolean
 }
 
-/** Why an order failed at one agent. */
+/** Why a request failed on one agent. */
 export interface DeliveryFailure extends Partial<Pick<CallError, 'maybeExecuted' | 'cause'>> {
   readonly code: ErrorCode
   readonly message: string
 }
 
-/** The report of an order without a callback. `agent` is empty if none was chosen. */
+/** Creates the error for a failed request that has no callback. `agent` is empty if no agent was selected. */
 export function toLostPushError(
   { job: { type, token }, request }: OutgoingRequest,
   agent: string,

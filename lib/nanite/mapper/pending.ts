@@ -4,19 +4,25 @@ import { TelepathineError } from '../../common/errors.js'
 import type { Job } from './job.js'
 import type { OutgoingRequest } from './outgoing-request.js'
 
-/** Number and size of the pending orders at which a mapper refuses those that may have to wait. */
+/**
+ * Once the pending requests reach `maxPendingRequests` or `maxPendingBytes`, a mapper rejects new ones that might have
+ * to wait.
+ */
 const maxPendingRequests = 100_000
 const maxPendingBytes = 2 ** 30
 
-/** `handed over`: no order is in transit. `complete`: none is pending. */
+/**
+ * A condition to wait for: `handed over` means that no request is in transit, and `complete` means that none is
+ * pending.
+ */
 export type DrainGoal = 'handed over' | 'complete'
 
-/** The orders of a mapper whose jobs are not complete. */
+/** Tracks a mapper's requests and pushes whose jobs haven't completed. */
 export class PendingRequests {
   readonly #clock: Clock
   /** The size of each request, in bytes. */
   readonly #sizes = new Map<Job, number>()
-  /** Orders on their way to an agent or the queue, which will run them without the mapper. */
+  /** Requests on their way to an agent or to the queue. Once they arrive, they run even without the mapper. */
   readonly #inTransit = new Set<Job>()
   readonly #waiters = new Set<{ readonly goal: DrainGoal; end(): void }>()
   #bytes = 0

@@ -6,7 +6,7 @@ import type { DeliveryFailure, OutgoingRequest } from './outgoing-request.js'
 import type { PendingRequests } from './pending.js'
 import { decodeOutcome, queueJobName } from '../wire.js'
 
-/** What {@link QueuedOrders} need from their mapper. */
+/** The dependencies that a mapper provides to its {@link QueueSender}. */
 export interface QueueSenderDeps {
   readonly clock: Clock
   readonly work: Dispatcher
@@ -14,22 +14,22 @@ export interface QueueSenderDeps {
   failed(outgoing: OutgoingRequest, agent: string, failure: DeliveryFailure): void
 }
 
-/** Sends the orders of a mapper through the durable queue. */
+/** Sends a mapper's requests through the durable queue. */
 export class QueueSender {
   readonly #deps: QueueSenderDeps
-  /** Orders that are awaiting an outcome, each with the controller that aborts the wait. */
+  /** Requests that are awaiting an outcome, each with the controller that aborts the wait. */
   readonly #awaiting = new Map<OutgoingRequest, AbortController>()
 
   constructor(deps: QueueSenderDeps) {
     this.#deps = deps
   }
 
-  /** Any consumer may take a queued request, so a target or tags cannot be respected there. */
+  /** Whether a request can be queued. Any consumer can pick it up, so the queue can't honor a target or tags. */
   canEnqueue({ target, tags }: RequestSettings): boolean {
     return this.#deps.work.hasQueue && target === undefined && tags === undefined
   }
 
-  /** @throws TelepathineError `ERR_OPTION` if a request cannot be persistent */
+  /** @throws TelepathineError `ERR_OPTION` if the request can't be persistent */
   checkPersistent(settings: RequestSettings): void {
     if (this.canEnqueue(settings)) return
     const example = 'new Mapper(peer, { queue: await openQueue(url) })'
@@ -37,7 +37,7 @@ export class QueueSender {
     throw new TelepathineError('ERR_OPTION', `persistent must be false ${rule}`)
   }
 
-  /** Stores an order, and passes its outcome to its job. Never rejects. */
+  /** Enqueues a request, and passes its outcome to its job. Never rejects. */
   async add(outgoing: OutgoingRequest): Promise<void> {
     const { clock, work, pending } = this.#deps
     const { job, request, settings, dueAt = Infinity } = outgoing
@@ -48,7 +48,8 @@ export class QueueSender {
     const cancelTimer = setLongTimeout(clock, remainingMs, () =>
       this.#fail(outgoing, '', 'ERR_TIMEOUT', 'the timeout has expired'),
     )
-    // The timeout of the mapper ends only the wait for the outcome.
+    // Only the request's own timeout expires the stored job. The mapper's default timeout just ends the wait for the
+    // outcome.
     const expires = settings.timeoutMs !== undefined && remainingMs !== Infinity
     try {
       const options = expires ? { expiresAt: clock.wall() + remainingMs } : {}
@@ -56,7 +57,7 @@ export class QueueSender {
       pending.setInTransit(job, false)
       if (!outgoing.hasCallback && this.#awaiting.has(outgoing)) {
         job.addResult('', undefined)
-        // Only a push that can expire needs a report of its outcome.
+        // A push's outcome needs to be awaited only if the push can expire.
         if (!expires) return void this.#awaiting.delete(outgoing)
       }
       this.#handleOutcome(outgoing, await work.outcome(stored, { timeout: Infinity, signal: controller.signal }))
@@ -69,7 +70,7 @@ export class QueueSender {
     }
   }
 
-  /** Ends all waits. Stored orders stay in the queue. */
+  /** Stops waiting for outcomes. Stored requests remain in the queue. */
   stop(): void {
     for (const outgoing of this.#awaiting.keys()) this.#fail(outgoing, '', 'ERR_STOPPED', 'the mapper was stopped')
   }
@@ -84,7 +85,9 @@ export class QueueSender {
     outgoing.job.addError(identity, new RemoteError(remote, identity))
   }
 
-  /** A failed order may still be in the queue. A push that is known to be stored isn't reported as lost at shutdown. */
+  /**
+   * A failed request may still be in the queue. A push that is known to be stored isn't reported as lost at shutdown.
+   */
   #fail(outgoing: OutgoingRequest, agent: string, code: DeliveryFailure['code'], message: string): void {
     this.#awaiting.get(outgoing)?.abort()
     const isSafe = outgoing.job.completed && code === 'ERR_STOPPED'

@@ -9,25 +9,25 @@ const policies: Readonly<Record<Exclude<SelectorName, 'all'>, Policy>> = {
   rr: 'round-robin',
 }
 
-/** Most routes with a remembered position for `rr`. */
+/** Maximum number of routes for which the round-robin position is stored. */
 const maxRoundRobinRoutes = 1_024
 
-/** Whether a value is the name of a selector. */
+/** Whether a value is the name of a built-in selector. */
 export function isSelectorName(name: unknown): name is SelectorName {
   return typeof name === 'string' && (name === 'all' || Object.hasOwn(policies, name))
 }
 
-/** Applies selectors to the agents of a route. */
+/** Selects among the agents that serve a route. */
 export class AgentSelector {
   readonly #random: Random
-  /** Number of `rr` choices, by route. */
+  /** The number of round-robin selections made so far for each route. */
   readonly #roundRobinCounters = new Map<string, number>()
 
   constructor(random: Random) {
     this.#random = random
   }
 
-  /** Returns the chosen agents; none if there are no candidates. */
+  /** Returns the selected agents, or an empty array if there are no candidates. */
   choose(selector: SelectorName | Selector, type: string, candidates: readonly KnownAgent[]): readonly KnownAgent[] {
     if (selector === 'all') return candidates
     if (typeof selector === 'function') return applySelector(selector, type, candidates)
@@ -43,7 +43,10 @@ export class AgentSelector {
   }
 }
 
-/** Calls a selector function. It may modify the list that it receives, and return agents that are not in it. */
+/**
+ * Calls a custom selector. It gets a copy of the list, in case it modifies it, and any agents it returns that aren't
+ * candidates are ignored.
+ */
 function applySelector(selector: Selector, type: string, candidates: readonly KnownAgent[]): readonly KnownAgent[] {
   const result = selector([...candidates], type) ?? []
   const chosen: readonly unknown[] = Array.isArray(result) ? result : [result]

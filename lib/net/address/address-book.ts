@@ -1,12 +1,12 @@
 import { type Address, createAddressMapper, ipFamily, formatAddress, parseAddress } from './address.js'
 import { type HostResolver, hostResolver } from './host-resolver.js'
 
-/** Most entries in each cache. Beyond it, the cache is cleared. */
+/** Maximum number of entries in each cache. A full cache is cleared. */
 const maxCacheEntries = 4_096
 
-/** Datagrams use a cached look-up of this age, in ms. */
+/** Maximum age of a cached DNS result that is used for datagrams. */
 const lookupTtlMs = 10_000
-/** Most datagrams that wait for the look-up of one host name; further ones are lost. */
+/** Maximum number of datagrams waiting for one hostname lookup. Additional datagrams are dropped. */
 const maxWaitingDatagrams = 64
 
 /** How long an address without a route is avoided, in ms. */
@@ -14,9 +14,9 @@ const avoidMs = 60_000
 
 /** Where to send frames and datagrams for a peer or seed. */
 export interface Destination extends Address {
-  /** The address before the address map was applied: the name of a peer. */
+  /** The peer's name, which is its address before the address map is applied. */
   readonly name: string
-  /** 0 for a DNS name. */
+  /** The IP version, or 0 for a DNS name. */
   readonly family: 0 | 4 | 6
 }
 
@@ -34,7 +34,10 @@ export class AddressBook {
     this.#resolver = resolver
   }
 
-  /** Returns the destination for a name; undefined if it is no address, since names also come from other peers. */
+  /**
+   * Returns the destination for a name, or undefined if it isn't a valid address. It doesn't throw, because names also
+   * come from other peers.
+   */
   find(to: string): Destination | undefined {
     if (this.#destinations.has(to)) return this.#destinations.get(to)
     if (this.#destinations.size >= maxCacheEntries) this.#destinations.clear()
@@ -44,11 +47,11 @@ export class AddressBook {
   }
 
   /**
-   * Picks an address of a host name for datagrams from a socket of the given family, or undefined. Calls
-   * back at once if the answer is cached.
+   * Resolves a hostname to an address that a UDP socket of the given family can reach, or to undefined if there is
+   * none. The callback runs synchronously if the result is cached.
    *
-   * An IPv6 socket reaches both families. IPv4 comes first: peers of the first releases listen on IPv4 alone if they
-   * have a host name.
+   * An IPv6 socket can reach both families. IPv4 is preferred, because in the first releases, a peer with a hostname
+   * listens only on IPv4.
    */
   resolve(host: string, family: 4 | 6, found: (host: string | undefined) => void): void {
     this.#resolver.find(host, lookupTtlMs, maxWaitingDatagrams, (_error, addresses) => {
@@ -60,7 +63,7 @@ export class AddressBook {
     })
   }
 
-  /** Prefers the other addresses of a host for a while, after the system reported no route to this one. */
+  /** Temporarily prefers a host's other addresses, after the OS has reported that there is no route to this one. */
   avoid(address: string): void {
     if (this.#avoided.size >= maxCacheEntries) this.#avoided.clear()
     this.#avoided.set(address, performance.now() + avoidMs)

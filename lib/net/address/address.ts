@@ -14,7 +14,7 @@ export interface Address {
 
 /**
  * Parses `host:port`, `:port` (127.0.0.1) or `[v6]:port`.
- * @param portMin smallest port allowed: 0 to bind, 1 to dial
+ * @param minPort the lowest port allowed: 0 for binding, or 1 for dialing
  * @throws TelepathineError `ERR_ADDRESS`
  */
 export function parseAddress(text: unknown, minPort: 0 | 1 = 0): Address {
@@ -27,7 +27,10 @@ export function parseAddress(text: unknown, minPort: 0 | 1 = 0): Address {
   return { host, port }
 }
 
-/** Converts a string of digits to its number, because ports often come from the environment. Other values stay. */
+/**
+ * Converts a string of digits to a number, because ports often come from the environment. Other values are returned
+ * unchanged.
+ */
 export function coercePort(given: unknown): unknown {
   return typeof given === 'string' && /^\d+$/.test(given) ? Number(given) : given
 }
@@ -57,8 +60,8 @@ export function parseHost(text: unknown): string {
 }
 
 /**
- * The remote host of a socket, from the address that the system reports. Accepts any text: a link-local address ends
- * with the name of a network interface, which may contain nearly any character.
+ * Returns a socket's remote host, given the address that the OS reports. It accepts any string, because a link-local
+ * address ends with an interface name, which can contain almost any character.
  */
 export function remoteHost(reported = '0.0.0.0'): string {
   return reported[0] === ':' ? reported.replace(/^::ffff:(?=[\d.]+$)/i, '') : reported
@@ -76,7 +79,7 @@ export function isLoopback(host: string): boolean {
   return host === 'localhost' || host === '::1'
 }
 
-/** Whether a canonical host means all addresses of a machine. */
+/** Whether a canonical host is the wildcard address, which stands for all interfaces. */
 export function isUnspecified(host: string): boolean {
   return host === '0.0.0.0' || host === '::'
 }
@@ -121,7 +124,9 @@ function parseIPv6(text: string): string | undefined {
   return address.isIPv4MappedAddress() ? address.toIPv4Address().toString() : address.toRFC5952String() + zone
 }
 
-/** Follows the URL standard: a name that ends with a number must be an IPv4 address, so `1.2.3` is no DNS name. */
+/**
+ * Follows the URL standard: a name that ends with a number must be an IPv4 address, so `1.2.3` isn't a valid DNS name.
+ */
 function parseNameOrIPv4(text: string): string | undefined {
   if (isIPv4(text)) return text
   const name = text.toLowerCase().replace(/\.$/, '')

@@ -2,29 +2,32 @@ import { lookup, type LookupAddress } from 'node:dns'
 import type { LookupFunction } from 'node:net'
 import { shuffle } from '../../common/pure/random.js'
 
-/** `dns.lookup` with the option `all`. */
+/** The signature of `dns.lookup` with the `all` option. */
 export type LookupAll = (
   host: string,
   options: { readonly all: true },
   callback: (error: NodeJS.ErrnoException | null, addresses: LookupAddress[]) => void,
 ) => void
 
-/** Receives the addresses of a host name, or an error and none. */
+/** Receives the addresses of a hostname, or an error and an empty list. */
 type HostCallback = (error: NodeJS.ErrnoException | null, addresses: readonly LookupAddress[]) => void
 
-/** Pause after a failed look-up. Doubles with each failure in a row, and is at least as long as the look-up took. */
+/**
+ * The delay after a failed lookup. It doubles with each consecutive failure, and is at least as long as the lookup
+ * took.
+ */
 const minRetryDelayMs = 500
-/** Well below the 5 s for which a restarted seed with a host name waits to be dialled. */
+/** The backoff limit. It is well below the 5 s that a restarted seed with a hostname waits to be dialed. */
 const maxRetryDelayMs = 1_500
-/** A look-up that fails after this time is slow. */
+/** A lookup that takes longer than this to fail is considered slow. */
 const slowLookupMs = 1_000
-/** Most host names cached. Beyond it, all are dropped except those with a look-up in progress. */
+/** Maximum number of cached hostnames. At the limit, all are evicted except those with a lookup in progress. */
 const maxCachedNames = 4_096
 
 interface HostEntry {
   error: NodeJS.ErrnoException | null
   addresses: readonly LookupAddress[]
-  /** End and duration of the last look-up, and the number of failures in a row. */
+  /** When the last lookup finished. `durationMs` is how long it took, and `failures` counts consecutive failures. */
   endedAt: number
   durationMs: number
   failures: number
@@ -32,15 +35,16 @@ interface HostEntry {
 }
 
 /**
- * A DNS cache for all peers of the process. Node.js runs each `dns.lookup` in libuv's thread pool, which has four
- * threads by default and also serves the file system. A name server that does not answer could block them all. So each
- * name has one look-up at a time and a pause after a failure, and slow names are looked up one after the other.
+ * A DNS cache shared by all peers in the process. Node.js runs each `dns.lookup` in libuv's thread pool, which has four
+ * threads by default and also serves the file system, so an unresponsive DNS server could block them all. To prevent
+ * that, each name has at most one lookup in flight, failures are followed by a delay, and slow names are looked up one
+ * at a time.
  */
 export class HostResolver {
   readonly #lookupAll: LookupAll
   readonly #now: () => number
   readonly #entries = new Map<string, HostEntry>()
-  /** The slow name being looked up. */
+  /** The slow name that is currently being looked up, if any. */
   #slowEntry: HostEntry | undefined
 
   constructor(lookupAll: LookupAll = lookup, now: () => number = () => performance.now()) {
@@ -49,8 +53,8 @@ export class HostResolver {
   }
 
   /**
-   * Looks up the addresses of a host name. Calls back at once if the cached answer is at most `ageMsMax` old. If
-   * `waitingMax` callers are waiting for the same name already, the result is an error.
+   * Looks up the addresses of a hostname. The callback runs synchronously if the cached result is at most `maxAgeMs`
+   * old. It receives an error if `maxWaiting` callers are already waiting for the same name.
    */
   find(host: string, maxAgeMs: number, maxWaiting: number, callback: HostCallback): void {
     const entry = this.#entries.get(host) ?? this.#add(host)
@@ -110,10 +114,10 @@ export class HostResolver {
 /** Shared by all peers of the process. */
 export const hostResolver = new HostResolver()
 
-/** A connection may use a cached answer of this age. */
+/** Maximum age of a cached DNS result that is used for a connection. */
 const dialCacheTtlMs = 1_000
 
-/** All IP addresses of a host name, as a connection would find them. */
+/** Resolves a hostname to all of its IP addresses, using the same cache as connections. */
 export function addressesOf(host: string, resolver = hostResolver): Promise<string[]> {
   return new Promise((resolve, reject) => {
     resolver.find(host, dialCacheTtlMs, Infinity, (error, addresses) => {
@@ -124,9 +128,9 @@ export function addressesOf(host: string, resolver = hostResolver): Promise<stri
 }
 
 /**
- * A look-up for `net.connect` that returns the addresses in random order. A host name may stand for several peers, as a
- * headless service of Kubernetes does. Resolvers put the nearest address first, and that is our own: without the
- * shuffle, a peer would only ever dial itself.
+ * Creates a `lookup` function for `net.connect` that returns the addresses in random order. A hostname may resolve to
+ * several peers, as a Kubernetes headless service does. Resolvers put the nearest address first, which is our own, so
+ * without shuffling, a peer would only ever dial itself.
  *
  * @param unit returns a random number in [0, 1)
  */
@@ -135,7 +139,7 @@ export function shuffledLookup(unit: () => number = Math.random, resolver = host
     resolver.find(host, dialCacheTtlMs, Infinity, (error, addresses) => {
       const fit = family === 4 || family === 6 ? addresses.filter((each) => each.family === family) : addresses
       const [first, ...rest] = shuffle({ below: (n) => Math.floor(unit() * n) }, [...fit])
-      // Sockets expect an asynchronous answer.
+      // Sockets expect the callback to be asynchronous.
       process.nextTick(() => {
         if (first === undefined) callback(error ?? notFoundError(host), '')
         else if (all) callback(null, [first, ...rest])

@@ -3,11 +3,14 @@ import { once } from 'node:events'
 import { type NetworkInterfaceInfo, networkInterfaces } from 'node:os'
 import { type Address, ipFamily, parseHost } from './address.js'
 
-/** What this machine knows about its own addresses. */
+/** Provides information about this machine's own addresses. */
 export interface LocalAddresses {
-  /** The IP addresses of all interfaces, in canonical form. None if the system refuses to list them. */
+  /**
+   * Returns the IP addresses of all interfaces in canonical form, or an empty list if the OS doesn't allow listing
+   * them.
+   */
   all(): string[]
-  /** The source address of the route to an IP address. Undefined without a route. */
+  /** Resolves to the source address of the route to an IP address, or to undefined if there is no route. */
   sourceAddressFor(target: Address): Promise<string | undefined>
 }
 
@@ -29,7 +32,10 @@ export const localAddresses: LocalAddresses = {
   },
 }
 
-/** The addresses of all interfaces. Undefined if the system refuses the list, as systemd does without `AF_NETLINK`. */
+/**
+ * Returns the addresses of all interfaces, or undefined if listing them is denied, as under systemd without
+ * `AF_NETLINK`.
+ */
 export function interfaceAddresses(): NetworkInterfaceInfo[] | undefined {
   try {
     return Object.values(networkInterfaces()).flatMap((entries = []) => entries)
@@ -38,7 +44,7 @@ export function interfaceAddresses(): NetworkInterfaceInfo[] | undefined {
   }
 }
 
-/** Without the name of the interface, which a link-local address ends with. */
+/** Removes the interface name from the end of a link-local address, and returns the canonical host. */
 function stripZone(reported: string): string {
   return parseHost(reported.replace(/%.*/, ''))
 }

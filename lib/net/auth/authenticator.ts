@@ -3,27 +3,29 @@ import type { TLSSocket } from 'node:tls'
 import type { RejectionCause } from '../../common/pure/rejection-cause.js'
 
 /**
- * Authenticates the connections of a closed cluster. All of them use TLS 1.3, in both directions.
- * Implementations: `key-authenticator.ts` (pre-shared keys) and `certificate-authenticator.ts`.
+ * Authenticates the incoming and outgoing connections of a secured cluster, all of which use TLS 1.3. It is implemented
+ * by `key-authenticator.ts` (pre-shared keys) and `certificate-authenticator.ts`.
  */
 export interface Authenticator {
   /**
-   * Dials. `tls.connect` must open the TCP connection itself. Wrapped around a socket that still tries several
-   * addresses, it keeps the first one. If that address refuses, Node.js 20 crashes with a segmentation fault.
+   * Opens a TLS connection. `tls.connect` must open the TCP connection itself. If it wraps a socket that is still
+   * trying several addresses, it sticks to the first one, and Node.js 20 segfaults if that address refuses the
+   * connection.
    */
   dial(where: TcpNetConnectOpts): TLSSocket
-  /** Whether a ClientHello may come from a peer, on a port with other TLS clients; see `sniffShared`. */
+  /** Whether a ClientHello may be from a peer, on a port that is shared with other TLS clients. See `sniffShared`. */
   readonly isPeerHello: (hello: Uint8Array) => boolean | undefined
-  /** Starts the server side of the handshake. The client's first bytes must be at the front of the socket. */
+  /** Starts the server side of the handshake. Any bytes already read must have been put back with `unshift`. */
   accept(socket: Socket, handlers: HandshakeHandlers): void
   /**
-   * Returns why a connection is not authentic after the TLS handshake, or does not match the peer's `name`; undefined
-   * if all is well. Called again for open connections when keys or certificates are replaced.
+   * Checks that a connection is authenticated after the TLS handshake and matches the peer's `name`. Returns the reason
+   * to reject it, or undefined if it is valid. Open connections are checked again when keys or certificates are
+   * replaced.
    */
   rejectionReason(socket: TLSSocket, name?: string): string | undefined
   /**
-   * Explains an error to the operator; undefined if the network failed, not TLS.
-   * @param established whether the error came after the peer's hello
+   * Returns an explanation of a TLS error for the operator, or undefined for a network error.
+   * @param established whether the error occurred after the peer's hello
    */
   explainError(error: NodeJS.ErrnoException, established: boolean): string | undefined
   /** Uses the replaced keys or certificates for new handshakes. */
@@ -36,7 +38,10 @@ export interface HandshakeHandlers {
   rejected(reason: string, cause: RejectionCause): void
 }
 
-/** Options for every dial: by default, NODE_TLS_REJECT_UNAUTHORIZED in the environment can disable verification. */
+/**
+ * Options for every dial. Without them, the `NODE_TLS_REJECT_UNAUTHORIZED` environment variable could disable
+ * verification.
+ */
 export const strictTlsOptions = { rejectUnauthorized: true } as const
 
 /** Returns the code of a TLS error; undefined for a system error. Only TLS codes have an underscore, except `EAI_*`. */

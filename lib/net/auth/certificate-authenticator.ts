@@ -15,13 +15,15 @@ export class CertificateAuthenticator implements Authenticator {
 
   constructor(certificates: Certificates, handshakeMs: number) {
     this.#certificates = certificates
-    // TLS accepts every certificate and `accept` checks the result: only there is the reason known.
+    // Let TLS accept any certificate and check the result in `accept`, because only there is the reason for a failure
+    // available.
     const options = { requestCert: true, rejectUnauthorized: false, handshakeTimeout: handshakeMs }
     this.#handshakes = new TlsHandshakes({ ...certificates.context, ...options }, explain)
   }
 
   dial(where: TcpNetConnectOpts): TLSSocket {
-    // The peer's name is in its hello, after the handshake: `objection` compares it with the certificate.
+    // The peer's name arrives in its hello, after the handshake, so `rejectionReason` checks it against the certificate
+    // later.
     const tls = connect({
       ...this.#certificates.context,
       ...where,
@@ -32,7 +34,7 @@ export class CertificateAuthenticator implements Authenticator {
     return tls
   }
 
-  /** Clients begin alike, with or without a certificate. */
+  /** Always true, because a ClientHello looks the same whether or not the client has a certificate. */
   isPeerHello(): boolean {
     return true
   }
@@ -59,7 +61,7 @@ export class CertificateAuthenticator implements Authenticator {
   rejectionReason(socket: TLSSocket, name?: string): string | undefined {
     if (this.#authorities.get(socket) !== this.#certificates.authority) return 'certificate from a previous authority'
     if (name === undefined) return undefined
-    // On the dialling side, Node.js 20 returns the result of getPeerX509Certificate only once.
+    // Avoid `getPeerX509Certificate`, because on the dialing side, Node.js 20 returns its result only once.
     const { raw } = socket.getPeerCertificate() as { raw?: Buffer }
     if (raw !== undefined && isValidForHost(new X509Certificate(raw), parseAddress(name).host)) return undefined
     return `its certificate is not valid for the name ${name}`

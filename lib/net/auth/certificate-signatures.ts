@@ -11,12 +11,12 @@ import { parseAddress } from '../address/address.js'
 import { type Certificates, isValidForHost } from './certificates.js'
 import { maxIntermediates, isValidAt, findCertificationPath, countTlsRoles } from './chain.js'
 
-/** How long before the start of its certificate an incarnation may have begun, since clocks differ. */
+/** An incarnation may start this long before its certificate becomes valid, to allow for clock skew. */
 const clockSkewAllowanceMs = 24 * 3_600_000
-/** Up to this length, copying two parts together is cheaper than hashing them one after the other. */
+/** Up to this total length, concatenating two parts is cheaper than hashing them incrementally. */
 const maxCopiedBytes = 4_096
 
-/** Signs logs with the key of the peer's certificate, and verifies signers by the cluster's authority. */
+/** Signs logs with the private key of the peer's certificate, and verifies other signers against the cluster's CA. */
 export class CertificateSignatures implements SignatureProvider {
   readonly #certificates: Certificates
   readonly #concatBuffer = Buffer.alloc(maxCopiedBytes)
@@ -56,7 +56,7 @@ export class CertificateSignatures implements SignatureProvider {
     )
   }
 
-  /** The first 16 bytes of SHA-256. */
+  /** Returns the first 16 bytes of the SHA-256 hash of both parts. */
   hash(head: BorrowedBytes, rest: Uint8Array): Uint8Array {
     const length = head.length + rest.length
     if (length > maxCopiedBytes) {
@@ -84,7 +84,7 @@ function unpack(bytes: Uint8Array): X509Certificate[] {
   return chain
 }
 
-/** Ed25519 and Ed448 include a digest; other keys need one. */
+/** Returns the digest algorithm for a key, or undefined for Ed25519 and Ed448, which have one built in. */
 function digestFor(key: KeyObject): string | undefined {
   return key.asymmetricKeyType === 'ed25519' || key.asymmetricKeyType === 'ed448' ? undefined : 'sha256'
 }

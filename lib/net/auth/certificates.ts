@@ -17,7 +17,7 @@ export interface CertificateOptions {
 
 /** A peer's certificates. Logging this object doesn't reveal the private key. */
 export class Certificates {
-  /** The peer's address; undefined until a peer with `address: 'auto'` has found it. */
+  /** The peer's address. With `address: 'auto'`, it is undefined until it has been detected. */
   #address: string | undefined
   #leaf!: X509Certificate
   #context!: SecureContextOptions
@@ -26,7 +26,7 @@ export class Certificates {
   #chain: Uint8Array = new Uint8Array(0)
   #key!: KeyObject
 
-  /** @throws Error that explains what is wrong, without secrets */
+  /** @throws Error if the certificates are invalid; the message contains no secrets */
   constructor(options: CertificateOptions, address: string | undefined) {
     this.#address = address
     this.replace(options)
@@ -59,10 +59,10 @@ export class Certificates {
     if (chain.length > maxCertificateBytes) {
       throw new Error(`cert with its intermediates must be at most ${maxCertificateBytes} bytes, got ${chain.length}`)
     }
-    // Without tickets no session can be resumed after its authority was replaced.
+    // Disable session tickets, so that a session can't be resumed after its CA has been replaced.
     const secureOptions = constants.SSL_OP_NO_TICKET
     const context = { cert, key, ca, minVersion: 'TLSv1.3', maxVersion: 'TLSv1.3', secureOptions } as const
-    // Throws if the key does not match, or OpenSSL refuses the certificates for another reason.
+    // This throws if the key doesn't match, or if OpenSSL rejects the certificates for another reason.
     createSecureContext(context)
     this.#leaf = leaf
     this.#context = context
@@ -73,7 +73,8 @@ export class Certificates {
   }
 
   /**
-   * Why peers with the same authorities refuse the certificate at this unix time; undefined if no reason is known.
+   * Explains why peers with the same CAs would reject the certificate at the given Unix time, or returns undefined if
+   * no reason is known.
    *
    * @internal
    */
@@ -111,7 +112,7 @@ function hostMismatchMessage(certificate: X509Certificate, address: string): str
   return `cert is valid for ${certificate.subjectAltName ?? 'no host'}, not for ${address}`
 }
 
-/** Splits a PEM text into its certificates. Other text is tried as a single certificate. */
+/** Splits PEM data into its certificates. Any other input is parsed as a single certificate. */
 function splitPEM(pem: Buffer): X509Certificate[] {
   const texts = pem.toString('latin1').match(/-----BEGIN CERTIFICATE-----[^]*?-----END CERTIFICATE-----/g)
   return (texts ?? [pem]).map((text) => new X509Certificate(text))
@@ -126,7 +127,6 @@ function packChain(chain: readonly X509Certificate[]): Uint8Array {
   return Buffer.concat(parts)
 }
 
-/** Whether a certificate is valid for a host. */
 export function isValidForHost(certificate: X509Certificate, host: string): boolean {
   if (ipFamily(host) !== 0) return certificate.checkIP(host) !== undefined
   return certificate.checkHost(host, { subject: 'never' }) !== undefined

@@ -1,21 +1,24 @@
-/** Checks of a certificate chain: a peer's certificate, followed by its intermediates. */
+/** Validates certificate chains, which consist of a peer's certificate followed by its intermediates. */
 import type { X509Certificate } from 'node:crypto'
 
 type Chain = readonly X509Certificate[]
 
-/** Most intermediate certificates between a peer and the authority. */
+/** Maximum number of intermediate certificates between a peer's certificate and the CA. */
 export const maxIntermediates = 3
 /** The extended key usages of a TLS server and a TLS client. */
 const tlsUsages = ['1.3.6.1.5.5.7.3.1', '1.3.6.1.5.5.7.3.2']
 
-/** The part of a chain that leads to an authority. */
+/** The part of a chain that leads to a trusted CA. */
 export interface CertificationPath {
   readonly certificates: Chain
-  /** The authorities that have issued the last certificate. A renewed authority can be there twice. */
+  /** The CAs that issued the last certificate. A renewed CA can appear twice. */
   readonly issuers: Chain
 }
 
-/** Checks signatures, but no dates. Undefined if the chain leads to none of the authorities. */
+/**
+ * Finds the path from a chain to a trusted CA, or returns undefined if there is none. It checks signatures, but not
+ * dates.
+ */
 export function findCertificationPath(chain: Chain, authorities: Chain): CertificationPath | undefined {
   for (const [i, certificate] of chain.slice(0, maxIntermediates + 1).entries()) {
     const issuers = authorities.filter((authority) => hasIssued(authority, certificate))
@@ -26,18 +29,21 @@ export function findCertificationPath(chain: Chain, authorities: Chain): Certifi
   return undefined
 }
 
-/** @param earlyMs how long before its start the certificate counts as valid */
+/** @param skewMs how long before its start date the certificate is already treated as valid */
 export function isValidAt({ validFrom, validTo }: X509Certificate, atMs: number, skewMs = 0): boolean {
   return atMs >= Date.parse(validFrom) - skewMs && atMs <= Date.parse(validTo)
 }
 
-/** How many of the two roles in TLS a certificate allows. A certificate without extended key usages allows both. */
+/** Counts the TLS roles (server and client) that a certificate allows. Without extended key usages, it allows both. */
 export function countTlsRoles(certificate: X509Certificate): number {
   const allowed = certificate.keyUsage as readonly string[] | undefined
   return tlsUsages.filter((usage) => allowed?.includes(usage) ?? true).length
 }
 
-/** Why peers that trust these authorities refuse the chain at this time; undefined if no reason is known. */
+/**
+ * Explains why peers that trust these CAs would reject the chain at the given time, or returns undefined if no reason
+ * is known.
+ */
 export function findChainError(chain: Chain, authorities: Chain, atMs: number): string | undefined {
   const leaf = chain[0] as X509Certificate
   const path = findCertificationPath(chain, authorities)

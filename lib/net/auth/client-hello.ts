@@ -1,6 +1,6 @@
-/** Bytes in front of a TLS record: its type, version and length. */
+/** The size of a TLS record header, which holds the type, version and length. */
 const recordHeaderBytes = 5
-/** Largest TLS record (RFC 8446, 5.2), head included. */
+/** Maximum size of a TLS record, including its header (RFC 8446, 5.2). */
 const maxRecordBytes = recordHeaderBytes + 16_384 + 256
 const pskExtensionType = 41
 
@@ -21,7 +21,7 @@ export function offersNetworkKey(bytes: Uint8Array): boolean | undefined {
       /^[0-9a-f]{8}$/.test(identity),
     )
   } catch (error) {
-    // A length in the message points behind its end. The TLS server gives the right answer.
+    // A length field points past the end of the message. Leave it to the TLS server to respond appropriately.
     if (error instanceof RangeError) return false
     throw error
   }
@@ -29,9 +29,10 @@ export function offersNetworkKey(bytes: Uint8Array): boolean | undefined {
 
 /** The identities of the pre-shared keys in a ClientHello (RFC 8446, 4.1.2 and 4.2.11). */
 function parsePskIdentities(message: Buffer): string[] {
-  /** The position behind a field that begins with its length, in a number of `width` bytes. */
+  /** Returns the offset after a field that has a length prefix of `width` bytes. */
   const skip = (at: number, width: number): number => at + width + message.readUIntBE(at, width)
-  // Type and length of the message, version, random value; then session id, cipher suites, compression methods.
+  // Skip the message type and length, version and random value, then the session ID, cipher suites and compression
+  // methods.
   let at = skip(skip(skip(4 + 2 + 32, 1), 2), 1) + 2
   while (message.readUInt16BE(at) !== pskExtensionType) at = skip(at + 2, 2)
   const identities: string[] = []
@@ -40,7 +41,7 @@ function parsePskIdentities(message: Buffer): string[] {
   while (at < end) {
     const next = skip(at, 2)
     identities.push(message.toString('latin1', at + 2, next))
-    // Behind each identity is the age of its ticket.
+    // Skip the ticket age that follows each identity.
     at = next + 4
   }
   return identities

@@ -17,7 +17,7 @@ const tlsOptions: SecureContextOptions = {
   ciphers: 'TLS_AES_128_GCM_SHA256:TLS_CHACHA20_POLY1305_SHA256',
   // Trust no certificate, not even those of the system's authorities.
   ca: [],
-  // Without tickets no session can be resumed after its key was replaced.
+  // Disable session tickets, so that a session can't be resumed after its key has been replaced.
   secureOptions: constants.SSL_OP_NO_TICKET,
 }
 
@@ -63,7 +63,7 @@ export class KeyAuthenticator implements Authenticator {
   }
 
   renew(): void {
-    // Each handshake reads the keyring anew.
+    // There is nothing to update, because each handshake reads the current keyring.
   }
 
   rejectionReason(socket: TLSSocket): string | undefined {

@@ -35,7 +35,10 @@ export class Keyring {
   readonly #cluster: string
   #keys: readonly NetworkKey[] = []
   #rawKeys: readonly string[] = []
-  /** The keys with other quotes and line ends. Derived when a peer first uses an unknown key. */
+  /**
+   * Variants of the keys with different quotes and line endings. They are derived when a peer first uses an unknown
+   * key.
+   */
   #variants: readonly NetworkKey[] | undefined
 
   /** @param keys at least one, each with enough entropy to withstand guessing */
@@ -75,7 +78,7 @@ export class Keyring {
   }
 }
 
-/** The same key with every combination of quotes and line ends. */
+/** Returns a key with every combination of quotes and line endings. */
 function keyVariants(key: string): string[] {
   const bare = trimSecret(key, 'network')
   return quotes.flatMap(([before, after]) => endings.map((ending) => before + bare + after + ending))

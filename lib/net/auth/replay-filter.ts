@@ -1,27 +1,30 @@
-/** Words of 32 bits kept per sender. The window slides a word at a time, so it spans one word less. */
+/**
+ * The number of 32-bit words in each sender's bitmap. The window slides a word at a time, so it spans one word fewer.
+ */
 const windowWords = 32
 const windowBits = windowWords * 32
-/** How far a number may lie behind the highest one: datagrams can overtake each other. */
+/** How far a sequence number may trail the highest one seen, because datagrams can be reordered. */
 const windowLength = windowBits - 32
 
-/** Most senders in one generation. Beyond it, the least recently heard ones are forgotten early. */
+/** Maximum number of senders per generation. At the limit, the least recently seen senders are evicted early. */
 const maxSenders = 32_768
 
 /** The recent sequence numbers of one sender. */
 interface Window {
   highest: number
-  /** One bit per number, at index `number` modulo {@link bits}. */
+  /** A bitmap with one bit per sequence number, at index `number` modulo {@link windowBits}. */
   readonly seen: Uint32Array
 }
 
 /**
- * Accepts each sequence number of a sender once, with the sliding window of IPsec (RFC 6479).
+ * Accepts each of a sender's sequence numbers only once, using IPsec's sliding window (RFC 6479).
  *
- * A sender that is silent for one to two `forgetMs` is forgotten. The caller must refuse its old datagrams by age then.
+ * A sender is evicted after being silent for one to two `rotationIntervalMs`. By then, the caller must reject its old
+ * datagrams based on their age.
  */
 export class ReplayFilter {
   readonly #rotationIntervalMs: number
-  /** Senders heard since the last rotation, and those heard only in the period before. */
+  /** The senders seen since the last rotation. `#previous` holds those seen only in the period before. */
   #recent = new Map<string, Window>()
   #previous = new Map<string, Window>()
   #rotateAt: number
@@ -59,7 +62,7 @@ export class ReplayFilter {
     return window
   }
 
-  /** Forgets the senders that were silent since the last rotation. */
+  /** Starts a new generation, evicting the senders that have been silent since the last rotation. */
   #rotate(now: number): void {
     this.#rotateAt = now + this.#rotationIntervalMs
     this.#previous = this.#recent

@@ -29,12 +29,15 @@ const tagBytes = 16
 /** Bytes that encryption adds to a datagram. */
 export const sealOverheadBytes = bodyOffset + timeBytes + tagBytes
 
-/** Largest difference between a datagram's time and our clock, in ms. A replay can succeed only within this time. */
+/**
+ * The maximum difference between a datagram's timestamp and the local clock. A replay can succeed only within this
+ * window.
+ */
 const maxClockSkewMs = 30_000
 
 const maxCounter = 2 ** 32 - 1
 
-/** Encrypts and authenticates the datagrams of a closed cluster. */
+/** Encrypts and authenticates the datagrams of a secured cluster. */
 export class Seal {
   readonly #keyring: Keyring
   readonly #wall: () => number
@@ -46,7 +49,7 @@ export class Seal {
   constructor(keyring: Keyring, wall: () => number = Date.now) {
     this.#keyring = keyring
     this.#wall = wall
-    // Datagrams are accepted with a time up to freshMs in the past or future.
+    // Datagrams are accepted with a timestamp up to `maxClockSkewMs` in the past or future.
     this.#replays = new ReplayFilter(2 * maxClockSkewMs, wall())
   }
 
@@ -67,7 +70,7 @@ export class Seal {
     return Buffer.concat([header.subarray(0, bodyOffset), body, cipher.getAuthTag()])
   }
 
-  /** Decrypts a datagram, or returns the reason why it is not accepted. */
+  /** Decrypts a datagram, or returns the reason for rejecting it. */
   open(bytes: Uint8Array): Uint8Array | RejectionReason {
     if (bytes.length < sealOverheadBytes || bytes[0] !== magic)
       return securityRejection('not sealed with a network key')

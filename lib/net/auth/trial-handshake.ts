@@ -2,8 +2,8 @@ import { duplexPair } from 'node:stream'
 import { connect, createServer, type SecureContextOptions } from 'node:tls'
 
 /**
- * Lets a certificate meet itself in a handshake in memory, as server and as client. Resolves with the reason if TLS
- * refuses it. That covers the rules which `node:crypto` does not show, such as key usages and critical extensions.
+ * Runs an in-memory TLS handshake with the same certificate as both server and client. Resolves with the reason if TLS
+ * rejects it. This covers rules that `node:crypto` doesn't expose, such as key usages and critical extensions.
  */
 export function trialHandshake(context: SecureContextOptions): Promise<string | undefined> {
   const [clientEnd, serverEnd] = duplexPair()

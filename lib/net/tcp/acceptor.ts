@@ -8,26 +8,29 @@ import type { SocketLimits } from '../limits.js'
 import { preamble, type SniffedProtocol, sniff, sniffShared } from './sniff.js'
 import type { PortServer } from '../transport.js'
 
-/** Receives the connections that an {@link Acceptor} has sorted. */
+/** Receives connections from an {@link Acceptor} once their protocol is known. */
 export interface AcceptorHandlers {
-  /** Takes a paused socket that speaks the peer protocol, from its first byte on. Calls `identified` on its hello. */
+  /**
+   * Takes over a paused socket that speaks the peer protocol, with all its bytes still unread. The handler must call
+   * `onHello` when the hello arrives.
+   */
   peer(socket: Socket, onHello: () => void): void
-  /** Takes a connection that speaks HTTP; see {@link TransportHandlers.http}. */
+  /** Takes over an HTTP connection. See {@link TransportHandlers.http}. */
   http: ((socket: Socket, head: Uint8Array) => void) | undefined
-  /** Takes all connections that are not from peers. Then `http` gets none. */
+  /** If set, receives all non-peer connections, and `http` is never called. */
   server?: PortServer | undefined
-  /** Reports a connection that was refused and closed. */
+  /** Reports a connection that was rejected and closed. */
   rejected(from: string, reason: string, cause: RejectionCause): void
 }
 
 /** Receives the result of reading the first bytes of a connection. The socket is paused. */
 interface DetectionHandlers<P> {
   detected(protocol: P, head: Buffer): void
-  /** The first bytes are late, or the acceptor closes. */
+  /** Called if the first bytes don't arrive in time, or if the acceptor closes first. */
   undecided(head: Buffer, cause: AbandonReason): void
 }
 
-/** Why the acceptor no longer waits for the first bytes. */
+/** Why the acceptor has stopped waiting for a connection's first bytes. */
 type AbandonReason = 'late' | 'closing'
 
 const protocolRejections: Record<SniffedProtocol, RejectionReason> = {
@@ -49,11 +52,14 @@ export class Acceptor {
   readonly #authenticator: Authenticator | undefined
   readonly #handlers: AcceptorHandlers
   readonly #connections: ConnectionLimit
-  /** Sockets with an unknown protocol or an unfinished TLS handshake, and what `close` does with each. */
+  /**
+   * Sockets whose protocol is unknown or whose TLS handshake is unfinished, each with the function that `close` calls
+   * for it.
+   */
   readonly #pending = new Map<Socket, () => void>()
   readonly #http = new Set<Socket>()
 
-  /** @param authenticator if set, every connection except HTTP must pass it */
+  /** @param authenticator if set, must authenticate every non-HTTP connection */
   constructor(limits: SocketLimits, authenticator: Authenticator | undefined, handlers: AcceptorHandlers) {
     this.#limits = limits
     this.#authenticator = authenticator
@@ -77,7 +83,10 @@ export class Acceptor {
     })
   }
 
-  /** Only peers count against the limits here: the clients of a server may be many, and silent for long. */
+  /**
+   * Detects the protocol on a shared port. Only peers count toward the limits, because a server may have many clients,
+   * and they may stay silent for a long time.
+   */
   #detectShared(socket: Socket, server: PortServer): void {
     const isPeer = (hello: Uint8Array) => (this.#authenticator?.isPeerHello ?? offersNetworkKey)(hello)
     const serve = (head: Buffer): void => {
@@ -103,7 +112,7 @@ export class Acceptor {
     server.arrived(socket, stopWaiting)
   }
 
-  /** Counts a connection against the limits. Refuses it and returns undefined if there is no room. */
+  /** Counts a connection toward the limits. If a limit is reached, it rejects the connection and returns undefined. */
   #admit(socket: Socket): ConnectionPermit | undefined {
     const { remoteAddress } = socket
     if (remoteAddress === undefined) {
@@ -151,7 +160,7 @@ export class Acceptor {
     socket.on('close', () => this.#pending.delete(socket))
   }
 
-  /** Closes pending connections. A server that shares the port gets what may be its own. */
+  /** Closes pending connections, except that a server sharing the port receives those that may be its clients. */
   close(): void {
     for (const end of this.#pending.values()) end()
   }
@@ -161,7 +170,7 @@ export class Acceptor {
     for (const socket of this.#http) socket.destroy()
   }
 
-  /** Reads until the first bytes show the protocol. Returns a function that ends the wait before its time limit. */
+  /** Reads until the first bytes reveal the protocol. Returns a function that stops waiting before the timeout. */
   #detect<P>(socket: Socket, find: (bytes: Uint8Array) => P | undefined, handlers: DetectionHandlers<P>): () => void {
     let head: Buffer = empty
     let isWaiting = true
@@ -182,7 +191,7 @@ export class Acceptor {
     const stopWaiting = (): void => {
       if (isWaiting) abandon('late')
     }
-    // After a stall of this process, bytes that arrived in time are still unread: read them first.
+    // After a stall, bytes that arrived in time may still be unread, so let the event loop read them first.
     const timer = setTimeout(() => setImmediate(stopWaiting), this.#limits.helloTimeoutMs).unref()
     const stop = (): void => {
       isWaiting = false
@@ -192,12 +201,15 @@ export class Acceptor {
     }
     this.#pending.set(socket, () => abandon('closing'))
     socket.on('data', data).on('end', end).on('close', stop)
-    // Without a listener, an error before the next handler adds its own would end the process.
+    // Without this listener, an error would crash the process if it occurred before the next handler adds its own.
     socket.on('error', ignore)
     return stopWaiting
   }
 
-  /** Port scans and health checks connect and send nothing. They are not reported. */
+  /**
+   * Closes an unidentified connection. Silent ones aren't reported, because port scans and health checks connect
+   * without sending anything.
+   */
   #drop(socket: Socket, head: Buffer, cause: AbandonReason): void {
     if (head.length > 0 && cause === 'late')
       this.#reject(socket, `no hello within ${this.#limits.helloTimeoutMs} ms`, 'slow')

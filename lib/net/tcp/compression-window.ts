@@ -1,9 +1,9 @@
-/** Each acknowledgment stands for this many decompressed bytes. */
+/** Each acknowledgment covers this many decompressed bytes. */
 export const bytesPerAck = 128 << 10
 
 /**
- * The sender waits while this many are unacknowledged. It matches Linux's default limit for a send buffer: less would
- * reduce throughput on high-latency links, and more would delay calls to a slow reader.
+ * The sender pauses while this many bytes are unacknowledged. It matches Linux's default limit for a send buffer: less
+ * would reduce throughput on high-latency links, and more would delay calls to a slow reader.
  */
 export const maxUnackedBytes = 4 << 20
 

@@ -1,19 +1,19 @@
 import { isLoopback } from '../address/address.js'
 import type { SocketLimits } from '../limits.js'
 
-/** Permission for one incoming connection; counts against the limits until it is released. */
+/** A permit for one incoming connection. It counts toward the limits until it is released. */
 export interface ConnectionPermit {
-  /** The peer has sent its hello: the connection can no longer be evicted. */
+  /** Records that the peer has sent its hello, after which the connection can't be evicted. */
   markIdentified(): void
-  /** The connection is closed. Further calls do nothing. */
+  /** Releases the permit when the connection closes. Repeated calls do nothing. */
   release(): void
 }
 
 /**
  * Limits incoming connections, in total and per remote host.
  *
- * Connections without a hello have a limit of their own, and the newest evicts the oldest. If new ones were refused
- * instead, a few hundred silent connections could lock every peer out.
+ * Connections that haven't sent a hello have a separate limit, at which a new one evicts the oldest. If new ones were
+ * rejected instead, a few hundred silent connections could lock out every peer.
  */
 export class ConnectionLimit {
   readonly #limits: SocketLimits
@@ -26,7 +26,9 @@ export class ConnectionLimit {
     this.#limits = limits
   }
 
-  /** Returns a permit, or the reason for a refusal. `evict` is called if a newer connection takes the place. */
+  /**
+   * Returns a permit, or the reason for rejecting the connection. `evict` is called if a newer connection displaces it.
+   */
   acquire(host: string, evict: () => void): ConnectionPermit | string {
     const { maxInbound, maxInboundPerHost, maxUnidentified } = this.#limits
     const fromHost = this.#hosts.get(host) ?? 0

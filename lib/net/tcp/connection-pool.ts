@@ -30,7 +30,7 @@ export interface PoolOptions {
   readonly cluster: string
   readonly maxFrameBytes: number
   readonly compress: boolean | undefined
-  /** Authenticates all connections if the cluster is closed. */
+  /** Authenticates all connections if the cluster is secured. */
   readonly authenticator: Authenticator | undefined
   readonly addresses: AddressBook
   readonly limits: SocketLimits
@@ -41,23 +41,25 @@ export interface PoolOptions {
 
 const lookup = shuffledLookup()
 
-/** How long the peer with the larger name lets the other one dial first. */
+/** How long the peer with the larger name waits for the other peer to dial first. */
 const dialDelayMs = 300
 
-/** After a connection of this duration it is safe to dial again without a pause. */
+/** A connection that lasted this long is considered stable, so it is safe to redial without a delay. */
 const stableConnectionMs = 1_000
 
-/** The longest wait for new connections when the port closes, and the interval of its checks. */
+/**
+ * The maximum time to wait for pending connections when the port closes. They are checked every `settlePollIntervalMs`.
+ */
 const maxSettleMs = 500
 const settlePollIntervalMs = 5
 
-/** Turns of the event loop in which a process reads what has arrived on a connection, and then its end. */
+/** The number of event loop iterations needed to read a connection's pending data and then see that it has closed. */
 const closeDetectionIterations = 3
 
-/** How long {@link ConnectionPool.progressOf} reports an event. */
+/** How long {@link ConnectionPool.progressOf} keeps reporting an event. */
 const progressWindowMs = 5_000
 
-/** Fewer bytes do not hold up a request for long, even on a slow line. */
+/** An upload smaller than this doesn't delay a request for long, even on a slow link. */
 const minUploadBytes = 32 << 10
 
 const maxOwnAddresses = 64
@@ -74,17 +76,17 @@ function nextIteration(): Promise<unknown> {
 export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   readonly #options: PoolOptions
   readonly #acceptor: Acceptor
-  /** Callbacks for the connection limit, by incoming connection without a hello. */
+  /** For each incoming connection, the callback that tells the connection limit that its hello has arrived. */
   readonly #helloCallbacks = new WeakMap<PeerConnection, () => void>()
   /** Identifies this pool in its hellos. */
   readonly #instance = randomBytes(8).toString('hex')
   #serial = 0
   readonly #links: LinkTable
   readonly #connections = new Set<PeerConnection>()
-  /** Addresses whose latest dial has reached this pool. */
+  /** Addresses whose most recent dial connected to this pool itself. */
   readonly #ownAddresses = new Set<string>()
   #keepList: ReadonlySet<string> = new Set()
-  /** Links to flush at the end of this turn of the event loop. */
+  /** Links to flush at the end of this event loop iteration. */
   #scheduled: PeerLink[] = []
   readonly #stopSweeps: () => void
   readonly #stalls: StallDetector
@@ -103,7 +105,8 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     })
     this.#links = new LinkTable(options.limits, options.traffic)
     this.#input = new InputLimit(options.limits.inputBudgetMs, () => performance.now())
-    // Sweep after reading what has arrived. Otherwise a stall of this process looks like silence of the peers.
+    // Sweep only after reading pending input. Otherwise, a stall of this process would make the peers appear
+    // unresponsive.
     this.#stopSweeps = options.coalescer.every(options.limits.sweepIntervalMs, () => setImmediate(() => this.#sweep()))
     this.#stalls = new StallDetector(options.coalescer)
     this.#stalls.start()
@@ -137,20 +140,22 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
       if (name === this.#options.name) continue
       const link = this.#links.getOrCreate(name)
       link.keepConnected = true
-      // Usually each peer keeps the other. If both dialled, one connection would be closed again.
+      // Usually both peers want the connection. If both dialed, one of the two connections would have to be closed.
       if (this.#options.name > name) this.#deferDial(link)
       else this.#dial(link)
     }
   }
 
-  /** Dials all kept peers now. Resolves when the dials have ended, or after a moment. */
+  /**
+   * Immediately dials all peers in the `keep` list. Resolves when the dials have finished, or after a short timeout.
+   */
   connectKept(): Promise<void> {
     const links = [...this.#links.all()].filter(({ keepConnected }) => keepConnected)
     for (const link of links) this.#dialNow(link)
     return this.#waitWhile(() => links.some(({ dialled }) => dialled !== undefined))
   }
 
-  /** Resolves when the protocol of each accepted connection is known, or after a moment. */
+  /** Resolves when the protocol of every accepted connection is known, or after a short timeout. */
   waitForDetection(): Promise<void> {
     return this.#waitWhile(() => this.#acceptor.hasPending)
   }
@@ -185,7 +190,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   renew(): void {
     const { authenticator } = this.#options
     authenticator?.renew()
-    // A copy, because dialling adds to the set.
+    // Iterate over a copy, because dialing adds to the set.
     const before = Array.from(this.#connections)
     for (const connection of before) {
       const { socket, hello, outbound } = connection
@@ -197,7 +202,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     }
   }
 
-  /** The connection in use for a peer. */
+  /** Returns the active connection to a peer. */
   connectionTo(name: string): PeerConnection | undefined {
     return this.#links.find(name)?.connection
   }
@@ -283,7 +288,10 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     if (connection.hasPartialFrame && connection.link !== undefined) connection.link.receivingAtMs = performance.now()
   }
 
-  /** After a stall, all that has waited is read at once: heartbeats and the end of the connection may be last. */
+  /**
+   * Whether to bypass the input limit. After a stall, all pending input is read immediately, because heartbeats or the
+   * connection's close may be at the end of it.
+   */
   #isRecoveringFromStall({ link }: PeerConnection): boolean {
     return this.#stalls.recovery() !== undefined && performance.now() - (link?.upAtMs ?? Infinity) >= stableConnectionMs
   }
@@ -322,7 +330,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     this.#schedule(link)
     const current = link.connection
     const isSameInstance = current?.hello?.instance === hello.instance
-    // A peer that dials again has given up the first connection, with the frames that were on their way.
+    // A peer that redials has abandoned the first connection, along with any frames in flight on it.
     const haveCrossed = connection.outbound || performance.now() - link.upAtMs < stableConnectionMs
     const isUninterrupted = isSameInstance && haveCrossed && current?.unansweredMs === 0
     if (isSameInstance && current?.finished === false && this.#rank(current) > this.#rank(connection)) {
@@ -331,7 +339,8 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     if (isSameInstance && !isUninterrupted) link.failedAtMs = performance.now()
     if (isSameInstance) current?.finish()
     else current?.destroy()
-    // Once our hello is sent on a dialled connection, the peer answers it, and both sides compare the ranks.
+    // Cancel our own dial only if its hello hasn't been sent. Otherwise, the peer responds to it, and both sides
+    // compare ranks.
     if (link.dialled !== undefined && link.dialled.serial === undefined) {
       link.dialled.cancelDial()
       link.dialled.link = undefined
@@ -349,8 +358,9 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   }
 
   /**
-   * If this process was blocked, the dialer may have timed out and closed the connection, so frames written to it would
-   * be lost. That close is only read in the next poll phase, which lies between these two turns.
+   * Briefly delays the first write to an incoming connection. If this process was blocked, the dialer may have timed
+   * out and closed the connection, so frames written to it would be lost. That close is read only in the next poll
+   * phase, which falls between these two iterations.
    */
   async #holdFirstWrite(connection: PeerConnection): Promise<void> {
     connection.mayBeAbandoned = true
@@ -380,7 +390,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   }
 
   rejected(connection: PeerConnection, reason: string, cause: RejectionCause): void {
-    // From our hello, a peer of another release learns which version to speak.
+    // Send our hello anyway, so that a peer from another release learns which version to speak.
     if (!connection.outbound && connection.isPeer && connection.serial === undefined) this.#sendHello(connection)
     this.#rejected(connection.remote, reason, cause)
   }
@@ -439,7 +449,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     connection.sendHello({ instance: this.#instance, serial: this.#serial, cluster, name, compress })
   }
 
-  /** Assigns a connection to the link of the peer that its hello names, and returns that link. */
+  /** Assigns a connection to the link of the peer named in its hello, and returns that link. */
   #assign(connection: PeerConnection, name: string): PeerLink {
     const dialledLink = connection.link
     if (dialledLink?.dialled === connection) dialledLink.dialled = undefined
@@ -447,16 +457,18 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     link.keepConnected = this.#keepList.has(name)
     connection.link = link
     if (dialledLink === undefined || dialledLink === link) return link
-    // A kept link was dialled by the peer's name: another peer has that address now.
+    // A link in the `keep` list was dialed by peer name, so a different name means that another peer now has that
+    // address.
     if (dialledLink.keepConnected) this.#onDialFailed(dialledLink, 'unreachable')
     else this.#links.merge(dialledLink, link)
     return link
   }
 
   /**
-   * Of two connections between the same peers, the one with the higher rank stays. The rank is the serial in the hello
-   * of the peer with the larger name, so both sides decide alike without a message. A later connection replaces an
-   * earlier one. If both sides dial at once, the connection dialled by the smaller name stays.
+   * Ranks two connections between the same peers, of which the higher one is kept. The rank is the serial in the hello
+   * of the peer with the larger name, so both sides reach the same decision without a message. A later connection
+   * replaces an earlier one. If both sides dial concurrently, the connection dialed by the peer with the smaller name
+   * is kept.
    */
   #rank(connection: PeerConnection): number {
     const { hello, serial } = connection
@@ -464,7 +476,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     return this.#options.name > hello.name ? (serial ?? -1) : hello.serial
   }
 
-  /** Dials again in place of a connection that has not received a hello. */
+  /** Replaces an outgoing connection that hasn't received a hello with a new dial. */
   #redialUnidentified(connection: PeerConnection): void {
     const link = connection.link
     if (link?.dialled === connection) {
@@ -475,8 +487,8 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
   }
 
   /**
-   * A peer that closes before its hello is probably about to exit. A second dial finds out: if the process is gone, the
-   * connection is refused; if it closes again, the peer does not accept us.
+   * A peer that closes the connection before its hello is probably about to exit, so dial once more to find out. If the
+   * process is gone, the connection is refused. If it is closed again, the peer is rejecting us.
    */
   #closedBeforeHello(link: PeerLink, code: string | undefined): void {
     const isReset = code === undefined || code === 'ECONNRESET' || code === 'EPIPE'
@@ -497,7 +509,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     else this.#reportLinkDown(link, 'closed')
   }
 
-  /** No connection could be established: drops the queue, and dials a kept peer again. */
+  /** Handles a failed dial: drops the queued frames, and redials if the peer is in the `keep` list. */
   #onDialFailed(link: PeerLink, how: LinkDown): void {
     this.#ownAddresses.delete(link.name)
     link.dialled = undefined
@@ -515,7 +527,7 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     if (link.hasDrained()) this.#options.handlers.drained(link.name)
   }
 
-  /** Dials at once after the first failure, then with exponential backoff. */
+  /** Redials immediately after the first failure, and then with exponential backoff. */
   #redial(link: PeerLink): void {
     const failures = link.failures++
     if (failures === 0) return this.#dial(link)
@@ -527,14 +539,20 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     }, delayMs).unref()
   }
 
-  /** Flushes a link at the end of this turn of the event loop, so that all frames of the turn go out in one write. */
+  /**
+   * Schedules a link to be flushed at the end of this event loop iteration, so that its frames are batched into one
+   * write.
+   */
   #schedule(link: PeerLink): void {
     if (this.#scheduled.length === 0) setImmediate(() => this.#flush(closeDetectionIterations))
     if (!link.scheduled) this.#scheduled.push(link)
     link.scheduled = true
   }
 
-  /** After a stall, first reads the ends of connections. That is bounded, as a busy process stalls again and again. */
+  /**
+   * Flushes the scheduled links. After a stall, it first waits a few iterations to detect closed connections. The wait
+   * is bounded because a busy process stalls repeatedly.
+   */
   #flush(iterationsLeft: number): void {
     if (iterationsLeft > 0 && this.#stalls.recovery() !== undefined) {
       return void setImmediate(() => this.#flush(iterationsLeft - 1))
@@ -564,14 +582,15 @@ export class ConnectionPool implements ConnectionHandlers<PeerLink> {
     if (unanswered.length > 0 && this.#options.handlers.unanswered !== undefined) void this.#replaceDead(unanswered)
   }
 
-  /** Requests an answer on each connection, and dials a replacement for each dead connection. */
+  /** Requests a response on each connection, and dials a replacement for any that is dead. */
   async #replaceDead(unanswered: readonly PeerConnection[]): Promise<void> {
     const { handlers, limits, addresses } = this.#options
     for (const connection of unanswered) {
       const link = connection.link
       if (link !== undefined) handlers.unanswered?.(link.name, connection.unansweredMs)
     }
-    // Most peers just had nothing to say. Asking the system is expensive, so it waits until a request has failed.
+    // Most peers simply had nothing to send. Querying the OS is expensive, so do it only after a request has gone
+    // unanswered.
     const pinged = unanswered.filter(({ unansweredMs }) => unansweredMs >= limits.pingAfterMs + limits.sweepIntervalMs)
     if (this.#isCheckingDead || pinged.length === 0) return
     this.#isCheckingDead = true

@@ -4,17 +4,20 @@ import type { Socket } from 'node:net'
 import { endianness } from 'node:os'
 import ipaddr from 'ipaddr.js'
 
-/** A connection is dead after this many retransmissions in a row: 1.4 s, or more on a slow line. */
+/**
+ * A connection is considered dead after this many consecutive retransmissions, which take 1.4 s, or longer on a slow
+ * link.
+ */
 const maxRetransmits = 3
 const procTcpFiles = ['/proc/self/net/tcp', '/proc/self/net/tcp6']
 const establishedState = '01'
 const closeWaitState = '08'
 
-/** The state of the bytes written to a connection, as the system reports it. */
+/** The state of a connection's send queue, as reported by the OS. */
 export interface SendQueueState {
   /** Bytes that the remote end has not acknowledged. */
   readonly bytes: number
-  /** Retransmissions in a row. */
+  /** The number of consecutive retransmissions. */
   readonly retransmits: number
 }
 
@@ -24,10 +27,10 @@ interface UnansweredConnection {
 }
 
 /**
- * Returns the connections that no longer reach the peer. Firewalls and NATs drop connections silently, and TCP keeps
- * retransmitting for a quarter of an hour.
+ * Returns the connections that no longer reach their peer. Firewalls and NATs drop connections silently, and TCP would
+ * keep retransmitting for 15 minutes.
  *
- * @param deadMs limit for `unansweredMs` where the system reports no unacknowledged bytes
+ * @param deadMs the limit for `unansweredMs` if the OS reports no unacknowledged bytes
  */
 export async function findDeadConnections<C extends UnansweredConnection>(
   connections: readonly C[],
@@ -41,7 +44,10 @@ export async function findDeadConnections<C extends UnansweredConnection>(
   })
 }
 
-/** Reads the state of all TCP connections. Only Linux provides it, in /proc; elsewhere the result is undefined. */
+/**
+ * Reads the state of all TCP connections, and returns a lookup function. Only Linux provides this data, in /proc, so on
+ * other systems every lookup returns undefined.
+ */
 export async function readUnacknowledged(): Promise<(socket: Socket) => SendQueueState | undefined> {
   let table = ''
   for (const file of procTcpFiles) table += await readFile(file, 'latin1').catch(() => '')
@@ -52,18 +58,24 @@ export async function readUnacknowledged(): Promise<(socket: Socket) => SendQueu
 }
 
 /**
- * `closed`: the remote end has acknowledged all bytes, and has ended its stream. A process that ends with unread bytes
- * leaves the connection `broken`. An open connection is `loaded` while this end has unacknowledged or unread bytes.
+ * The state of a TCP connection:
+ * - `empty`: It is open, and this end has no unacknowledged or unread bytes.
+ * - `loaded`: It is open, and this end has unacknowledged or unread bytes.
+ * - `closed`: The remote end has acknowledged all bytes and ended its stream.
+ * - `broken`: Any other state, such as after the remote process exited with unread bytes.
  */
 export type TcpState = 'empty' | 'loaded' | 'closed' | 'broken'
 
-/** Reads the state of all connections without the event loop. Undefined if the system lists none, as outside Linux. */
+/**
+ * Synchronously reads the state of all connections. Returns undefined if the OS doesn't list any, as on non-Linux
+ * systems.
+ */
 export function readTcpStatesSync(): ((socket: Socket) => TcpState) | undefined {
   let table = ''
   try {
     for (const file of procTcpFiles) table += readFileSync(file, 'latin1')
   } catch {
-    // The system has no such table, or none for IPv6.
+    // The table doesn't exist on this system, or doesn't exist for IPv6.
   }
   if (!/^ *\d+:/m.test(table)) return undefined
   return (socket) => {
@@ -73,7 +85,7 @@ export function readTcpStatesSync(): ((socket: Socket) => TcpState) | undefined 
   }
 }
 
-/** A busy server has tens of thousands of lines, so only the wanted ones are parsed. */
+/** Returns the columns of a socket's row. Only that row is parsed, because a busy server has tens of thousands. */
 function findSocketRow({ localAddress, localPort, remoteAddress, remotePort }: Socket, table: string): string[] {
   const at = table.indexOf(` ${socketKey(localAddress, localPort)} ${socketKey(remoteAddress, remotePort)} `)
   return at < 0 ? [] : table.slice(at + 1, table.indexOf('\n', at)).split(/\s+/)

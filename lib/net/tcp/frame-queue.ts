@@ -9,7 +9,7 @@ import {
   headerBytes,
 } from './frame.js'
 
-/** Most bytes of small frames that go out in one write. */
+/** The size at which a write stops taking more small frames. */
 const maxBatchBytes = 256 * 1024
 
 /** The content of one write. */
@@ -19,7 +19,7 @@ export interface Batch {
   readonly bytes: number
   /** The part of `bytes` that was compressed. */
   readonly compressedBytes: number
-  /** How much smaller than `bytes` the buffers are. */
+  /** The number of bytes that compression saved. */
   readonly savedBytes: number
   /** The number of frames that the batch completes. */
   readonly frames: number
@@ -36,15 +36,18 @@ interface BulkFrame {
 }
 
 /**
- * Frames waiting to be sent to one peer. Small and bulk frames have a queue each: a batch takes the small frames first
- * and then a single chunk of bulk. The caller bounds the queue, by `bytes`.
+ * The frames waiting to be sent to one peer. Small and bulk frames have separate queues, and a batch takes the small
+ * frames first, followed by a single bulk chunk. The caller must limit the queue's size by checking `bytes`.
  *
- * Frames are compressed only when they are taken, because the next connection may lead to an earlier release.
+ * Frames are compressed only when they are dequeued, because the next connection may lead to an earlier release.
  */
 export class FrameQueue {
   /** Bytes to send, headers included. */
   bytes = 0
-  /** How many frames of each kind have been taken or dropped, without and with those of the latest batch. */
+  /**
+   * The number of small and bulk frames that were dequeued or dropped before the latest batch. `#dequeued` includes
+   * that batch.
+   */
   readonly #dequeuedBeforeBatch = { small: 0, bulk: 0 }
   readonly #dequeued = { small: 0, bulk: 0 }
   #small: QueuedChunk[] = []
@@ -68,7 +71,10 @@ export class FrameQueue {
     return this.#small.length - this.#head + this.#bulk.length
   }
 
-  /** Returns a function that says whether any of the present frames is queued, or in a batch that is being written. */
+  /**
+   * Returns a function that checks whether any currently queued frame is still in the queue, or in a batch that is
+   * being written.
+   */
   mark(): (isWriting: boolean) => boolean {
     const small = this.#dequeued.small + this.#small.length - this.#head
     const bulk = this.#dequeued.bulk + this.#bulk.length
@@ -140,7 +146,7 @@ export class FrameQueue {
     return frames
   }
 
-  /** Frees the sent frames, but only when they are many: a removal copies the rest of the array. */
+  /** Removes sent frames from the array, but only once there are many, because removing them copies the rest. */
   #compact(): void {
     if (this.#head === this.#small.length) this.#small = []
     else if (this.#head < 1_024 || this.#head * 2 < this.#small.length) return

@@ -47,7 +47,7 @@ export function encodeAcks(count: number): Buffer {
   return bytes
 }
 
-/** Smaller parts are copied into one buffer; larger ones are written as they are. */
+/** Parts smaller than this are copied into one buffer. Larger parts are written without copying. */
 const copyThresholdBytes = 4 * 1024
 
 /** A chunk to write. The lengths of its `parts` add up to the length in its `header`. */
@@ -100,11 +100,12 @@ export function encodeChunks(chunks: readonly FrameChunk[]): Uint8Array[] {
 }
 
 /**
- * Decodes frames from a stream that arrives in arbitrary pieces. Memory is bounded by `limitBytes` plus a chunk, and by
- * about twice the bytes of a frame that have arrived, measured after decompression.
+ * Decodes frames from a stream that arrives in arbitrary pieces. Memory use is at most `limitBytes` plus one chunk, and
+ * at most about twice the decompressed bytes received so far for a frame.
  *
- * A frame within a single `push` is a view of the pushed bytes, not a copy. So the caller must not reuse them; Node.js
- * allocates new memory for each read. Receivers should copy small frames that they keep: a view holds the whole read.
+ * A frame that fits within a single `push` is a view of the pushed bytes rather than a copy, so the caller must not
+ * reuse them. (Node.js allocates new memory for each read.) Receivers should copy any small frames that they retain,
+ * because a view keeps the whole read in memory.
  */
 export class FrameDecoder {
   /** Largest frame accepted, in bytes. May change between pushes. */
@@ -113,13 +114,13 @@ export class FrameDecoder {
   allowsCompression = false
   /** Complete chunks decoded so far. */
   chunks = 0
-  /** The decompressed size of those that were compressed, and how much of it compression has saved. */
+  /** The total decompressed size of all compressed chunks. `savedBytes` is how much of it compression saved. */
   decompressedBytes = 0
   savedBytes = 0
   readonly #onFrame: (bytes: Uint8Array) => void
   readonly #onEnd: (() => void) | undefined
   readonly #onAck: (() => void) | undefined
-  /** The header of the current chunk, and the number of its bytes read while it is incomplete. */
+  /** The current chunk's header. While it is incomplete, `#headerBytes` counts the bytes read so far. */
   #header = 0
   #headerBytes = 0
   /** The payload of the current chunk if it spans several pushes. Grows with the bytes that arrive. */
@@ -146,7 +147,7 @@ export class FrameDecoder {
     return this.#bulkBytes + (this.#chunk?.length ?? 0)
   }
 
-  /** Decodes the next bytes. Returns the reason if they are invalid; the stream cannot be used any further then. */
+  /** Decodes the next bytes. If they are invalid, it returns the reason, and the stream can no longer be used. */
   push(bytes: Uint8Array): RejectionReason | undefined {
     const end = bytes.length
     let at = 0
@@ -206,7 +207,7 @@ export class FrameDecoder {
       : undefined
   }
 
-  /** Copies bytes into the current chunk, and returns their number. */
+  /** Copies bytes into the current chunk, and returns how many were copied. */
   #fill(chunk: Uint8Array, bytes: Uint8Array): number {
     const length = this.#header & lengthMask
     const count = Math.min(length - this.#filled, bytes.length)

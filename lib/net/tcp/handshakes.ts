@@ -4,7 +4,7 @@ import { type HandshakeHandlers, tlsErrorCode } from '../auth/authenticator.js'
 
 /** The server side of TLS handshakes, on sockets that another server has accepted. */
 export class TlsHandshakes {
-  /** Never listens: `begin` passes it the connections. */
+  /** A TLS server that never listens. `start` passes connections to it. */
   readonly #server: Server
   /** Handshakes in progress, by remote address and port. */
   readonly #handlers = new Map<string, HandshakeHandlers>()
@@ -22,7 +22,7 @@ export class TlsHandshakes {
     })
   }
 
-  /** Starts a handshake. The client's first bytes must be at the front of the socket. */
+  /** Starts a handshake. Any bytes already read must have been put back with `unshift`. */
   start(socket: Socket, handlers: HandshakeHandlers): void {
     const key = remoteKey(socket)
     this.#handlers.set(key, handlers)
@@ -34,7 +34,7 @@ export class TlsHandshakes {
     this.#server.emit('connection', socket)
   }
 
-  /** Uses another key, certificate and authority from the next handshake on. */
+  /** Replaces the key, certificate and CA for future handshakes. */
   renew(options: SecureContextOptions): void {
     this.#server.setSecureContext(options)
   }

@@ -22,7 +22,7 @@ export const serialLimit = 2 ** 30
  * Receivers also accept it as a byte after the name, and ignore any bytes after that.
  */
 export interface Hello {
-  /** Identifies the sender's open sockets: random, 16 hexadecimal digits. */
+  /** A random ID of 16 hexadecimal digits that identifies the sender's connection pool. */
   readonly instance: string
   /** Increases with every hello of the instance, modulo `serialLimit`. */
   readonly serial: number

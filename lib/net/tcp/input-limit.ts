@@ -1,4 +1,4 @@
-/** A socket, as far as the limit uses it. */
+/** The socket methods that {@link InputLimit} uses. */
 export interface Pausable {
   pause(): unknown
   resume(): unknown
@@ -14,32 +14,36 @@ interface IterationBudget {
   spentMs: number
 }
 
-/** A smaller read has emptied the system's buffer, so it needs no limit. TLS delivers up to 16 KiB at a time. */
+/** A read smaller than this has emptied the OS buffer, so it needs no limit. TLS delivers up to 16 KiB at a time. */
 export const largeReadBytes = 8 << 10
 
 /** A read of 64 KiB can hold thousands of small entries, so the time is checked after each piece. */
 const pieceBytes = 16 << 10
 
 /**
- * Input may take this share of the time that other work took in each of the last two turns. So a busy process still
- * keeps up with its peers, and a single pause changes nothing.
+ * The input budget grows to this fraction of the time that other work took in each of the last two event loop
+ * iterations. A busy process therefore keeps up with its peers, while a single long iteration has no effect.
  */
 const busyInputRatio = 1 / 4
 
-/** Input that took this multiple of its time waits a whole turn. Code that runs for the first time is that slow. */
+/**
+ * If input exceeds its budget by this factor, it skips a whole event loop iteration. Code can be that slow the first
+ * time it runs.
+ */
 const overrunFactor = 2
 
 /**
- * Limits the time that input takes in one turn of the event loop. Node.js would read up to 2 MiB of each connection.
- * Each connection is still read in each turn, so a flood on one does not delay the heartbeats on another.
+ * Limits the time spent processing input in one event loop iteration, in which Node.js would otherwise read up to 2 MiB
+ * per connection. Every connection is still read in every iteration, so a flood on one doesn't delay heartbeats on
+ * another.
  */
 export class InputLimit {
   readonly #baseBudgetMs: number
   readonly #now: () => number
   readonly #paused = new Set<Pausable>()
-  /** The time of other work in the previous turn, if input had to wait in it. */
+  /** The time spent on other work in the previous iteration, or 0 if input didn't have to wait in it. */
   #otherWorkMs = 0
-  /** Undefined before the first read of a turn. */
+  /** The current iteration's budget, which is undefined until its first read. */
   #budget: IterationBudget | undefined
 
   constructor(baseBudgetMs: number, now: () => number) {
@@ -48,7 +52,7 @@ export class InputLimit {
   }
 
   /**
-   * Handles a read. If the time of this turn is then used up, the rest waits for the next one.
+   * Processes a read. Once this iteration's budget is used up, the remaining bytes wait for the next iteration.
    *
    * @param expansion the factor by which decompression can enlarge the bytes. Pieces are measured after decompression.
    */
@@ -72,7 +76,8 @@ export class InputLimit {
 
   /**
    * Map listeners run in a microtask after the read, and a whole compressed read would give them up to eight times as
-   * many entries in one batch. They therefore run after each decompressed piece, and use up the time for input.
+   * many entries in one batch. They therefore run after each decompressed piece, and their time is charged to the input
+   * budget.
    */
   #resumeAfterListeners(socket: Pausable, budget: IterationBudget): void {
     const before = this.#now()
@@ -88,7 +93,7 @@ export class InputLimit {
     const budget = { startedAt: this.#now(), allowedMs, spentMs: 0 }
     setImmediate(() => {
       const restMs = this.#now() - budget.startedAt - budget.spentMs
-      // A socket that resumes now is read before any timer runs, which would lengthen the same turn.
+      // A socket resumed now would be read before any timer runs, which would prolong the same iteration.
       if (budget.spentMs > overrunFactor * allowedMs) setImmediate(() => this.#endIteration(restMs))
       else this.#endIteration(restMs)
     })

@@ -6,7 +6,7 @@ import type { Traffic } from '../transport.js'
 export class LinkTable {
   readonly #limits: SocketLimits
   readonly #traffic: Traffic
-  /** By peer name; before the peer's hello, by the address that was dialled. */
+  /** The links by peer name or, until the peer's hello arrives, by the dialed address. */
   readonly #links = new Map<string, PeerLink>()
   /** Other addresses of a peer. An entry lasts as long as its link. */
   readonly #aliases = new Map<string, PeerLink>()
@@ -31,7 +31,9 @@ export class LinkTable {
     return this.#links.values()
   }
 
-  /** Merges the link of an address into that of the peer found there, and keeps the address as an alias. */
+  /**
+   * Merges a dialed address's link into the link of the peer that responded there, and keeps the address as an alias.
+   */
   merge(dialedLink: PeerLink, link: PeerLink): void {
     dialedLink.queue.moveTo(link.queue)
     this.remove(dialedLink)

@@ -1,22 +1,23 @@
 import type { Server } from 'node:net'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 
-/** A turn of the event loop that is this short leaves a connection little time to arrive unnoticed. */
+/** An event loop iteration this short leaves little time for a connection to arrive unnoticed. */
 const shortIterationMs = 0.2
-/** The longest wait for such a turn. */
+/** How long to wait for a short iteration without a new connection. */
 const maxQuietWaitMs = 250
-/** After that, the longest wait for a turn of any length without a connection. */
+/** After `maxQuietWaitMs`, how long to wait for an iteration of any length without a new connection. */
 const maxBusyWaitMs = 1_000
 
 /**
- * Closes a listening socket right after a short turn without a new connection. The system resets the connections in its
- * accept queue, although their clients may have sent a request, and Node.js takes only one from there in each turn.
+ * Closes a listening socket right after a short event loop iteration without a new connection. Closing makes the OS
+ * reset all connections in the accept queue, even if their clients have sent a request, and Node.js accepts only one
+ * per iteration.
  */
 export async function closeWhenQuiet(server: Server): Promise<void> {
   let accepted = 0
   server.on('connection', () => accepted++)
   const until = performance.now() + maxQuietWaitMs
-  // Only the turns after this one include a whole poll for connections.
+  // Skip the current iteration, because it may not include a complete poll for connections.
   await nextTurn()
   while (server.listening) {
     const [before, startedAt] = [accepted, performance.now()]

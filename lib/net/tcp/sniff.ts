@@ -24,10 +24,10 @@ export function sniff(bytes: Uint8Array): SniffedProtocol | undefined {
 }
 
 /**
- * Detects a protocol on a port that a user's server shares; see `PortServer`. `client`: the connection is for that
- * server, which also answers what is no valid request.
+ * Detects the protocol on a port that is shared with a user's server (see `PortServer`). `client` means that the
+ * connection is for that server, which also handles invalid requests.
  *
- * @param isPeer whether a TLS ClientHello may come from a peer; undefined if more bytes are needed
+ * @param isPeer checks whether a TLS ClientHello may be from a peer, and returns undefined if more bytes are needed
  */
 export function sniffShared(
   bytes: Uint8Array,

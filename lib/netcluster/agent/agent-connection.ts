@@ -16,24 +16,24 @@ import { MessageCountFile } from '../server/message-count-file.js'
 
 const log = createDebug('telepathine:netcluster')
 
-/** Version of the protocol between agents and servers. */
+/** The version of the protocol between agents and servers. */
 export const protocol = 1
-/** Time to receive the hello of an agent. */
+/** Timeout for receiving an agent's hello. */
 const helloTimeoutMs = 5_000
-/** Unacknowledged bytes of an agent above which no more is read from it. */
+/** The server stops reading from an agent while more than this many of its bytes are unacknowledged. */
 const windowBytes = 1024 * 1024
-/** An agent that reads nothing for this time is stalled, and no longer slows down others. */
+/** An agent that reads nothing for this long is considered stalled, and no longer applies backpressure to others. */
 const stallTimeoutMs = 1_000
-/** Largest backlog of a stalled agent. It misses messages beyond that, and receives their number. */
+/** Maximum backlog for a stalled agent. Messages beyond that are dropped, and the agent is told how many it missed. */
 const maxBacklogBytes = 16 * 1024 * 1024
 
 /** Handles the events of an {@link AgentConnection}. */
 export interface AgentConnectionHandlers {
-  /** The agent sent a valid hello. */
+  /** Called when the agent has sent a valid hello. */
   joined(agent: AgentConnection): void
-  /** Messages arrived, in the order in which they were emitted. */
+  /** Called with messages from the agent, in the order in which they were emitted. */
   received(agent: AgentConnection, messages: readonly Uint8Array[]): void
-  /** The connection is closed. */
+  /** Called when the connection has closed. */
   left(agent: AgentConnection): void
 }
 
@@ -62,58 +62,62 @@ export interface ClientInfo {
 interface PendingWrite {
   release: (() => void) | undefined
   readonly bytes: number
-  /** The messages that it carries or reports as missed. */
+  /** The number of messages that this write contains or reports as missed. */
   readonly messages: number
 }
 
 /**
- * The server's side of the connection to an agent.
+ * The server's side of a connection to an agent.
  *
- * Every batch of messages that an agent sends is acknowledged once all receivers have taken it. That gives back
- * pressure: while too much is unacknowledged, nothing more is read from the agent. It also tells the agent which
- * messages are in doubt if the server dies. A stalled receiver is not waited for; it gets a bounded backlog instead.
- * A {@link Tally} lets it count the messages of that backlog if the server ends first.
+ * Each batch of messages from an agent is acknowledged once all receivers have accepted it. This provides backpressure,
+ * because the server stops reading from an agent that has too much unacknowledged data. It also tells the agent which
+ * messages may have been lost if the server dies.
+ *
+ * The server doesn't wait for a stalled receiver, but buffers a bounded backlog for it. A {@link MessageCountFile} lets
+ * that agent count the messages it lost if the server exits first.
  */
 export class AgentConnection implements BatchTarget {
   readonly uuid = randomUUID()
   readonly channel: string
-  /** Resolves when the connection is closed, and its tally is removed or left for the agent. */
+  /** Resolves once the connection has closed, and its count file has been either removed or left for the agent. */
   readonly closed: Promise<void>
   readonly #socket: Socket
   readonly #handlers: AgentConnectionHandlers
   readonly #decoder = new FrameDecoder(maxFrameBytes, (frame) => this.#receive(frame))
   readonly #since = new Date()
   readonly #socketdir: string | undefined
-  /** Undefined for an agent of a release that does not read it. */
+  /** Undefined if the agent is on a release that doesn't read count files. */
   #countFile: MessageCountFile | undefined
   #pid = 0
   #hasJoined = false
   #protocolError: string | undefined
-  /** Before the hello it limits the time for it, afterwards it detects a stall. */
+  /** Enforces the hello timeout at first, and detects stalls after that. */
   #timer: NodeJS.Timeout
-  /** Messages from the bytes being decoded. */
+  /** The messages decoded so far from the current chunk of input. */
   #messages: Uint8Array[] = []
   #received = 0
   #sent = 0
   #missed = 0
-  /** Messages for the agent: sent, missed, and responses. */
+  /** The total number of messages addressed to the agent, including missed messages and responses. */
   #totalMessages = 0
-  /** Those of them that the system has not taken, neither as a message nor in a number of missed ones. */
+  /**
+   * The number of messages that haven't been flushed to the operating system, either as messages or as a missed count.
+   */
   #unflushedMessages = 0
-  /** Writes that the system has not taken yet. */
+  /** Writes that haven't been flushed to the operating system yet. */
   readonly #pendingWrites: PendingWrite[] = []
   #backlogBytes = 0
   #isStalled = false
-  /** Missed messages that were not reported to the agent yet. */
+  /** The number of missed messages that haven't been reported to the agent yet. */
   #unreportedMisses = 0
-  /** Bytes from the agent that receivers have not taken. */
+  /** The number of bytes from the agent that receivers haven't accepted yet. */
   #unacknowledgedBytes = 0
-  /** The batches of the agent that are not counted as delivered, the oldest first. */
+  /** The agent's batches that haven't been counted as delivered yet, oldest first. */
   readonly #unacknowledgedBatches: { readonly messages: number; isDelivered: boolean }[] = []
-  /** Delivered messages for which the acknowledgement is still to be sent. */
+  /** The number of delivered messages that still need to be acknowledged. */
   #deliveredMessages = 0
   #isAcknowledging = false
-  /** Whether the server stops, and takes no more messages. */
+  /** Whether the server is shutting down and no longer accepts messages. */
   #isEnding = false
 
   constructor(socket: Socket, channel: string, socketdir: string | undefined, handlers: AgentConnectionHandlers) {
@@ -141,7 +145,7 @@ export class AgentConnection implements BatchTarget {
     }
   }
 
-  /** The number of messages for the agent that it would lose if the connection ended now. */
+  /** The number of messages that the agent would lose if the connection closed now. */
   get unflushedMessages(): number {
     return this.#unflushedMessages
   }
@@ -160,19 +164,22 @@ export class AgentConnection implements BatchTarget {
     this.#countOutgoing(messages)
   }
 
-  /** Sends a message to this agent alone. */
+  /** Sends a message to this agent only. */
   reply(frame: Uint8Array): void {
     if (!this.#socket.writable) return
     this.#send(frame, 1)
     this.#countOutgoing(1)
   }
 
-  /** Starts to read from the agent. */
+  /** Starts reading from the agent. */
   resume(): void {
     this.#socket.resume()
   }
 
-  /** Takes no more messages. Closes the connection when those taken are acknowledged, and all is written. */
+  /**
+   * Stops accepting messages. Closes the connection once the accepted ones have been acknowledged and all output has
+   * been written.
+   */
   end(): void {
     this.#isEnding = true
     if (!this.#hasJoined) return this.destroy()
@@ -192,7 +199,7 @@ export class AgentConnection implements BatchTarget {
     if (this.#socket.writableLength > 0 || this.#unreportedMisses > 0) this.#countFile?.write(this.#totalMessages)
   }
 
-  /** Disconnects an agent that sends requests but never reads the answers. */
+  /** Sends a frame, or disconnects an agent that keeps sending requests without reading the responses. */
   #send(frame: Uint8Array, messages = 0, release?: () => void): void {
     if (this.#backlogBytes > 2 * maxBacklogBytes) return this.destroy()
     this.#write(encodeFrames([frame]), { bytes: frame.length, messages, release })
@@ -221,7 +228,7 @@ export class AgentConnection implements BatchTarget {
     this.#handlers.received(this, messages)
   }
 
-  /** Counts messages as unacknowledged, and returns the function to call when all receivers have taken them. */
+  /** Counts messages as unacknowledged, and returns a function to call once all receivers have accepted them. */
   track(messages: readonly Uint8Array[]): () => void {
     const bytes = messages.reduce((sum, message) => sum + message.length, 0)
     this.#unacknowledgedBytes += bytes
@@ -232,7 +239,7 @@ export class AgentConnection implements BatchTarget {
       this.#unacknowledgedBytes -= bytes
       if (this.#unacknowledgedBytes <= windowBytes / 2) this.#socket.resume()
       batch.isDelivered = true
-      // An acknowledgement counts from the oldest message, and a later batch may have had faster receivers.
+      // Acknowledgments are cumulative, so a later batch that had faster receivers must wait for earlier ones.
       while (this.#unacknowledgedBatches[0]?.isDelivered === true)
         this.#deliveredMessages += this.#unacknowledgedBatches.shift()!.messages
       this.#endIfSettled()
@@ -242,7 +249,7 @@ export class AgentConnection implements BatchTarget {
     }
   }
 
-  /** Acknowledges all delivered messages with a single count, and repeats that once the count is written. */
+  /** Acknowledges all delivered messages with a single count, and runs again once that count has been written. */
   #acknowledge(): void {
     const count = this.#deliveredMessages
     this.#isAcknowledging = count > 0 && this.#socket.writable

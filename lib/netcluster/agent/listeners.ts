@@ -3,7 +3,7 @@ import { dropOldest } from '../../common/pure/bounded.js'
 import type { NCPacket } from '../packet.js'
 import { eventMatcher, type Matcher } from '../pattern.js'
 
-/** Receives each packet whose event matches the pattern. */
+/** A listener that is called with each packet whose event name matches its pattern. */
 export type NCListener = (packet: NCPacket) => unknown
 
 interface ListenerEntry {
@@ -13,10 +13,10 @@ interface ListenerEntry {
   readonly once: boolean
 }
 
-/** Most event names in the cache of matching listeners. */
+/** Maximum number of event names for which the matching listeners are cached. */
 const maxCachedEvents = 1_024
 
-/** Listeners by pattern, called in the order of their registration. */
+/** Stores listeners by pattern, and calls them in registration order. */
 export class PatternListeners {
   #entries: readonly ListenerEntry[] = []
   readonly #byEvent = new Map<string, readonly ListenerEntry[]>()
@@ -30,7 +30,7 @@ export class PatternListeners {
     this.#setEntries([...this.#entries, { pattern, listener, matches, once }])
   }
 
-  /** Removes the last listener that was added with this pattern. */
+  /** Removes the most recently added registration of this listener and pattern. */
   remove(pattern: string | RegExp, listener: NCListener): void {
     const found = this.#entries.findLast(
       (entry) => entry.listener === listener && isSamePattern(entry.pattern, pattern),
@@ -43,7 +43,7 @@ export class PatternListeners {
     return this.#matching(event).length > 0
   }
 
-  /** Calls the listeners of a packet. Exceptions and rejected promises go to `failed`. */
+  /** Calls the listeners that match a packet. Exceptions and promise rejections are passed to `onError`. */
   call(packet: NCPacket, onError: (error: unknown) => void): void {
     for (const entry of this.#matching(packet.event)) {
       if (entry.once) {

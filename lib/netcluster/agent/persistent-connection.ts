@@ -12,62 +12,62 @@ import { MessageCountFile } from '../server/message-count-file.js'
 
 const log = createDebug('telepathine:netcluster')
 
-/** Pause before the next attempt to connect. Doubles with each failure, up to the maximum. */
+/** The reconnect delay starts at `minRetryDelayMs`, and doubles with each failure up to `maxRetryDelayMs`. */
 const minRetryDelayMs = 20
 const maxRetryDelayMs = 250
 /**
- * How long messages wait after a reconnection. The other agents reconnect within their longest pause, and would miss
- * messages that are sent earlier.
+ * How long outgoing messages are held after a reconnect. Other agents can take up to their maximum retry delay to
+ * reconnect, and would miss anything sent before then.
  */
 const reconnectHoldMs = 2 * maxRetryDelayMs
-/** A server that is away for longer is not just restarting. */
+/** A server that is down for longer than this isn't just restarting, so a warning is reported. */
 const reportDownAfterMs = 3_000
-/** Most unacknowledged bytes. They are in doubt if the server dies. */
+/** Maximum number of unacknowledged bytes. If the server dies, it is unknown whether they were delivered. */
 const windowBytes = 1024 * 1024
-/** Backlog from which the sender should pause, in bytes. */
+/** The backlog size, in bytes, above which the sender should pause. */
 const highWaterBytes = 1024 * 1024
-/** How long `close` waits for acknowledgements. */
+/** How long `close` waits for acknowledgments. */
 const closeTimeoutMs = 2_000
 
 /** Handles the events of a {@link PersistentConnection}. */
 export interface PersistentConnectionHandlers {
-  /** A connection is established, with this id. */
+  /** Called with the connection's ID once it has been established. */
   connected(uuid: string): void
-  /** A message arrived. */
+  /** Called for each incoming message. */
   message(frame: Uint8Array): void
-  /** The connection is closed. */
+  /** Called when the connection has closed. */
   disconnected(): void
-  /** These messages may not have been delivered. */
+  /** Called with messages that may not have been delivered. */
   undelivered(frames: readonly Uint8Array[]): void
-  /** The server dropped this number of messages, because this agent was too slow. */
+  /** Called with the number of messages that the server dropped because this agent was too slow. */
   missed(messages: number): void
-  /** The backlog is small again. */
+  /** Called when the backlog is small enough to resume sending. */
   drained(): void
 }
 
-/** An agent's connection to a channel, which reconnects until it is closed. */
+/** An agent's connection to a channel. It reconnects automatically until it is closed. */
 export class PersistentConnection {
   readonly channel: string
   readonly #socketdir: string | undefined
   readonly #handlers: PersistentConnectionHandlers
   readonly #buffer: SendBuffer
   readonly #maxBufferBytes: number
-  /** Ends the attempts to connect. */
+  /** Aborts any connection attempts. */
   readonly #connectController = new AbortController()
   #connection: ServerConnection | undefined
   #hasConnected = false
-  /** Whether `close` was called. Waiting messages are still sent, but none is received. */
+  /** Whether `close` has been called. Buffered messages are still sent, but incoming ones are ignored. */
   #isClosing = false
-  /** Whether `connected` was reported for the present connection. */
+  /** Whether the `connected` handler has been called for the current connection. */
   #isConnectReported = false
-  /** Whether the server has announced its stop on the present connection. */
+  /** Whether the server has announced on the current connection that it is shutting down. */
   #isServerClosing = false
-  /** Messages of the present connection that arrived or were reported as missed. */
+  /** The number of messages on the current connection that either arrived or were reported as missed. */
   #accountedMessages = 0
-  /** Whether `send` has returned false, and no `drained` has followed. */
+  /** Whether `send` has returned false and the `drained` handler hasn't been called since. */
   #needsDrain = false
   #isFlushScheduled = false
-  /** Whether messages wait for the other agents to reconnect. */
+  /** Whether outgoing messages are being held so that other agents can reconnect. */
   #isHoldingSends = false
   #holdTimer: NodeJS.Timeout | undefined
 
@@ -84,12 +84,12 @@ export class PersistentConnection {
     this.#handlers = handlers
   }
 
-  /** The server's id for the connection, or undefined. */
+  /** The connection's server-assigned ID, or undefined while disconnected. */
   get uuid(): string | undefined {
     return this.#connection?.uuid
   }
 
-  /** Connects; see {@link ServerConnection.open} for errors. */
+  /** Connects to the server. See {@link ServerConnection.open} for the possible errors. */
   async open(): Promise<void> {
     await new SocketDirectory(this.#socketdir).verify()
     const path = socketPath(this.#socketdir, this.channel)
@@ -138,8 +138,8 @@ export class PersistentConnection {
   }
 
   /**
-   * Closes the connection when all messages are acknowledged, after 2 s at most. A lost connection is still restored
-   * during that time, but a first attempt is cancelled. No more messages are received.
+   * Closes the connection once all messages have been acknowledged, or after 2 s. During that time, a lost connection
+   * is still reestablished, but an initial connection attempt is cancelled. No more messages are received.
    */
   async close(): Promise<void> {
     this.#isClosing = true
@@ -193,7 +193,7 @@ export class PersistentConnection {
     this.#handlers.drained()
   }
 
-  /** Reports frames instead of resending them, because an unacknowledged message may have been delivered. */
+  /** Reports frames instead of resending them, because an unacknowledged message may already have been delivered. */
   #reportUndelivered(frames: readonly Uint8Array[]): void {
     if (frames.length > 0) this.#handlers.undelivered(frames)
   }

@@ -1,12 +1,12 @@
 import { createCipheriv, createDecipheriv, hkdfSync, randomBytes } from 'node:crypto'
 
-/** The announcement of a server in the multicast group. */
+/** The announcement that a server sends to the multicast group. */
 export interface Beacon {
-  /** Only servers of the same cluster connect. */
+  /** The cluster's name. Servers connect only to others in the same cluster. */
   readonly cluster: string
-  /** The port of the server. Its host is the sender of the datagram. */
+  /** The server's port. Its host is taken from the datagram's source address. */
   readonly port: number
-  /** Identifies the server. */
+  /** A unique ID for this run of the server. */
   readonly session: string
 }
 
@@ -20,12 +20,14 @@ const tagBytes = 16
 /**
  * Encodes and decodes beacons:
  *
- *     "NCB0" | JSON
- *     "NCB1" | nonce (12) | AES-256-GCM of the JSON, the first four bytes as associated data | tag (16)
+ * ```
+ * "NCB0" | JSON
+ * "NCB1" | nonce (12) | AES-256-GCM of the JSON, the first four bytes as associated data | tag (16)
+ * ```
  *
- * With keys, only the encrypted form is sent and accepted: the first key encrypts, all decrypt. They are derived by
- * HKDF-SHA-256 (RFC 5869) with a label of their own. A replayed beacon is harmless: it only causes a connection
- * attempt, which needs the key again.
+ * If network keys are configured, only the encrypted form is sent and accepted. The first key encrypts, and any key can
+ * decrypt. The AES keys are derived with HKDF-SHA-256 (RFC 5869), using a dedicated label. Replaying a beacon is
+ * harmless, because it only triggers a connection attempt, which also requires the key.
  */
 export class BeaconCodec {
   readonly #keys: readonly Buffer[]
@@ -45,7 +47,7 @@ export class BeaconCodec {
     return Buffer.concat([encryptedMagic, nonce, cipher.update(json), cipher.final(), cipher.getAuthTag()])
   }
 
-  /** Returns undefined for bytes that are no beacon, or not encrypted with one of the keys. */
+  /** Returns undefined if the bytes aren't a valid beacon, or aren't encrypted with one of the keys. */
   decode(bytes: Uint8Array): Beacon | undefined {
     if (bytes.length > maxBeaconBytes) return undefined
     const magic = this.#keys.length === 0 ? plainMagic : encryptedMagic

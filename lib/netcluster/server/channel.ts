@@ -8,14 +8,14 @@ import { reportLostMessages } from './losses.js'
 
 const log = createDebug('telepathine:netcluster')
 
-/** Most agents on one channel. */
+/** Maximum number of agents per channel. */
 const maxAgents = 4_096
 /** How long `close` waits for the agents to read their messages. */
 const closeTimeoutMs = 5_000
 
 /** Handles the events of a {@link Channel}. */
 export interface ChannelHandlers extends Pick<AgentConnectionHandlers, 'received'> {
-  /** Messages were lost when the channel closed. */
+  /** Called if messages were lost when the channel closed. */
   failed(error: Error): void
 }
 
@@ -23,9 +23,9 @@ export interface ChannelHandlers extends Pick<AgentConnectionHandlers, 'received
 export class Channel {
   readonly name: string
   readonly #server: Server
-  /** Connected agents, by uuid. Bounded by {@link agentsMax}. */
+  /** The connected agents, keyed by UUID. Bounded by {@link maxAgents}. */
   readonly agents = new Map<string, AgentConnection>()
-  /** All connections, including those without a hello. */
+  /** All connections, including those that haven't sent a hello yet. */
   readonly #connections = new Set<AgentConnection>()
   readonly #failed: ChannelHandlers['failed']
   #isActive = false
@@ -50,15 +50,15 @@ export class Channel {
     this.#server.maxConnections = maxAgents
   }
 
-  /** Starts to read from the agents. */
+  /** Starts reading from the agents. */
   activate(): void {
     this.#isActive = true
     for (const connection of this.#connections) connection.resume()
   }
 
   /**
-   * Opens a channel. Agents can connect, but nothing is read from them until {@link Channel.activate}. Rejects if
-   * another server has the channel; see {@link listenAt}.
+   * Opens a channel. Agents can connect, but nothing is read from them until {@link Channel.activate} is called.
+   * Rejects if another server is hosting the channel (see {@link listenOnSocket}).
    */
   static async open(name: string, socketdir: string | undefined, handlers: ChannelHandlers): Promise<Channel> {
     const channel = new Channel(name, socketdir, handlers)
@@ -71,7 +71,7 @@ export class Channel {
     for (const agent of this.agents.values()) if (agent !== sender) agent.deliver(batch)
   }
 
-  /** Writes the pending messages, then closes the connections and the socket. Node.js removes the socket's file. */
+  /** Flushes pending messages, then closes the connections and the socket. Node.js removes the socket file. */
   async close(): Promise<void> {
     const closed = new Promise<void>((done) => this.#server.close(() => done()))
     for (const connection of this.#connections) connection.end()

@@ -7,24 +7,24 @@ import { controlChannel } from '../names.js'
 import { decodePacket, encodeHeader } from '../packet.js'
 import { encodeValue } from '../../common/codec/values.js'
 
-/** Largest response, in bytes. */
+/** Maximum size of a response, in bytes. */
 const maxResponseBytes = 1024 * 1024
-/** Most pending requests of all agents. Requests wait while a reload is in progress. */
+/** Maximum number of pending requests across all agents. Requests queue up while a reload is in progress. */
 const maxPendingRequests = 64
 
-/** What requests can do to a server. */
+/** The server operations that control requests can use. */
 export interface ControlledServer {
-  /** The active configuration, without its network key. */
+  /** Returns the active configuration, with the network key redacted. */
   showConfig(): object
-  /** The agents of a channel; undefined if the channel does not exist. */
+  /** Returns a channel's agents, or undefined if the channel doesn't exist. */
   getAgents(channel: string): ReadonlyMap<string, AgentConnection> | undefined
   reload(config: NCConfig): Promise<unknown>
 }
 
 /**
- * Answers the requests that agents emit on the channel `control`, with events named `nc-control-<request>`. The
- * response has the same name with `-response` appended, and goes to the requesting agent alone. Requests are served one
- * after the other. An error is answered with `{ error, code }`.
+ * Handles the requests that agents emit on the `control` channel, as events named `nc-control-<request>`. The response
+ * uses the same name with `-response` appended, and is sent only to the requesting agent. Requests are handled one at a
+ * time. If one fails, the response is `{ error, code }`.
  */
 export class ControlHandler {
   readonly #server: ControlledServer
@@ -35,7 +35,7 @@ export class ControlHandler {
     this.#server = server
   }
 
-  /** Serves a message of the channel `control`, if it is a request. */
+  /** Handles a message on the `control` channel, if it is a request. */
   receive(agent: AgentConnection, frame: Uint8Array): void {
     const event = eventIfRequest(frame)
     if (event === undefined) return
@@ -100,7 +100,7 @@ export class ControlHandler {
 
 const requestEvents = ['showconfig', 'showchannel', 'showclient', 'reloadconfig'].map((name) => `nc-control-${name}`)
 
-/** Returns the event name of a request; undefined for other messages. */
+/** Returns a message's event name if it is a request, and undefined otherwise. */
 function eventIfRequest(frame: Uint8Array): string | undefined {
   try {
     const { event } = decodePacket(frame)

@@ -6,44 +6,50 @@ import { type Beacon, BeaconCodec } from './beacon.js'
 
 const log = createDebug('telepathine:netcluster')
 
-/** Pause after the first beacon. Doubles with each further one, up to the maximum. */
+/** The interval between beacons starts at `minBeaconIntervalMs`, and doubles each time up to `maxBeaconIntervalMs`. */
 const minBeaconIntervalMs = 500
 const maxBeaconIntervalMs = 30_000
-/** Delay of the answer to a new server. */
+/** The delay before responding to a new server's beacon. */
 const responseDelayMs = 100
-/** Most servers found by multicast. Bounds the connections that an attacker in the group can cause. */
+/**
+ * Maximum number of servers to discover by multicast. This limits the connections that an attacker in the group can
+ * trigger.
+ */
 const maxDiscoveredServers = 256
 
 export interface DiscoveryOptions {
-  /** Multicast group and its port. */
+  /** The multicast group's address. `port` is its UDP port. */
   readonly group: string
   readonly port: number
   /**
-   * The host that other servers dial. Multicast uses its network interface. If no interface has this address, as behind
-   * NAT, the system chooses one.
+   * The host that other servers connect to. Multicast uses the network interface with this address. If there is none,
+   * for example behind NAT, the operating system chooses an interface.
    */
   readonly host: string
   readonly network: string | readonly string[] | undefined
-  /** Our own beacon. */
+  /** This server's beacon. */
   readonly beacon: Beacon
-  /** Receives the address of each other server of the cluster, once. */
+  /** Called once with the address of each other server in the cluster. */
   readonly found: (address: string) => void
 }
 
 /**
- * Finds the other servers of a network by UDP multicast. Each server announces its address: rarely after a while, and
- * at once when a new server appears. The servers then communicate over connections of their own.
+ * Discovers other servers on the network by UDP multicast. Each server announces its address at increasing intervals,
+ * and promptly when a new server appears. The servers then communicate over direct connections.
  */
 export class MulticastDiscovery {
   readonly #options: DiscoveryOptions
   readonly #codec: BeaconCodec
   readonly #socket: Socket
-  /** Known sessions. Bounded by {@link foundMax}; the oldest are forgotten. */
+  /** The IDs of known sessions. Bounded by {@link maxDiscoveredServers}, with the oldest evicted first. */
   readonly #sessions = new Set<string>()
-  /** Addresses found. Bounded by {@link foundMax}. Servers beyond it can still connect to us. */
+  /**
+   * The discovered addresses. Bounded by {@link maxDiscoveredServers}, but additional servers can still connect to this
+   * one.
+   */
   readonly #addresses = new Set<string>()
   #intervalMs = minBeaconIntervalMs
-  /** Unix time of the next beacon, in ms. */
+  /** When the next beacon is due, in Unix ms. */
   #nextBeaconAt = 0
   #timer: NodeJS.Timeout | undefined
 
@@ -54,7 +60,7 @@ export class MulticastDiscovery {
     this.#socket.on('message', (bytes, from) => this.#receive(bytes, from))
   }
 
-  /** Joins the multicast group. Rejects with the system's error if there is no multicast. */
+  /** Joins the multicast group. Rejects with a system error if multicast isn't available. */
   static async open(options: DiscoveryOptions): Promise<MulticastDiscovery> {
     const discovery = new MulticastDiscovery(options)
     const socket = discovery.#socket
@@ -115,7 +121,7 @@ export class MulticastDiscovery {
       this.#addresses.add(address)
       this.#options.found(address)
     }
-    // Answer a new server soon, but send at most one beacon per `answerMs`.
+    // Respond to a new server promptly, but send at most one beacon per `responseDelayMs`.
     this.#intervalMs = minBeaconIntervalMs
     if (this.#nextBeaconAt > Date.now() + responseDelayMs) this.#announceIn(responseDelayMs)
   }

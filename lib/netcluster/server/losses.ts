@@ -1,7 +1,7 @@
 import { TelepathineError } from '../../common/errors.js'
 import { reportToAll } from '../../common/warnings.js'
 
-/** Reports lost messages, and returns the error for the server's event `error`. */
+/** Reports lost messages, and returns an error for the server to emit as an `error` event. */
 export function reportLostMessages(
   code: 'ERR_TIMEOUT' | 'ERR_OVERLOAD',
   count: number,

@@ -1,20 +1,20 @@
 import { bulkBit, type FrameChunk, maxChunkBytes, encodeChunks, moreBit } from '../../net/tcp/frame.js'
 
-/** A receiver of messages: the connection of an agent, or the network. */
+/** A destination for messages: either an agent's connection or the network. */
 export interface BatchTarget {
-  /** Sends a batch, and retains it until it is sent. */
+  /** Sends a batch, and retains it until it has been sent. */
   deliver(batch: MessageBatch): void
 }
 
 /**
- * Messages that arrived together, encoded once for all their receivers, with a reference count. When the last receiver
- * releases the batch, it counts as delivered, and the sender gets its acknowledgement.
+ * A reference-counted batch of messages that arrived together, encoded once for all receivers. When the last receiver
+ * releases it, the batch is considered delivered, and its sender gets an acknowledgment.
  */
 export class MessageBatch {
   /** The frames, encoded for the wire. */
   readonly buffers: readonly Uint8Array[]
   readonly bytes: number
-  /** Number of messages. */
+  /** The number of messages in the batch. */
   readonly messages: number
   readonly #onDelivered: () => void
   #references = 1
@@ -32,7 +32,7 @@ export class MessageBatch {
     return this
   }
 
-  /** Removes a reference. The creator has the first one, and releases it after passing the batch to all receivers. */
+  /** Removes a reference. The creator holds the first one, and releases it after passing the batch to all receivers. */
   release(): void {
     if (--this.#references === 0) this.#onDelivered()
   }

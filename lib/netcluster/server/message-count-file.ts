@@ -9,23 +9,26 @@ const log = createDebug('telepathine:netcluster')
 const countBytes = 6
 
 /**
- * The number of messages that the server has had for one connection, in a file beside the sockets.
+ * A file next to the sockets that records how many messages the server has had for one connection.
  *
- * A full socket cannot carry the number of messages that wait behind it, and a killed server cannot send it later. So
- * the server writes the tally whenever the socket does not take a message. When the connection ends, the agent compares
- * it with its own count. On Windows there is no folder, and no tally.
+ * A full socket can't carry the number of messages queued behind it, and a killed server can't send that number later.
+ * The server therefore writes the count to this file whenever the socket doesn't accept a message. When the connection
+ * closes, the agent compares it with its own count. Windows has no socket directory, so it has no count files either.
  */
 export class MessageCountFile {
   readonly #path: string
   #fd: number | undefined
   #isWritable = process.platform !== 'win32'
 
-  /** @param uuid of the connection */
+  /** @param uuid the connection's ID */
   constructor(socketdir: string | undefined, uuid: string) {
     this.#path = join(resolve(socketdir ?? defaultSocketDir()), `${encodeURIComponent(uuid)}.tally`)
   }
 
-  /** Writes the count. It is synchronous, because the messages may be confirmed to their sender next. */
+  /**
+   * Writes the count. This is synchronous, because the messages may be acknowledged to their sender immediately
+   * afterwards.
+   */
   write(count: number): void {
     if (!this.#isWritable) return
     const bytes = Buffer.alloc(countBytes)
@@ -39,7 +42,7 @@ export class MessageCountFile {
     }
   }
 
-  /** Ends the writing. The file stays only if the agent still needs it. */
+  /** Stops writing, and deletes the file unless the agent still needs it. */
   close({ isNeeded }: { isNeeded: boolean }): void {
     this.#isWritable = false
     if (this.#fd === undefined) return
@@ -48,7 +51,7 @@ export class MessageCountFile {
     if (!isNeeded) this.readAndDelete()
   }
 
-  /** Returns the count and removes the file; 0 without one. */
+  /** Returns the count and deletes the file. Returns 0 if there is no file. */
   readAndDelete(): number {
     try {
       const bytes = readFileSync(this.#path)

@@ -18,46 +18,50 @@ import { reportLostMessages } from './losses.js'
 
 const log = createDebug('telepathine:netcluster')
 
-/** The keys and the events that servers use in the cluster. */
+/** The key under which a server publishes its session. */
 const sessionKey = 'netcluster:session'
-/** The number of messages so far, with the id of the own session. */
+/** The key under which a server publishes its session ID and the number of messages that it has sent. */
 const sentCountKey = 'netcluster:sent'
-/** With the name of a server appended: the number of messages before its welcome, with the id of its session. */
+/**
+ * Followed by the name of a welcomed server. The value is that server's session ID, and the number of messages sent
+ * before the welcome.
+ */
 const welcomeKeyPrefix = 'netcluster:welcomed:'
 const welcomeEvent = 'netcluster:welcome'
 const batchEvent = 'netcluster:batch'
-/** Lifetime of an event. Lost events are repaired during this time. */
+/** The TTL of an event. Events lost in transit can be recovered until it expires. */
 const eventTtlMs = 20_000
-/** How long the start waits for a welcome from another server. */
+/** How long startup waits for a welcome from another server. */
 const welcomeTimeoutMs = 2_000
-/** Time after a batch at which the count is published, and after which a refused write is repeated. */
+/** The delay before the message count is published after a batch, and before a rejected write is retried. */
 const publishDelayMs = 100
-/** Most forgotten servers whose counts are kept, in case they were only cut off. */
+/** Maximum number of forgotten servers whose counts are kept, in case they were only partitioned. */
 const maxForgottenServers = 1_024
-/** Largest batch: the largest message and others that arrived with it. */
+/** Maximum size of a batch, which allows for the largest message plus others that arrived with it. */
 const maxBatchBytes = maxFrameBytes + 1024 * 1024
 
 /** Handles the events of a {@link ServerNetwork}. */
 export interface NetworkHandlers {
-  /** Messages from another server, in its order. */
+  /** Called with messages from another server, in the order in which it sent them. */
   received(messages: readonly Uint8Array[]): void
-  /** An error that does not end the connection to the network. */
+  /** Called with a non-fatal error. */
   failed(error: Error): void
 }
 
-/** The value of a key with a number of messages. */
+/** A published message count, tagged with a session ID. */
 type MessageCount = readonly [session: string, messages: number]
 
 /**
- * Connects a server with those of other machines. Each server is a peer of a cluster, and sends a batch of messages as
- * one event. Received messages go to local agents and never back to the network, so they cannot circulate.
+ * Connects a server to servers on other machines. Each server is a peer in a cluster, and sends each batch of messages
+ * as one event. Received messages go only to local agents and never back to the network, so they can't loop.
  *
- * A new peer also receives the events of the last seconds. But the agents of a restarted server would then get messages
- * twice. So each server sends a welcome event when it discovers a new session, and the new server ignores earlier
- * events of that sender. Servers that started later need no welcome: all their messages are new.
+ * A new peer also receives the events from the last few seconds, which would deliver messages twice to a restarted
+ * server's agents. Each server therefore sends a welcome event when it discovers a new session, and the new server
+ * ignores that sender's earlier events. No welcome is needed from a server that started later, because all of its
+ * messages are new.
  *
- * Events expire, and limits drop them. So a server also publishes its welcomes and the number of its messages as keys,
- * which always arrive, in order with the events. The receiver compares that number with its own count.
+ * Events can expire or be dropped by limits, so a server also publishes its welcomes and its message count as keys,
+ * which always arrive, and in order with the events. The receiver detects losses by comparing that count with its own.
  */
 export class ServerNetwork implements BatchTarget {
   readonly #settings: ServerSettings
@@ -65,18 +69,18 @@ export class ServerNetwork implements BatchTarget {
   readonly #session: ServerSession = { id: randomUUID(), since: Date.now(), counts: true }
   readonly #peer: Telepathine
   #discovery: MulticastDiscovery | undefined
-  /** The other servers, by peer name. Bounded by the number of known peers. */
+  /** The other servers, keyed by peer name. Bounded by the number of known peers. */
   readonly #servers = new Map<string, RemoteServer>()
-  /** Servers whose peers were forgotten, by the id of their session. Bounded by {@link maxForgottenMembers}. */
+  /** Servers whose peers have been forgotten, keyed by session ID. Bounded by {@link maxForgottenServers}. */
   readonly #forgotten = new Map<string, RemoteServer>()
-  /** The welcomes that the peer has not accepted yet, by peer name. */
+  /** Welcomes that the local peer hasn't accepted for sending yet, keyed by the recipient's peer name. */
   readonly #pendingWelcomes = new Map<string, MessageCount>()
-  /** Batches that are sent, but retained until the peer's backlog is small. */
+  /** Batches that have been sent, but are retained until the peer drains, to apply backpressure. */
   readonly #retained: MessageBatch[] = []
-  /** Messages that the peer refused, and that are not reported yet. */
+  /** The number of messages that the peer rejected and that haven't been reported yet. */
   #unreportedLosses = 0
   #lossCause: unknown
-  /** All messages for the network, also lost ones. */
+  /** The total number of messages passed to the network, including lost ones. */
   #sentCount = 0
   #publishTimer: NodeJS.Timeout | undefined
   #isClosed = false
@@ -113,7 +117,7 @@ export class ServerNetwork implements BatchTarget {
 
   /**
    * Joins the network.
-   * @throws the errors of {@link Telepathine}
+   * @throws any error from starting a {@link Telepathine} peer
    */
   static async open(settings: ServerSettings, handlers: NetworkHandlers): Promise<ServerNetwork> {
     const network = new ServerNetwork(settings, handlers)
@@ -126,7 +130,7 @@ export class ServerNetwork implements BatchTarget {
     }
   }
 
-  /** The address that other servers dial: `host:port`. */
+  /** The `host:port` address that other servers connect to. */
   get name(): string {
     return this.#peer.name
   }
@@ -141,7 +145,7 @@ export class ServerNetwork implements BatchTarget {
     } catch (error) {
       this.#unreportedLosses += batch.messages
       this.#lossCause = error
-      // No timer follows, and a reload may still route messages here.
+      // Report now, because the publish timer doesn't run after closing, and a reload can still route messages here.
       if (this.#isClosed) this.#reportLost()
     }
   }
@@ -174,14 +178,14 @@ export class ServerNetwork implements BatchTarget {
     }
   }
 
-  /** Resolves when another server has welcomed this one, after 2 s at most. Without seeds it resolves at once. */
+  /** Resolves once another server has welcomed this one, or after 2 s. Resolves immediately if there are no seeds. */
   async waitForWelcome(): Promise<void> {
     const isAlone = this.#settings.seeds.every((seed) => normalizeAddress(seed) === this.#peer.name)
     if (isAlone || [...this.#servers.values()].some((server) => server.hasWelcomed)) return
     await raceTimeout(refSystemTimers, welcomeTimeoutMs, new Promise<void>((done) => (this.#onWelcome = done)))
   }
 
-  /** Welcomes a new session of another server. */
+  /** Sends a welcome if another server has published a new session. */
   #welcome(name: string, session: unknown): void {
     if (!isServerSession(session) || this.#servers.get(name)?.session.id === session.id) return
     const port = getPeerPort(this.#peer)
@@ -225,7 +229,7 @@ export class ServerNetwork implements BatchTarget {
     this.#reportLost()
   }
 
-  /** Returns false if the peer refuses a write, and publishes again later. */
+  /** Runs a write. If the peer rejects it, schedules another publish and returns false. */
   #tryToWrite(write: () => unknown): boolean {
     try {
       write()
@@ -282,12 +286,12 @@ function isMessageCount(value: unknown): value is MessageCount {
   return Array.isArray(value) && typeof value[0] === 'string' && Number.isSafeInteger(value[1])
 }
 
-/** A peer's name without the delimiter of keys. */
+/** Escapes a peer's name so that it doesn't contain the key delimiter. */
 function escapeForKey(name: string): string {
   return encodeURIComponent(name)
 }
 
-/** The first IPv4 address of this machine in a network; undefined while it has none. */
+/** Returns this machine's first non-loopback IPv4 address, or undefined if it has none. */
 export function firstExternalAddress(): string | undefined {
   const all = interfaceAddresses()
   if (all === undefined) {

@@ -1,30 +1,30 @@
-/** A run of a server, from start to stop. */
+/** A single run of a server, from startup to shutdown. */
 export interface ServerSession {
   readonly id: string
-  /** Start in unix time, ms. Releases up to 1.2.0 compare it with their own. */
+  /** When the run started, in Unix ms. Releases up to 1.2.0 compare this with their own start time. */
   readonly since: number
-  /** Whether the server publishes the number of its messages. Releases up to 1.1.0 do not. */
+  /** Whether the server publishes its message count. Releases up to 1.1.0 don't. */
   readonly counts?: boolean
 }
 
-/** Whether a value from the network is a session. */
+/** Whether a value received from the network is a valid session. */
 export function isServerSession(value: unknown): value is ServerSession {
   const { id, since } = Object(value) as Partial<ServerSession>
   return typeof id === 'string' && Number.isFinite(since)
 }
 
-/** A session of another server, and the count of its messages that are meant for this server. */
+/** Tracks another server's session, and counts its messages in order to detect losses. */
 export class RemoteServer {
   readonly session: ServerSession
   #hasWelcomed = false
   /**
-   * How many of the other server's messages predate its welcome, have arrived, or were reported as missed. Undefined
-   * while unknown.
+   * The number of the other server's messages that predate its welcome, have arrived, or were reported as missed.
+   * Undefined while it is unknown.
    */
   #accountedMessages: number | undefined
   readonly #startedLater: boolean
 
-  /** @param isYounger whether the other server started after this server */
+  /** @param startedLater whether the other server started after this one */
   constructor(session: ServerSession, startedLater: boolean) {
     this.session = session
     this.#startedLater = startedLater
@@ -36,12 +36,14 @@ export class RemoteServer {
     return this.#hasWelcomed
   }
 
-  /** Whether the other server's messages from now on were sent after this server started. */
+  /** Whether any message that arrives from the other server from now on was sent after this server started. */
   get sendsNewMessages(): boolean {
     return this.#startedLater || this.#hasWelcomed
   }
 
-  /** Records the other server's welcome. `sent` is the number of its earlier messages, if it counts them. */
+  /**
+   * Records the other server's welcome. `sent` is the number of messages that it had sent before, if it counts them.
+   */
   recordWelcome(sent: number | undefined): void {
     this.#hasWelcomed = true
     this.#accountedMessages ??= sent
@@ -52,7 +54,7 @@ export class RemoteServer {
   }
 
   /**
-   * Takes the total that the other server has sent. Returns the number of messages that are newly known to be missed.
+   * Given the total number of messages that the other server has sent, returns how many are newly known to be missed.
    */
   takeMissedCount(sent: number): number {
     if (this.#accountedMessages === undefined || sent <= this.#accountedMessages) return 0

@@ -8,28 +8,28 @@ import { protocol } from '../agent/agent-connection.js'
 import { encodeFrames } from './message-batch.js'
 import { decodeCount, decodeHandshake, encodeHandshake, maxFrameBytes, frameKinds } from '../packet.js'
 
-/** Time for the server to answer. */
+/** Timeout for the server's response to the hello. */
 const welcomeTimeoutMs = 5_000
 
 /** Handles the events of a {@link ServerConnection}. */
 export interface ServerConnectionHandlers {
-  /** A message arrived. */
+  /** Called for each incoming message. */
   message(frame: Uint8Array): void
-  /** The server delivered this number of messages, the oldest first. */
+  /** Called with the number of messages that the server has delivered, counting from the oldest unacknowledged one. */
   acknowledged(messages: number): void
-  /** The server dropped this number of messages, because this agent was too slow. */
+  /** Called with the number of messages that the server dropped because this agent was too slow. */
   missed(messages: number): void
-  /** The server stops, and has not taken the messages that it did not acknowledge. */
+  /** Called when the server is shutting down. It hasn't accepted any of the unacknowledged messages. */
   closing(): void
-  /** The connection is closed. */
+  /** Called when the connection has closed. */
   closed(): void
 }
 
 type WriteCallback = (error?: Error | null) => void
 
 /**
- * A socket that is read to its end although a write has failed. Node.js would destroy it, and with it the messages
- * that the server wrote and confirmed before it ended.
+ * A socket that can still be read to the end after a write has failed. Node.js would normally destroy it, losing
+ * messages that the server had written and acknowledged before it exited.
  */
 class ReadToEndSocket extends Socket {
   override _write(chunk: unknown, encoding: BufferEncoding, done: WriteCallback): void {
@@ -47,7 +47,7 @@ function ignoreClosedError(error: NodeJS.ErrnoException | null | undefined): Err
 
 /** The agent's side of a single connection to a channel. */
 export class ServerConnection {
-  /** The server's id for this connection. */
+  /** The connection's server-assigned ID. */
   readonly uuid: string
   readonly #socket: Socket
   #writing = false
@@ -58,11 +58,11 @@ export class ServerConnection {
   }
 
   /**
-   * Connects to the socket at `path` and exchanges hellos.
+   * Connects to the socket at `path` and performs the handshake.
    *
-   * @throws the system's error (`ENOENT`, `ECONNREFUSED`) if no server listens
-   * @throws TelepathineError `ERR_TIMEOUT` without an answer, `ERR_DENIED` if the process there has another protocol,
-   * `ERR_STOPPED` if `signal` aborts
+   * @throws a system error (`ENOENT` or `ECONNREFUSED`) if no server is listening
+   * @throws TelepathineError `ERR_TIMEOUT` if there is no response, `ERR_DENIED` if the other process uses a different
+   *   protocol, or `ERR_STOPPED` if `signal` aborts
    */
   static open(
     path: string,
@@ -116,12 +116,12 @@ export class ServerConnection {
     })
   }
 
-  /** Whether the last write is pending. */
+  /** Whether the last write is still pending. */
   get busy(): boolean {
     return this.#writing
   }
 
-  /** Writes frames, and calls `written` when the system has taken them. */
+  /** Writes frames, and calls `written` once they have been flushed to the operating system. */
   write(frames: readonly Uint8Array[], written: () => void): void {
     const buffers = encodeFrames(frames)
     this.#writing = true
@@ -134,7 +134,7 @@ export class ServerConnection {
     this.#socket.uncork()
   }
 
-  /** Closes the connection at once, also if the server reads nothing. */
+  /** Closes the connection immediately, even if the server isn't reading. */
   destroy(): void {
     this.#socket.destroy()
   }

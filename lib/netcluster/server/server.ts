@@ -18,7 +18,7 @@ import { buildRoutes } from '../routes.js'
 
 const log = createDebug('telepathine:netcluster')
 
-/** Interval at which a server on loopback looks for an address of its machine. */
+/** How often a server that is listening on loopback checks whether its machine has an external address. */
 const addressPollIntervalMs = 1_000
 
 /** The events emitted by an {@link NCServer}. */
@@ -52,9 +52,9 @@ export class NCServer extends EventEmitter<NCServerEvents> {
   #settings: ServerSettings | undefined
   #network: ServerNetwork | undefined
   #addressCheck: NodeJS.Timeout | undefined
-  /** The receivers of the messages of each channel. */
+  /** The destinations for each channel's messages. */
   #routes = new Map<string, { readonly channels: readonly Channel[]; readonly network: BatchTarget | undefined }>()
-  /** The last start, reload or stop. The next one waits for it. */
+  /** The most recent start, reload or stop operation. The next one waits for it. */
   #lastChange: Promise<unknown> = Promise.resolve()
 
   /**
@@ -156,7 +156,7 @@ export class NCServer extends EventEmitter<NCServerEvents> {
     log('serving %s', [...this.#channels.keys()].join(', '))
   }
 
-  /** Opens all channels, or none. */
+  /** Opens all of the given channels. If any of them fails, none is left open. */
   #openChannels(names: readonly string[], socketdir: string | undefined): Promise<Channel[]> {
     return new SocketDirectory(socketdir).withLock(async () => {
       const opened: Channel[] = []
@@ -177,7 +177,7 @@ export class NCServer extends EventEmitter<NCServerEvents> {
     })
   }
 
-  /** Joins the network in `settings` if it differs from the current network. Returns to the old network on an error. */
+  /** Switches to the network in `settings` if it differs from the current one. On failure, rejoins the old network. */
   async #changeNetwork(before: ServerSettings | undefined, settings: ServerSettings): Promise<void> {
     if (before !== undefined && networkFingerprint(before) === networkFingerprint(settings)) return
     await this.#network?.close()
@@ -192,8 +192,8 @@ export class NCServer extends EventEmitter<NCServerEvents> {
   }
 
   /**
-   * Rejoins the network once the machine has an address. A server that started without an address listens on loopback,
-   * where no other machine can reach it.
+   * Rejoins the network once the machine has an external address. A server that started without one listens on
+   * loopback, where no other machine can reach it.
    */
   #pollForExternalAddress(settings: ServerSettings): void {
     clearInterval(this.#addressCheck)
@@ -245,7 +245,10 @@ export class NCServer extends EventEmitter<NCServerEvents> {
     for (const message of messages) this.#control.receive(agent, message)
   }
 
-  /** Delivers messages by the rules of their channel, but neither to `control` nor back to the network. */
+  /**
+   * Delivers messages from the network according to their channel's rules, but never to `control` or back to the
+   * network.
+   */
   #routeFromNetwork(messages: readonly Uint8Array[]): void {
     if (this.#settings?.dumpnet) print(messages)
     for (const [name, group] of groupByChannel(messages)) {
@@ -263,7 +266,7 @@ export class NCServer extends EventEmitter<NCServerEvents> {
   }
 }
 
-/** Groups consecutive messages of the same channel. */
+/** Groups consecutive messages that belong to the same channel. */
 function groupByChannel(messages: readonly Uint8Array[]): [channel: string, messages: Uint8Array[]][] {
   const groups: [string, Uint8Array[]][] = []
   for (const message of messages) {
@@ -275,12 +278,12 @@ function groupByChannel(messages: readonly Uint8Array[]): [channel: string, mess
   return groups
 }
 
-/** A string that differs between different networks. */
+/** Returns a string that is equal for two configurations only if their network settings are the same. */
 function networkFingerprint({ connecttonet, addr, port, seeds, listen, cluster, network }: ServerSettings): string {
   return connecttonet ? JSON.stringify([addr, port, seeds, listen, cluster, network]) : ''
 }
 
-/** The configuration for `showconfig`. */
+/** Returns the configuration to send in response to `showconfig`. */
 function redactNetworkKey(config: NCConfig): object {
   return config.network === undefined ? config : { ...config, network: '(secret)' }
 }

@@ -6,7 +6,7 @@ import type { Transport } from '../../net/transport.js'
 import type { Problems } from '../health/problems.js'
 import type { SeedRejections } from '../health/seed-rejections.js'
 
-/** What the checks use of their peer. */
+/** The dependencies of the diagnostic checks. */
 export interface CheckDeps {
   readonly view: GossipView
   readonly clock: Clock
@@ -14,7 +14,7 @@ export interface CheckDeps {
   readonly problems: Problems
   readonly reporter: Reporter
   readonly seedRejections: Pick<SeedRejections, 'notReadyReason'>
-  /** The `SeedDiscovery` of the peer, which this folder cannot import. */
+  /** The peer's `SeedDiscovery`, typed structurally because this directory can't import it. */
   readonly seeds: {
     readonly result: SeedResult | undefined
     addresses(): readonly string[]
@@ -27,7 +27,7 @@ export interface CheckDeps {
 /** A condition that is checked every second is cleared once it hasn't been seen for this long. */
 export const conditionTtlMs = 3_000
 
-/** Names the first few: `a, b, c and 2 more`. */
+/** Formats a list, showing only its first few items: `a, b, c and 2 more`. */
 export function formatShortList(items: readonly string[], count = 3): string {
   return `${items.slice(0, count).join(', ')}${items.length > count ? ` and ${items.length - count} more` : ''}`
 }

@@ -2,7 +2,7 @@ import type { Finding, Problem } from '../health/problems.js'
 import type { CheckDeps } from './deps.js'
 
 const subject = 'file descriptors'
-/** A busy server frees a descriptor now and then, so the problem outlasts a few successful checks. */
+/** A busy server occasionally frees a descriptor, so the problem stays active through a few successful checks. */
 const problemTtlMs = 15_000
 
 const explanations = {

@@ -15,7 +15,7 @@ import { advertKey, advertName, decodeProblems, encodeProblems } from './reports
 import { SeedCheck } from './seeds.js'
 import { StalledReplicationCheck } from './stalled-replication.js'
 
-/** What a {@link Diagnosis} uses of its peer. */
+/** The dependencies of {@link Diagnosis}. */
 export interface DiagnosisDeps extends CheckDeps {
   readonly coalescer: TimerCoalescer
   /** False for a simulated peer. */
@@ -34,16 +34,16 @@ interface Checks {
   readonly missed: MissedEventCheck
 }
 
-/** Interval of the checks. */
 const checkIntervalMs = 1_000
 /**
- * This long without a check or heartbeat means a stall of about two seconds, after which other peers suspect this peer.
+ * A gap this long between checks or heartbeats indicates a stall of about two seconds, which is enough for other peers
+ * to suspect this one.
  */
 const stallThresholdMs = 2_500
-/** After a stall, the datagrams that waited in the socket are read within this time. */
+/** The time allowed after a stall for reading the datagrams that queued up in the socket. */
 const backlogReadMs = 2_000
 
-/** Looks for problems while a peer runs, and exchanges them with the other peers. */
+/** Checks for problems while a peer is running, and exchanges the results with the other peers. */
 export class Diagnosis {
   readonly #deps: DiagnosisDeps
   /** The problems of other peers. Only peers with problems have an entry. */
@@ -63,7 +63,7 @@ export class Diagnosis {
     this.#deps = deps
   }
 
-  /** The problems of this peer, or those that another live peer has reported. */
+  /** Returns the problems of this peer, or the problems that another live peer has reported. */
   problemsOf(peer: string): readonly Problem[] {
     const { view, problems } = this.#deps
     if (peer === view.name) return problems.active
@@ -125,7 +125,7 @@ export class Diagnosis {
     this.#checks?.paths.probe(peer)
   }
 
-  /** A message or connection was refused, at either end. */
+  /** Called when either side has rejected a message or connection. */
   rejected(address: string, reason: string, cause: RejectionCause): void {
     this.#checks?.seeds.onRejected(address, reason)
     if ((cause === 'blocked' || cause === 'security:closed') && this.#lacksDescriptors(address)) return
@@ -147,7 +147,7 @@ export class Diagnosis {
       if ((value !== undefined || this.#isAdvertised) && !deps.advertise(advertName, value)) return
       this.#isAdvertised = value !== undefined
     } catch {
-      // a small maxValueBytes has no room for the list, and an outdated list must not stay
+      // The list doesn't fit in a small `maxValueBytes`. Withdraw the previous list, which is now outdated.
       this.#isAdvertised &&= !deps.advertise(advertName, undefined)
     }
     this.#publishedRevision = revision
@@ -177,8 +177,8 @@ export class Diagnosis {
     const checks = this.#checks
     this.#scheduleCheck()
     if (inactiveMs >= stallThresholdMs) {
-      // The other checks are skipped: they would blame the network for input that this process has not read yet.
-      // A process that stalls again and again may never reach the other branch.
+      // Skip the other checks, which would blame the network for input that this process hasn't read yet. Missed events
+      // are still checked, because a process that keeps stalling may never reach the other branch.
       if (problems.counts.stall > 0) checks?.missed.check()
       this.#reportStall(inactiveMs, now)
     } else {
@@ -212,7 +212,7 @@ export class Diagnosis {
 
   #reportStall(inactiveMs: number, now: number): void {
     const { problems } = this.#deps
-    // On average, the stall began halfway between two heartbeats.
+    // On average, the stall started halfway between two heartbeats.
     const seconds = Math.round((inactiveMs - checkIntervalMs / 4) / 1_000)
     this.#resumedAt = now
     problems.extendAll(inactiveMs)
@@ -227,7 +227,7 @@ export class Diagnosis {
     })
   }
 
-  /** The live peers that cannot reach this one. */
+  /** Returns the live peers that report being unable to reach this one. */
   #peersUnableToReachUs(): string[] {
     const { name } = this.#deps.view
     return [...this.#remoteProblems.keys()].filter((peer) =>

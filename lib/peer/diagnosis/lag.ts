@@ -3,10 +3,10 @@ import { type CheckDeps, conditionTtlMs, formatShortList } from './deps.js'
 /** How long lag must last before it is reported. Bursts and short outages clear up sooner. */
 const reportAfterMs = 5_000
 
-/** Finds the peers that stay behind this peer's updates, and notices when this peer stays behind others. */
+/** Detects peers that persistently lag behind this peer's updates, and detects when this peer lags behind others. */
 export class LagCheck {
   readonly #deps: CheckDeps
-  /** Since when each peer has lagged, this one included. */
+  /** When each lagging peer, including this one, started to lag. */
   #laggingSince = new Map<string, number>()
 
   constructor(deps: CheckDeps) {

@@ -1,16 +1,16 @@
 import { backlogAdvice } from '../../gossip/backpressure.js'
 import type { CheckDeps } from './deps.js'
 
-/** The check interval. The cost of counting grows with the number of peers. */
+/** This check runs less often than the others, because its cost grows with the number of peers. */
 const checkIntervalMs = 5_000
-/** The fractions of a limit at which it is reported as near and as reached. */
+/** A limit is reported as near when usage reaches `nearRatio`, and as reached at `reachedRatio`. */
 const nearRatio = 0.8
 const reachedRatio = 0.98
 
-/** Finds the limits of a peer that are near or reached. */
+/** Detects when a peer approaches or reaches one of its limits. */
 export class LimitCheck {
   readonly #deps: CheckDeps
-  /** Options that were reported as near. */
+  /** The options whose limits have been reported as near. */
   readonly #nearLimit = new Set<string>()
   #dueAt = 0
   #rejectedWrites: number

@@ -2,8 +2,8 @@ import type { Finding, Problem } from '../health/problems.js'
 import type { CheckDeps } from './deps.js'
 
 /**
- * Names the cause of missed events. The gap looks the same whether they expired or `maxEventBytes` dropped them. So the
- * report waits for the next check, by which time a stall or a full log has been detected.
+ * Determines why events were missed. The gap looks the same whether they expired or were dropped because of
+ * `maxEventBytes`, so the report waits for the next check, by which time a stall or a full log has been detected.
  */
 export class MissedEventCheck {
   readonly #deps: CheckDeps

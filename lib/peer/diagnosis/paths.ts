@@ -9,37 +9,42 @@ const heartbeatsIfUDPSilent = 30
 const heartbeatsIfUDPActive = 150
 /** The minimum wait before reporting blocked UDP. By then, any dials that could reveal a wrong address are done. */
 const minReportDelayMs = 15_000
-/** Failed dials, `pauseMs` apart, before a peer is reported as unreachable. A crashed peer is declared dead by then. */
+/**
+ * A peer is reported as unreachable after this many failed dials, `retryDelayMs` apart. By then, a crashed peer has
+ * been declared dead.
+ */
 const minFailures = 2
 const retryDelayMs = 4_000
-/** Without UDP, a peer is dialled once it has been an observer for this long. */
+/** If UDP is disabled, a peer is dialed once it has been an observer for this long. */
 const observerDialAfterMs = 10_000
 const maxProbes = 8
 
-/** A live peer whose address may be wrong. */
+/** The state of the test dials to a live peer whose address may be wrong. */
 interface AddressProbe {
   failures: number
-  /** Infinity during a dial. */
+  /** When the next dial is due, or Infinity while one is in flight. */
   dueAt: number
 }
 
 /**
- * Finds blocked UDP, and addresses that cannot be reached. Both leave datagrams unanswered, while a connection that the
- * other side has opened still works. A dial of the address tells them apart.
+ * Detects blocked UDP and unreachable addresses. In both cases, datagrams get no response while a connection opened by
+ * the other side still works, so the address is dialed to distinguish them.
  *
- * Only other peers can see that an address is wrong. Its owner learns that from their reports.
+ * Only other peers can see that an address is wrong. The peer with that address learns of it from their reports.
  */
 export class PathCheck {
   readonly #deps: CheckDeps
   readonly #peersUnableToReachUs: () => readonly string[]
   readonly #lacksDescriptors: (peer: string) => boolean
   readonly #probes = new Map<string, AddressProbe>()
-  /** How long each observer has left datagrams unanswered; without UDP, how long it has been an observer. */
+  /**
+   * How long each observer has failed to respond to datagrams or, if UDP is disabled, how long it has been an observer.
+   */
   #unconfirmedMs = new Map<string, number>()
   #datagramsIn = 0
   #silentMs = 0
 
-  /** @param complainants returns the peers that cannot reach this one */
+  /** @param peersUnableToReachUs returns the peers that report being unable to reach this one */
   constructor(
     deps: CheckDeps,
     peersUnableToReachUs: () => readonly string[],
@@ -50,7 +55,7 @@ export class PathCheck {
     this.#lacksDescriptors = lacksDescriptors
   }
 
-  /** Tests the address of a peer, if that peer is alive. */
+  /** Starts testing a peer's address, if that peer is alive. */
   probe(peer: string): void {
     const { transport, clock } = this.#deps
     if (transport.reaches === undefined || this.#probes.has(peer) || this.#probes.size >= maxProbes) return
@@ -92,13 +97,13 @@ export class PathCheck {
       probe.dueAt = clock.now() + retryDelayMs
       if (isReached) this.#probes.delete(peer)
     }
-    // at the loopback address of a peer on another machine, this peer may reach itself
+    // Don't dial the loopback address of a peer on another machine, because this peer might connect to itself.
     const isElsewhere = view.config.udp && this.#unconfirmedMs.has(peer) && isLocal(peer) && !isLocal(view.name)
     if (isElsewhere) onDialResult(false)
     else transport.reaches?.(peer).then(onDialResult, () => onDialResult(false))
   }
 
-  /** Returns whether this peer's address is wrong. */
+  /** Reports a problem and returns true if other peers can't reach this peer at its address. */
   #checkOwnAddress(): boolean {
     const {
       view: { name },
@@ -126,7 +131,7 @@ export class PathCheck {
     const { heartbeatIntervalMs } = view.config
     const reportDelayMs = (beats: number): number => Math.max(minReportDelayMs, beats * heartbeatIntervalMs)
     const isSilent = this.#silentMs >= reportDelayMs(heartbeatsIfUDPSilent)
-    // a single datagram from the other side does not end the problem
+    // Keep the lower threshold while the problem is active, so that a single incoming datagram doesn't clear it.
     const thresholdMs = reportDelayMs(
       isSilent || problems.counts.udp > 0 ? heartbeatsIfUDPSilent : heartbeatsIfUDPActive,
     )
@@ -136,7 +141,7 @@ export class PathCheck {
       view.peer(peer, clock.now())?.muteMs === 0 &&
       transport.progressOf?.(peer) !== 'failing'
     const mute = [...this.#unconfirmedMs].filter(([peer, ms]) => ms >= thresholdMs && hasTCP(peer))
-    // a wrong clock makes peers refuse datagrams that do arrive
+    // With a wrong clock, datagrams do arrive but are rejected, so UDP isn't to blame.
     if (mute.length === 0 || problems.counts.clock > 0) return
     problems.report(
       {

@@ -6,14 +6,16 @@ import type { CheckDeps } from './deps.js'
 
 /** A rejection is reported once it has recurred for this long, because a killed peer can abort a handshake or two. */
 const reportAfterMs = 3_000
-/** A misconfigured peer tries again sooner than this. */
+/** How long a rejection is remembered. A misconfigured peer retries sooner than this. */
 const problemTtlMs = 15_000
 const maxSources = 256
 
-/** Turns rejections that recur into problems: another key, another cluster, a wrong clock, a limit. */
+/**
+ * Reports recurring rejections as problems, such as a mismatched key or cluster name, clock skew or an exceeded limit.
+ */
 export class RejectionCheck {
   readonly #deps: CheckDeps
-  /** By kind and host. */
+  /** The times of the first and latest rejection, keyed by problem kind and host. */
   readonly #sources = new Map<string, { readonly firstAt: number; lastAt: number }>()
 
   constructor(deps: CheckDeps) {
@@ -22,7 +24,7 @@ export class RejectionCheck {
 
   add(address: string, reason: string, cause: RejectionCause): void {
     const { clock, problems } = this.#deps
-    // the port of an incoming connection changes each time
+    // Ignore the port, which is different for each incoming connection.
     const host = address.replace(/:\d+$/, '')
     const finding = this.#explain(host, reason, cause)
     if (finding === undefined) return
@@ -80,7 +82,7 @@ export class RejectionCheck {
             )
           : found('key', 'has another key, or none', 'give all peers the same network and cluster options')
       default:
-        // A replay is no problem either, because networks duplicate datagrams.
+        // Other causes aren't reported. That includes replays, because networks can duplicate datagrams.
         return undefined
     }
   }

@@ -1,11 +1,11 @@
-/** The form in which peers exchange their problems. */
+/** The format in which peers exchange their problems. */
 import { systemKey } from '../names.js'
 import { maxProblemsPerKind, type Problem, problemKinds, maxProblemTextLength } from '../health/problems.js'
 
-/** The advert with a peer's problems, as JSON. Earlier releases pass it on unread. */
+/** The name of the advert that lists a peer's problems as JSON. Earlier releases forward it without reading it. */
 export const advertName = 'health'
 export const advertKey = systemKey(advertName)
-/** Larger adverts of other peers are ignored, and the own one leaves out problems to fit. */
+/** Maximum size of the advert. Larger adverts from other peers are ignored, and the local one omits problems to fit. */
 const maxAdvertBytes = 16 << 10
 
 export function encodeProblems(problems: readonly Problem[]): Uint8Array | undefined {

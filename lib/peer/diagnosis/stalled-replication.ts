@@ -1,24 +1,28 @@
 import { type CheckDeps, conditionTtlMs, formatShortList } from './deps.js'
 
-/** Repairs and the replacement of a dead connection take a few seconds. */
+/**
+ * How long a transfer must be stalled before it is reported. Repairs and replacing a dead connection take a few
+ * seconds.
+ */
 const reportAfterMs = 15_000
 
-/** Something that this peer expects from another. */
+/** Log entries or a response that this peer is waiting for from another peer. */
 interface PendingTransfer {
-  /** The time without progress in which the other peer's heartbeats have arrived. */
+  /** How long there has been no progress while the other peer's heartbeats kept arriving. */
   ms: number
-  /** The other peer's latest heartbeat, and the time since. */
+  /** The number of the other peer's latest heartbeat. `silentMs` is the time since it arrived. */
   beat: number
   silentMs: number
-  /** Whether the delay is known to be a fault. */
+  /** Whether the delay is known to indicate a problem, rather than just a busy connection. */
   isAbnormal: boolean
 }
 
 /**
- * Finds peers whose heartbeats arrive while their data does not, as with blocked TCP or a wrong MTU. It sends nothing.
+ * Detects peers whose heartbeats arrive while their data doesn't, as happens with blocked TCP or a wrong MTU. The check
+ * is passive and sends nothing.
  *
- * Missing entries of a log are requested by datagram, so their absence is a fault. A request over the connection may
- * wait behind a long upload. A missing answer therefore counts only once that connection has failed.
+ * Missing log entries are requested by datagram, so it is always a problem if they don't arrive. A request over the
+ * connection may be queued behind a long upload, so a missing response counts only once that connection has failed.
  */
 export class StalledReplicationCheck {
   readonly #deps: CheckDeps
@@ -57,7 +61,10 @@ export class StalledReplicationCheck {
     if (stuck.size > 0) this.#report([...stuck])
   }
 
-  /** A blocked process sends no heartbeats either, so only the time between regular heartbeats counts. */
+  /**
+   * Counts only the time in which heartbeats arrive regularly, because a blocked process sends neither data nor
+   * heartbeats.
+   */
   #isOverdue(transfer: PendingTransfer, peer: string, elapsedMs: number): boolean {
     const { view } = this.#deps
     const beat = view.peer(peer)?.beat ?? 0

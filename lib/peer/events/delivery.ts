@@ -14,10 +14,10 @@ import { type ClusterState, undecodable } from '../state.js'
 import { stampBytes, type HybridLogicalClock } from '../hybrid-logical-clock.js'
 import { Topics, type Subscription } from './topics.js'
 
-/** A handler of the user; its arguments depend on the method that added it. */
+/** A user-supplied handler. Its arguments depend on the method that registered it. */
 type Handler = (...values: never[]) => unknown
 
-/** What {@link Delivery} uses of its peer. */
+/** The dependencies of {@link Delivery}. */
 export interface DeliveryDeps {
   readonly announcer: Announcer
   readonly reporter: Reporter
@@ -25,20 +25,20 @@ export interface DeliveryDeps {
   readonly clock: Clock
   readonly state: ClusterState
   readonly stamps: HybridLogicalClock
-  /** A handler may stop the peer: the rest of a batch is not delivered then. */
+  /** Used to check whether a handler has stopped the peer, in which case the rest of the batch isn't delivered. */
   readonly lifecycle: PeerLifecycle
-  /** The stamp of the latest deletion of a believed key, or 0 if none is remembered. */
+  /** Returns the timestamp of a believed key's latest deletion, or 0 if none is remembered. */
   deletionStamp(key: string): number
   /** Called when a local key has changed. */
   onLocalWrite(): void
   rejected(from: string, reason: string, cause: RejectionCause): void
 }
 
-/** Delivers what other peers did to the user's handlers, to the listeners of the emitter, and to observers. */
+/** Delivers updates from other peers to the user's handlers, event listeners and diagnostics channels. */
 export class Delivery {
-  /** Handlers of `hear`, called with `(data, fromPeer, event)`. */
+  /** Handlers registered with `hear`, called with `(data, fromPeer, event)`. */
   readonly hearHandlers = new Topics<Handler>()
-  /** Handlers of `know`, called with `(peer, value, key, expiresAt)`. */
+  /** Handlers registered with `know`, called with `(peer, value, key, expiresAt)`. */
   readonly knows = new Topics<Handler>()
   readonly beliefs: Beliefs
   readonly #deps: DeliveryDeps
@@ -90,7 +90,7 @@ export class Delivery {
     return this.knows.isEmpty && this.beliefs.isEmpty && !announcer.isHeard('set') && !announcer.isWanted('set')
   }
 
-  /** Reports a key of another peer. */
+  /** Notifies `know` handlers and `set` listeners that another peer has set a key. */
   emitSet(
     peer: string,
     key: string,
@@ -104,7 +104,7 @@ export class Delivery {
     announcer.announceIn('set', key, peer, value, expiresAt)
   }
 
-  /** Reports to observers that `set` and `say` return false, or true again. */
+  /** Publishes to the diagnostics channel that `set` and `say` now return false, or return true again. */
   publishBackpressure(state: BackpressureMessage['state']): void {
     if (channel.backpressure.hasSubscribers) channel.backpressure.publish({ self: this.#deps.gossip.view.name, state })
   }
@@ -215,7 +215,7 @@ export class Delivery {
   }
 }
 
-/** Channels for observers; see `diagnostics.ts`. */
+/** Diagnostics channels. See `diagnostics.ts`. */
 const channel = {
   new: channels['telepathine:peer:new'],
   start: channels['telepathine:peer:start'],

@@ -2,16 +2,19 @@ import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { entryOverheadBytes } from '../../gossip/config.js'
 import { TelepathineError } from '../../common/errors.js'
 
-/** An event from before the start. */
+/** An event that was published before the peer started. */
 interface EarlyEvent {
   readonly name: string
   readonly data: Uint8Array
-  /** On the peer's clock. */
+  /** The expiry time, on the peer's clock. */
   readonly expiresAt: number
   readonly forNewcomers: boolean
 }
 
-/** Keeps events from before the start of a peer. An incarnation begins with keys only, so they are sent in it. */
+/**
+ * Buffers events published before the peer has started. A new incarnation's log starts with keys only, so these events
+ * are published once it is running.
+ */
 export class EarlyEvents {
   readonly #maxBytes: number
   #events: EarlyEvent[] = []
@@ -29,7 +32,7 @@ export class EarlyEvents {
     return this.#events.map(({ name }) => name)
   }
 
-  /** @throws TelepathineError `ERR_OVERLOAD` when all together are too large */
+  /** @throws TelepathineError `ERR_OVERLOAD` if the total size of the buffered events would exceed the limit */
   add(event: Omit<EarlyEvent, 'data'>, bytes: BorrowedBytes): void {
     const size = this.#bytes + bytes.length
     if (size > this.#maxBytes) {
@@ -40,7 +43,7 @@ export class EarlyEvents {
     this.#events.push({ ...event, data: Uint8Array.from(bytes) })
   }
 
-  /** Returns the events that are still valid, and forgets all. */
+  /** Empties the buffer and returns the events that haven't expired. */
   take(now: number): readonly EarlyEvent[] {
     const events = this.#events.filter((event) => event.expiresAt > now)
     this.#events = []

@@ -19,10 +19,10 @@ import { joinPath, ListenerBranch, toPath } from './listeners.js'
 
 const log = createDebug('telepathine:peer')
 
-/** Typed by name, because the type of the default import depends on the compiler's `moduleResolution`. */
+/** The type is explicit because the type of the default import depends on the compiler's `moduleResolution`. */
 const Base: typeof EventEmitter2 = eventemitter2.EventEmitter2
 
-/** The protected methods of an {@link Emitter}, for the parts of its owner. */
+/** Exposes the protected methods of an {@link Emitter} to the peer's internal components. */
 export interface Announcer {
   readonly announce: Emitter['announce']
   readonly announceIn: Emitter['announceIn']
@@ -35,22 +35,25 @@ export interface Announcer {
 }
 
 /**
- * EventEmitter2 with wildcards, made safe for names that other peers choose:
+ * EventEmitter2 with wildcards, hardened for event names that other peers choose:
  *
- * - If a handler throws or its promise rejects, the other handlers still run. The error goes to `error`.
+ * - If a handler throws or rejects, the other handlers still run, and the error is emitted as `error`.
  * - Segments such as `__proto__`, `constructor` or `_listeners` are ordinary names. EventEmitter2 keeps listeners in
- * plain objects and would write into `Object.prototype`.
- * - A `*` in an announced name is an ordinary character. In EventEmitter2's `emit` it would reach every listener.
- * - Announcing a name without listeners costs next to nothing.
+ *   plain objects and would write to `Object.prototype`.
+ * - A `*` in an announced name is an ordinary character. With EventEmitter2's `emit`, it would match every listener.
+ * - Announcing a name that has no listeners has almost no overhead.
  *
- * It stores the listeners of names itself, and overrides each method that uses them. The base class keeps those of
- * `onAny`, and throws its usual errors for invalid arguments.
+ * This class stores named listeners itself, and overrides every method that uses them. The base class stores only
+ * `onAny` listeners, and throws its usual errors for invalid arguments.
  */
 export class Emitter extends Base {
   /** The name of the current event. Available as `this.event` inside a handler. */
   declare event: string
   readonly #tree = new ListenerBranch()
-  /** Cache of the listeners of one-segment names. Bounded: only this library's own names are looked up. */
+  /**
+   * Caches the listeners for single-segment names. It is bounded because only the library's own event names are looked
+   * up.
+   */
   readonly #cached = new Map<string, readonly ListenerFn[]>()
   #reporter: Reporter | undefined
 
@@ -58,12 +61,12 @@ export class Emitter extends Base {
     super({ wildcard: true, delimiter: ':' })
   }
 
-  /** @internal This object, with the methods below made public. */
+  /** @internal This emitter, typed so that its protected methods are accessible. */
   protected get announcer(): Announcer {
     return this as unknown as Announcer
   }
 
-  /** @internal Sets the reporter of errors without a listener. */
+  /** @internal Sets the reporter for errors that have no listener. */
   protected reportTo(reporter: Reporter): void {
     this.#reporter = reporter
   }
@@ -125,7 +128,10 @@ export class Emitter extends Base {
     return found
   }
 
-  /** Counts and defers calls itself: EventEmitter2 never removes a deferred `once`, and skips some deferred calls. */
+  /**
+   * Adds a listener. Call counting and deferral are implemented here, because EventEmitter2 never removes a deferred
+   * `once` listener and skips some deferred calls.
+   */
   #add(
     way: 'push' | 'unshift',
     name: event | eventNS,
@@ -134,11 +140,12 @@ export class Emitter extends Base {
     options: boolean | OnOptions | undefined,
   ): this | Listener {
     const hasValidOptions = options !== null && ['undefined', 'boolean', 'object'].includes(typeof options)
-    // No `super` in a private method: TypeScript makes invalid code of it for targets below ES2022, as in ts-jest.
+    // Avoid `super` in a private method, because TypeScript compiles it to invalid code for targets below ES2022, as in
+    // ts-jest.
     if (typeof listener !== 'function' || !hasValidOptions) {
       return Base.prototype.on.call(this, name, listener, options) as this | Listener
     }
-    // EventEmitter2 reads `false` as `async`
+    // EventEmitter2 interprets `false` as `{ async: true }`.
     const given = options === true ? { promisify: true } : options === false ? { async: true } : (options ?? {})
     const call = given.async || given.nextTick || given.promisify ? this.#deferred(listener, given) : listener
     let left = times
@@ -146,7 +153,7 @@ export class Emitter extends Base {
       if (--left === 0) this.#remove(name, counted)
       return call.apply(this, values)
     }
-    // `off` finds a wrapper by its property `listener`, as in Node.js
+    // As in Node.js, `off` finds a wrapper by its `listener` property.
     const stored = times === Infinity && call === listener ? listener : Object.assign(counted, { listener })
     const branch = this.#tree.getOrCreate(toPath(name))
     branch.listeners[way](stored)
@@ -177,7 +184,7 @@ export class Emitter extends Base {
     process.emitWarning(Object.assign(warning, { name: 'MaxListenersExceededWarning', emitter: this, count }))
   }
 
-  /** Calls the listeners for the user's `emit`, and returns their results. Their errors go to the caller. */
+  /** Calls the listeners for a user's `emit` call and returns their results. Errors propagate to the caller. */
   #emit(name: event | eventNS, values: unknown[]): unknown[] {
     const text = joinPath(name) as string
     const call = (listener: ListenerFn, given: unknown[]): unknown => {
@@ -260,7 +267,7 @@ export class Emitter extends Base {
     name: event | eventNS,
     options?: number | WaitForFilter | WaitForOptions,
   ): ReturnType<EventEmitter2['waitFor']> {
-    // The inherited method bypasses `on`. So a plain emitter does the waiting, and gets the events from this one.
+    // The inherited method bypasses `on`, so wait on a plain emitter and forward this emitter's events to it.
     const relay = new Base({ removeListener: true })
     const given = (typeof options === 'function' ? { filter: options } : options) as WaitForOptions | undefined
     const bound = typeof given?.filter === 'function' ? { ...given, filter: given.filter.bind(this) } : given

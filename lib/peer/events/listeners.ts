@@ -3,18 +3,22 @@ import type { event, eventNS, ListenerFn } from 'eventemitter2'
 /** The segments of a name or pattern. */
 export type Path = readonly event[]
 
-/** Where `*` and `**` are wildcards: in the names of the listeners, in the given name, or in both. */
+/**
+ * Where `*` and `**` are treated as wildcards: in the names that listeners are stored under, in the given name, or in
+ * both.
+ */
 type WildcardMode = 'stored' | 'given' | 'both'
 
 /**
- * The listeners of one name, and the branches of all longer names. An emitter holds the root.
+ * A node in a trie of event names. It holds the listeners for one name, and a child for each segment that can follow.
+ * The emitter holds the root.
  *
- * EventEmitter2's own store visits every listener at each removal, so a listener for each request takes quadratic time.
- * `Topics` cannot serve here: it has no symbols, and cannot find the names that a pattern matches.
+ * EventEmitter2's own store visits every listener on each removal, so adding a listener per request takes quadratic
+ * time. `Topics` isn't suitable because it doesn't support symbols and can't find the names that match a pattern.
  */
 export class ListenerBranch {
   readonly listeners: ListenerFn[] = []
-  /** Whether the emitter has warned of too many listeners of this name. */
+  /** Whether the emitter has already warned that this name has too many listeners. */
   hasWarned = false
   readonly #parent: ListenerBranch | undefined
   readonly #segment: event
@@ -29,18 +33,18 @@ export class ListenerBranch {
     return this.#parent ? [...this.#parent.path, this.#segment] : []
   }
 
-  /** The names with listeners. As in EventEmitter2, the newest branch comes first. */
+  /** Returns the names that have listeners. As in EventEmitter2, the newest branch comes first. */
   paths(): event[][] {
     const longer = [...(this.#children?.values() ?? [])].reverse().flatMap((child) => child.paths())
     return this.listeners.length > 0 ? [...longer, this.path] : longer
   }
 
-  /** The branch of exactly this name or pattern. */
+  /** Returns the branch for exactly this name or pattern. */
   get(path: Path): ListenerBranch | undefined {
     return path.reduce<ListenerBranch | undefined>((branch, segment) => branch && branch.#children?.get(segment), this)
   }
 
-  /** As {@link get}, but creates the branch if it is missing. */
+  /** Like {@link get}, but creates the branch if it is missing. */
   getOrCreate(path: Path): ListenerBranch {
     return path.reduce<ListenerBranch>((parent, segment) => {
       const child = parent.#children?.get(segment) ?? new ListenerBranch(parent, segment)
@@ -49,7 +53,7 @@ export class ListenerBranch {
     }, this)
   }
 
-  /** Removes a listener once, also a wrapped one. Returns whether the branch had it. */
+  /** Removes one occurrence of a listener, even if it is wrapped. Returns whether it was found. */
   remove(listener: ListenerFn): boolean {
     const at = this.listeners.findIndex((each) => each === listener || Reflect.get(each, 'listener') === listener)
     if (at < 0) return false
@@ -63,7 +67,7 @@ export class ListenerBranch {
     this.#prune()
   }
 
-  /** Whether `family:name`, or any name in the family, may have a listener. May be true without one. */
+  /** Whether `family:name`, or any name in the family, may have a listener. False positives can occur. */
   mayMatch(family: string, name: string | undefined): boolean {
     if (this.#hasWildcard()) return true
     let branch = this.#children?.get(family)
@@ -79,14 +83,16 @@ export class ListenerBranch {
     return false
   }
 
-  /** The matching branches with listeners. The order is EventEmitter2's: literal segments, then `*`, then `**`. */
+  /**
+   * Returns the matching branches that have listeners, in EventEmitter2's order: literal segments, then `*`, then `**`.
+   */
   matching(path: Path, wildcards: WildcardMode): Set<ListenerBranch> {
     const found = new Set<ListenerBranch>()
     this.#collect(path, 0, wildcards, found)
     return found
   }
 
-  /** The listeners of the matching branches, in a list that later changes do not affect. */
+  /** Returns a snapshot of the listeners on all matching branches. */
   find(path: Path, wildcards: WildcardMode): ListenerFn[] {
     const found: ListenerFn[] = []
     for (const { listeners } of this.matching(path, wildcards)) for (const listener of listeners) found.push(listener)
@@ -116,7 +122,7 @@ export class ListenerBranch {
     return this.#children !== undefined && (this.#children.has('*') || this.#children.has('**'))
   }
 
-  /** Drops the branches that lead to no listener, so that names used once keep no memory. */
+  /** Removes branches that no longer lead to any listener, so that names used only once don't leak memory. */
   #prune(): void {
     const parent = this.#parent
     if (!parent || this.listeners.length > 0 || this.#children) return
@@ -129,11 +135,11 @@ export class ListenerBranch {
 export function toPath(name: event | eventNS): Path {
   if (typeof name === 'symbol') return [name]
   if (typeof name === 'string') return name.split(':')
-  // JavaScript programs also put numbers into the list
+  // JavaScript callers may also pass numbers as segments.
   return name.map((segment: event | number) => (typeof segment === 'symbol' ? segment : String(segment)))
 }
 
-/** Joins a list of segments, unless it has a symbol. */
+/** Joins an array of segments into a string, unless it contains a symbol. */
 export function joinPath(name: event | eventNS): event | eventNS {
   return Array.isArray(name) && !name.some((segment) => typeof segment === 'symbol') ? name.join(':') : name
 }

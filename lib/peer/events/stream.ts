@@ -15,7 +15,7 @@ export interface StreamOptions {
 
 const defaultBufferSize = 1_024
 
-/** Readers of {@link StreamOptions}, for each call that returns a stream. */
+/** A {@link StreamOptions} reader for each method that returns a stream. */
 export const streamOptions = {
   watch: createOptionReader('watch()'),
   listen: createOptionReader('listen()'),
@@ -38,8 +38,8 @@ export class Stream<T> implements AsyncIterableIterator<T> {
   readonly #close: () => void
 
   /**
-   * @param subscribe starts the flow into `push` and returns a function that ends it
-   * @param closed called once when the stream has ended
+   * @param subscribe starts passing items to `push`, and returns a function that unsubscribes
+   * @param closed called once, when the stream has ended
    * @throws TelepathineError `ERR_OPTION` for an invalid option
    */
   constructor(
@@ -66,7 +66,7 @@ export class Stream<T> implements AsyncIterableIterator<T> {
     return this.#queue.isEnded
   }
 
-  /** @internal Whether a reader waits for an item. */
+  /** @internal Whether a reader is waiting for an item. */
   get isAwaited(): boolean {
     return this.#queue.hasReaders
   }

@@ -1,24 +1,24 @@
 /**
- * Handlers by name or pattern. Colons divide names into segments. In a pattern, the segment `*` matches any one segment
- * and `**` any number, including none. All other segments match literally, so every string is a valid name, also `*`
- * and `__proto__`. EventEmitter2's own matcher misreads such names when they are emitted.
+ * A registry of handlers by name or pattern. Colons divide names into segments. In a pattern, the segment `*` matches
+ * exactly one segment, and `**` matches zero or more. All other segments match literally, so every string is a valid
+ * name, including `*` and `__proto__`. EventEmitter2's own matcher misinterprets such names when they are emitted.
  *
- * Patterns are kept in a tree of segments. A lookup follows only the branches that match the name so far.
+ * Patterns are stored in a trie of segments, so a lookup follows only the branches that match the name so far.
  */
 export class Topics<Handler> {
-  /** Its children are whole names, without wildcards. */
+  /** The root for names without wildcards. Its children are keyed by the whole name. */
   readonly #exactRoot = new Branch<Handler>(undefined, '')
   readonly #wildcardRoot = new Branch<Handler>(undefined, '')
   #serial = 0
-  /** Counts the segments that lookups have read. */
+  /** Incremented for each segment that a lookup reads, so that a branch is visited at most once per segment. */
   #step = 0
 
-  /** Whether there is no handler. */
+  /** Whether no handlers are registered. */
   get isEmpty(): boolean {
     return this.#exactRoot.children === undefined && this.#wildcardRoot.children === undefined
   }
 
-  /** Adds a handler; returns a function that removes it. */
+  /** Adds a handler, and returns a function that removes it. */
   add(pattern: string, handler: Handler): () => void {
     const branch =
       parsePattern(pattern)?.reduce((parent, segment) => parent.child(segment), this.#wildcardRoot) ??
@@ -32,8 +32,8 @@ export class Topics<Handler> {
   }
 
   /**
-   * The handlers for a name: exact names first, each group in the order of registration. The list is a snapshot; a
-   * handler removed since then is no longer `active`.
+   * Returns the subscriptions that match a name: exact matches first, then patterns, each in registration order. The
+   * list is a snapshot, so check `active` to skip handlers that have since been removed.
    */
   find(name: string): readonly Subscription<Handler>[] {
     const exact = this.#exactRoot.children?.get(name)?.subscriptions ?? none
@@ -46,7 +46,7 @@ export class Topics<Handler> {
     return exact.length === 0 ? wild : [...exact, ...wild]
   }
 
-  /** The branches whose patterns match a name, each once. */
+  /** Returns the branches whose patterns match a name, without duplicates. */
   #matching(name: string): Branch<Handler>[] {
     let branches: Branch<Handler>[] = []
     this.#step++
@@ -68,7 +68,7 @@ export class Topics<Handler> {
     return branches
   }
 
-  /** Also enters a `**` that follows, as it may match no segment. */
+  /** Adds a branch to the matches, along with its `**` child, because `**` can match zero segments. */
   #visit(branch: Branch<Handler> | undefined, branches: Branch<Handler>[]): void {
     if (branch === undefined || branch.visitedAtStep === this.#step) return
     branch.visitedAtStep = this.#step
@@ -82,16 +82,16 @@ export class Topics<Handler> {
 /** A registered handler. */
 export interface Subscription<Handler> {
   readonly handler: Handler
-  /** Rises in the order of registration. */
+  /** A sequence number that gives the registration order. */
   readonly serial: number
   active: boolean
 }
 
-/** A segment of patterns, with the subscriptions of those that end there. */
+/** A trie node for one pattern segment, with the subscriptions whose patterns end at that segment. */
 class Branch<Handler> {
-  /** Undefined instead of empty: even an empty Map would hash the name. */
+  /** Undefined when there are no children, because a lookup in an empty `Map` would still hash the name. */
   children: Map<string, Branch<Handler>> | undefined
-  /** The last step of a lookup that reached it. */
+  /** The most recent lookup step that visited this branch. */
   visitedAtStep = 0
   readonly isGlobstar: boolean
   readonly #parent: Branch<Handler> | undefined
@@ -133,7 +133,7 @@ class Branch<Handler> {
     Branch.#prune(this)
   }
 
-  /** Removes a branch and its ancestors, as far as they lead to no subscription. */
+  /** Removes a branch and its ancestors if they no longer lead to any subscription. */
   static #prune<Handler>(leaf: Branch<Handler>): void {
     for (let branch = leaf; branch.#parent && !branch.children && !branch.isSubscribed; branch = branch.#parent) {
       branch.#parent.children?.delete(branch.#segment)
@@ -144,18 +144,18 @@ class Branch<Handler> {
 
 const none: readonly never[] = []
 
-/** Whether a branch matches whatever follows in a name. */
+/** Whether a branch is a trailing `**`, which matches the rest of any name. */
 function matchesAnySuffix({ isGlobstar, children }: Branch<unknown>): boolean {
   return isGlobstar && children === undefined
 }
 
-/** The segments of a pattern; undefined without wildcards. */
+/** Splits a pattern into segments, or returns undefined if it has no wildcards. */
 function parsePattern(pattern: string): string[] | undefined {
   const segments = pattern.split(':').filter((segment, i, all) => segment !== '**' || all[i - 1] !== '**')
   return segments.includes('*') || segments.includes('**') ? segments : undefined
 }
 
-/** Compiles a pattern to a test of names; undefined without wildcards. */
+/** Compiles a pattern into a predicate for names, or returns undefined if it has no wildcards. */
 export function compilePattern(pattern: string): ((name: string) => boolean) | undefined {
   if (parsePattern(pattern) === undefined) return undefined
   const topics = new Topics<undefined>()

@@ -8,7 +8,7 @@ import type { Traffic, Transport } from '../../net/transport.js'
 import type { Rejections } from './rejections.js'
 import { writeTimeMs } from '../hybrid-logical-clock.js'
 
-/** What counters are read from. */
+/** The sources that the counters are read from. */
 export interface CountersDeps {
   readonly view: GossipView
   readonly clock: Clock
@@ -25,22 +25,22 @@ export class Counters {
   readonly own = { set: 0, delete: 0, say: 0 }
   /** Remote writes, and local keys that expired. */
   readonly heard = { set: 0, delete: 0, expired: 0, say: 0, missed: 0 }
-  /** Changes of membership. */
+  /** Membership changes. */
   readonly peers = { new: 0, start: 0, left: 0, failed: 0, forgotten: 0, suspect: 0, trust: 0 }
-  /** Frames of the layers on the peer, and their bytes. */
+  /** Frames that the peer's layers have sent and received, and their total size. */
   readonly frames = { sent: { messages: 0, bytes: 0 }, received: { messages: 0, bytes: 0 } }
   /** Layer messages that were skipped because their kind is from a newer release. */
   unknownFrames = 0
   /**
-   * Seconds from a value being set to its arrival here, by the clocks of both peers. Excludes values that were set
-   * before their peer was discovered: their age is not a delay.
+   * Replication latency in seconds, from when a value is set until it arrives here, measured with both peers' wall
+   * clocks. Values set before their peer was discovered are excluded, because their age isn't latency.
    */
   readonly delays = new Distribution(latencyBuckets)
   readonly view: GossipView
-  /** When counting began, in Unix milliseconds. */
+  /** When counting started, in Unix milliseconds. */
   readonly createdAt: number
   readonly #deps: CountersDeps
-  /** When each peer was discovered, unix ms. Bounded by the peers known. */
+  /** When each peer was discovered, in Unix milliseconds. Bounded by the number of known peers. */
   readonly #discoveredAt = new Map<string, number>()
 
   constructor(deps: CountersDeps) {
@@ -74,18 +74,18 @@ export class Counters {
     return this.#deps.transport.traffic
   }
 
-  /** Open and opening connections; undefined for a transport without any. */
+  /** The number of open and opening connections, or undefined if the transport doesn't use connections. */
   get connections(): number | undefined {
     return this.#deps.transport.connections
   }
 
-  /** Bytes that wait on the connections to all live peers. */
+  /** Total bytes queued on the connections to all live peers. */
   get queuedBytes(): number {
     const { view, transport } = this.#deps
     return view.peers('live').reduce((sum, peer) => sum + transport.backlog(peer), 0)
   }
 
-  /** Messages, sections and entries whose kind only a later release knows. */
+  /** The number of messages, sections and entries that were skipped because their kind is from a newer release. */
   get unknown(): number {
     return this.view.stats.unknown + this.unknownFrames
   }

@@ -4,8 +4,8 @@ import { isLoopback } from '../../net/address/address.js'
 import type { Settings } from '../option-checks.js'
 
 /**
- * Warns if other machines can reach the peer, and its cluster has neither a name nor a key. Two such clusters merge for
- * good when the address of a dead peer passes from one cluster to the other.
+ * Warns if other machines can reach the peer and its cluster has neither a custom name nor a key. Two such clusters
+ * merge permanently if one of them reuses the address of a dead peer from the other.
  */
 export function warnIfOpen({ bind, security, transport, gossip }: Settings, reporter: Reporter): void {
   const isIsolated = isLoopback(bind) || security !== undefined || gossip.cluster !== defaultConfig.cluster

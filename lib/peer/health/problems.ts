@@ -34,43 +34,43 @@ export const problemKinds = [
 /** See {@link problemKinds}. */
 export type ProblemKind = (typeof problemKinds)[number]
 
-/** A sign that something is wrong. */
+/** A symptom that a check has detected. */
 export interface Finding {
   readonly kind: ProblemKind
-  /** Tells problems of one kind apart: a peer, a service, an option. */
+  /** Distinguishes problems of the same kind, for example by peer, service or option. */
   readonly subject: string
   readonly cause: string
   readonly remedy: string
-  /** The text of an error. It may be private, so only the logger gets it, after the cause. */
+  /** An error message, which is appended to the cause. It may be sensitive, so only the logger receives it. */
   readonly detail?: string
 }
 
-/** A problem that stands. Other peers may report kinds that only a later release knows. */
+/** An active problem. `kind` is a plain string because other peers may report kinds from a newer release. */
 export interface Problem extends Omit<Finding, 'kind' | 'detail'> {
   readonly kind: string
-  /** Unix time in milliseconds. */
+  /** When the problem started, as Unix time in milliseconds. */
   readonly since: number
 }
 
-/** How long a single event, such as a stall, counts as a problem. */
+/** How long a one-off incident, such as a stall, remains an active problem. */
 export const defaultProblemTtlMs = 60_000
-/** Most problems of one kind at a time. Strangers can cause some kinds. */
+/** Maximum number of active problems of each kind. The limit is needed because outsiders can trigger some kinds. */
 export const maxProblemsPerKind = 5
-/** Longest subject, cause or remedy. */
+/** Maximum length of a subject, cause or remedy. */
 export const maxProblemTextLength = 400
 
 /**
- * The problems of one peer. A problem begins with the first report of a finding, and ends when the reports have ceased.
- * The logger, the metrics and the other peers all read this one list.
+ * A peer's active problems. A problem starts when a finding is first reported, and clears when it is no longer
+ * reported. The logger, the metrics and the other peers all use this list.
  */
 export class Problems implements ReportSink {
-  /** Whether the peer looks for problems. Findings are ignored otherwise. */
+  /** Whether the peer is checking for problems. If not, findings are ignored. */
   isEnabled = false
-  /** Rises when a problem begins or ends. */
+  /** Incremented whenever a problem starts or clears. */
   revision = 0
-  /** How many problems of each kind have begun. */
+  /** The total number of problems that have started, by kind. */
   readonly startedCounts = zeroCounts()
-  /** Sums of the reported losses, by thing and code. Bounded by the numbers of things and codes. */
+  /** Loss totals, keyed by what was lost and the error code. Bounded because both come from fixed sets. */
   readonly losses = new Map<string, { readonly what: string; readonly code: string; count: number }>()
   /** How many warnings were reported, by code. */
   readonly warnings = new Map<string, number>()
@@ -86,17 +86,17 @@ export class Problems implements ReportSink {
     this.#logger = logger
   }
 
-  /** The oldest first. */
+  /** The active problems, oldest first. */
   get active(): Problem[] {
     return Array.from(this.#active.values(), ({ problem }) => problem)
   }
 
-  /** How many problems of each kind stand. */
+  /** The number of active problems of each kind. */
   get counts(): Readonly<Record<ProblemKind, number>> {
     return this.#counts
   }
 
-  /** Begins a problem, or prolongs it. It ends after `lastsMs` without a further report. */
+  /** Starts or extends a problem. It clears if it isn't reported again within `ttlMs`. */
   report(finding: Finding, ttlMs = defaultProblemTtlMs): void {
     if (this.#activate(finding, ttlMs)) this.#log('warn', formatLogLine(finding))
   }
@@ -114,12 +114,12 @@ export class Problems implements ReportSink {
     this.#activate({ kind, subject: error === undefined ? subject : code, cause, remedy }, defaultProblemTtlMs)
   }
 
-  /** Writes the line of a loss or a warning, also after a stop. */
+  /** Logs a loss or a warning, even after the peer has stopped. */
   log(report: Report): void {
     this.#log('warn', `${formatLogLine(report)} ${formatReportSuffix(report)}`)
   }
 
-  /** Writes a line about something that is no problem. */
+  /** Logs an informational message. */
   logInfo(text: string): void {
     this.#log('info', oneLine(text))
   }
@@ -128,12 +128,14 @@ export class Problems implements ReportSink {
     return this.#logger !== undefined
   }
 
-  /** Writes a private text to the logger alone, as one line. The caller bounds its length and rate. */
+  /**
+   * Sends a possibly sensitive message only to the logger, as a single line. The caller must limit its length and rate.
+   */
   logPrivate(level: keyof Logger, text: string): void {
     this.#log(level, escapeControls(text))
   }
 
-  /** Returns whether the problem is new. */
+  /** Starts or extends a problem, and returns whether it is new. */
   #activate({ kind, subject, cause, remedy }: Finding, ttlMs: number): boolean {
     if (!this.isEnabled) return false
     const now = this.#clock.now()
@@ -150,7 +152,7 @@ export class Problems implements ReportSink {
     return true
   }
 
-  /** Ends the problems whose reports have ceased. */
+  /** Clears the problems that are no longer being reported. */
   expire(): void {
     const now = this.#clock.now()
     for (const [key, { problem, startedAt, endsAt }] of this.#active) {
@@ -158,18 +160,18 @@ export class Problems implements ReportSink {
       this.#active.delete(key)
       this.#counts[problem.kind as ProblemKind]--
       this.revision++
-      // Losses and warnings get no line that says "over", because time does not undo them.
+      // Losses and warnings aren't logged as "over", because time doesn't undo them.
       if (problem.kind === 'loss' || problem.kind === 'warning') continue
       this.#log('info', `resolved ${Math.round((now - startedAt) / 1_000)} s after it was reported: ${problem.cause}`)
     }
   }
 
-  /** A stall of this process says nothing about the other problems, so it does not count towards their end. */
+  /** Delays the expiry of all problems. Used after a stall, during which the checks couldn't report them again. */
   extendAll(ms: number): void {
     for (const each of this.#active.values()) each.endsAt += ms
   }
 
-  /** Forgets all problems without a line, because a stop solves none of them. */
+  /** Removes all problems without logging them as cleared, because a shutdown doesn't solve them. */
   clear(): void {
     this.#active.clear()
     this.#counts = zeroCounts()
@@ -189,7 +191,7 @@ export class Problems implements ReportSink {
   }
 }
 
-/** The message of anything that was thrown, short enough for a line. Never throws. */
+/** Returns the message of any thrown value, redacted and truncated to fit in a log line. Never throws. */
 export function shortErrorMessage(thrown: unknown): string {
   return redact(errorReason(thrown)).slice(0, maxProblemTextLength / 2)
 }

@@ -2,12 +2,11 @@ import type { RejectionKind } from '../../common/pure/rejection-cause.js'
 import type { Rejection } from '../types.js'
 
 const intervalMs = 10_000
-/** Most events in one interval. */
 const maxReportsPerInterval = 16
 
-/** Counts rejected input, and reports it once in 10 s for each host and reason, at most 16 times in all. */
+/** Counts rejected input. In each 10 s interval, it reports once per host and reason, and at most 16 times in total. */
 export class Rejections {
-  /** Total of rejected messages and connections. */
+  /** The total number of rejected messages and connections. */
   total = 0
   /** The total by kind. */
   readonly byKind: Record<RejectionKind, number> = {
@@ -32,7 +31,7 @@ export class Rejections {
     this.#report = report
   }
 
-  /** Counts one, and reports it unless it is a repetition. */
+  /** Counts a rejection, and reports it unless it is a duplicate or the rate limit has been reached. */
   add(address: string, reason: string, kind: RejectionKind): void {
     this.total++
     this.byKind[kind]++

@@ -3,15 +3,20 @@ import type { Clock } from '../../common/time/clock.js'
 import type { GossipView } from '../../gossip/views.js'
 import { ipFamily, parseAddress } from '../../net/address/address.js'
 
-/** A peer is established once it has run this long without a refusal. Until then, a DNS cache may hide its seeds. */
+/**
+ * A peer is considered established once it has run this long without being rejected. Until then, a DNS cache may be
+ * hiding its seeds.
+ */
 const establishedAfterMs = 30_000
-/** Seeds are tried more often than this, so a refusal without repetition is over. */
+/** A rejection expires if it doesn't recur within this time. Seeds are retried more often than this. */
 const rejectionTtlMs = 30_000
 
 const remedy = 'check the cluster, network and tls options, and the releases on both sides'
-/** A process that has run out of file descriptors looks like one behind a firewall. */
+/**
+ * The remedy mentions EMFILE because a process that has run out of file descriptors looks like one behind a firewall.
+ */
 export const blockedRemedy = 'open its port for TCP and UDP in both directions, or look for EMFILE in its log'
-/** Remedy for each kind of refusal. Other kinds do not count as refusals. */
+/** The remedy for each kind of seed rejection. Kinds that aren't listed are ignored. */
 const remedies: Partial<Record<RejectionKind, string>> = {
   cluster: remedy,
   security: remedy,
@@ -24,13 +29,13 @@ type SeedStates = Pick<
   'deadMemberAt' | 'isComplete' | 'isFounder' | 'isJoined' | 'peers' | 'seedAddresses' | 'seedsListedAt'
 >
 
-/** A seed that refuses this peer. */
+/** A seed's rejection of this peer. */
 export interface SeedRejection {
   /** The seed, or an address that it resolves to. */
   readonly address: string
-  /** The reason, as far as it shows at this end. */
+  /** The reason, as far as this peer can tell. */
   readonly reason: string
-  /** Time of the first refusal, on the peer's clock. */
+  /** When the seed first rejected this peer, on the peer's clock. */
   readonly since: number
 }
 
@@ -43,20 +48,23 @@ interface Entry {
 }
 
 /**
- * Seeds that refuse this peer for its release, cluster name or key, or that only UDP can reach. They keep a new peer
- * from becoming ready, so that a rolling upgrade stops instead of splitting the cluster.
+ * Tracks seeds that reject this peer because of its release, cluster name or key, or that are reachable only over UDP.
+ * They prevent a new peer from becoming ready, so that a rolling upgrade halts instead of splitting the cluster.
  */
 export class SeedRejections {
   readonly #view: SeedStates
   readonly #clock: Pick<Clock, 'now'>
-  /** Seeds, without this peer's own address. */
+  /** Returns the seeds, excluding this peer's own address. */
   readonly #seeds: () => readonly string[]
-  /** The latest refusal of each address. Bounded by the seeds. */
+  /** The latest rejection for each address. Bounded by the number of seeds. */
   readonly #rejections = new Map<string, Entry>()
-  /** The start, or the time at which the latest refusal expires. */
+  /** When the peer started, or when the latest rejection expires. */
   #rejectionFreeSince = 0
   #isEstablished = false
-  /** Whether `#isAccepted` held at any refusal. The other members may have been forgotten since. */
+  /**
+   * Whether `#isAccepted` was true at the time of any rejection. It is stored because the other members may have been
+   * forgotten since.
+   */
   #wasAccepted = false
 
   constructor(view: SeedStates, clock: Pick<Clock, 'now'>, seeds: () => readonly string[]) {
@@ -65,14 +73,16 @@ export class SeedRejections {
     this.#seeds = seeds
   }
 
-  /** Forgets all refusals at a new start. */
+  /** Clears all rejections when the peer starts. */
   start(): void {
     this.#rejections.clear()
     this.#isEstablished = this.#wasAccepted = false
     this.#rejectionFreeSince = this.#clock.now()
   }
 
-  /** Notes a refusal at either end of a connection to an address. Only seeds and their addresses count. */
+  /**
+   * Records that either side rejected a connection to an address. Addresses that don't belong to a seed are ignored.
+   */
   add(address: string, reason: string, kind: RejectionKind): void {
     if (remedies[kind] === undefined) return
     if (!this.#seeds().includes(address) && this.#view.seedAddresses?.includes(address) !== true) return
@@ -92,7 +102,10 @@ export class SeedRejections {
     return this.#distinct().map(({ rejection }) => rejection)
   }
 
-  /** The reason why this peer is not ready; undefined if it is. A new process can't affect a member of a cluster. */
+  /**
+   * Why this peer isn't ready, or undefined if it is. A newly started process can't make an existing cluster member
+   * unready by rejecting it.
+   */
   get notReadyReason(): string | undefined {
     const distinct = this.#distinct()
     const [first] = distinct
@@ -105,7 +118,7 @@ export class SeedRejections {
     return `${who} this peer (${reason}); ${remedies[first.kind]}`
   }
 
-  /** Whether this peer has copied a running cluster, or has founded one that another peer has been in. */
+  /** Whether this peer has synced with a running cluster, or has founded a cluster that another peer has joined. */
   get #isAccepted(): boolean {
     return this.#view.isComplete && (!this.#view.isFounder || this.#view.peers('all').length > 0)
   }
@@ -116,7 +129,7 @@ export class SeedRejections {
     return members.size > 1 && this.#view.peers('live').length === 0
   }
 
-  /** Drops the expired refusals, and returns one for each process that rejects this peer. */
+  /** Removes expired rejections, and returns one entry for each process that rejects this peer. */
   #distinct(): Entry[] {
     for (const [address, { lastAt }] of this.#rejections) {
       if (lastAt < this.#clock.now() - rejectionTtlMs || this.#view.isJoined(address)) this.#rejections.delete(address)

@@ -1,15 +1,18 @@
-/** Workers of node:cluster share the port of a web server, so programs expect that of a peer's port too. */
+/** `node:cluster` workers share a web server's port, so users may wrongly expect them to share a peer's port too. */
 import type { Cluster } from 'node:cluster'
 import { errorCodeOf } from '../../common/thrown.js'
 
-/** Whether an error says that the port is taken, and this process is a worker of node:cluster. */
+/** Whether the error is `EADDRINUSE` and this process is a `node:cluster` worker. */
 export function isPortTakenInWorker(error: unknown): boolean {
   return (
     errorCodeOf(error) === 'EADDRINUSE' && (process.getBuiltinModule('node:cluster') as unknown as Cluster).isWorker
   )
 }
 
-/** Adds the remedy to such an error. It stays the system's error, as programs test its code. */
+/**
+ * Appends a hint to an `EADDRINUSE` error in a cluster worker. The original error is kept, because applications check
+ * its code.
+ */
 export function addClusterWorkerHint(error: unknown): unknown {
   if (!(error instanceof Error) || !isPortTakenInWorker(error)) return error
   const { message, stack } = error

@@ -21,14 +21,14 @@ function getFastifyState(fastify: FastifyInstance): FastifyState | undefined {
   return key === undefined ? undefined : (Reflect.get(fastify, key) as FastifyState)
 }
 
-/** Marks the options of our own call of Fastify's `listen`. */
+/** Marks the options that this module passes to Fastify's `listen`. */
 const sharedPortMarker = Symbol('telepathine shared port')
 
 const apps = new WeakMap<object, FastifyApp>()
 
 /**
- * The Fastify instance of a server that shares a port. Fastify runs `onListen` and honours `forceCloseConnections` only
- * after its own `listen`, so this class calls that.
+ * Wraps the Fastify instance of a server that shares a peer's port. This class calls Fastify's `listen`, because
+ * Fastify doesn't run `onListen` hooks or honor `forceCloseConnections` otherwise.
  */
 export class FastifyApp {
   readonly #fastify: FastifyInstance
@@ -52,33 +52,40 @@ export class FastifyApp {
 
   constructor(fastify: FastifyInstance) {
     this.#fastify = fastify
-    // Only the user may call `ready()`: it forbids further routes, and never resolves within a plugin.
+    // Leave calling `ready()` to the user, because it prevents adding more routes and never resolves inside a plugin.
     fastify.addHook('onReady', () => {
       this.#isReady = true
       this.listen()
     })
   }
 
-  /** Lets Fastify listen, once it is ready and the port is open. */
+  /** Calls Fastify's `listen` once Fastify is ready and the port is open. */
   listen(): void {
     const address = this.#address()
     if (address === undefined || !this.#isReady || this.#hasListened) return
     if (getFastifyState(this.#fastify)?.closing === true) return
     this.#hasListened = true
-    // It fails if Fastify has listened before, or if `ready()` fails, whose caller gets that error.
+    // This fails if Fastify has already listened, or if `ready()` fails, in which case its caller receives the error.
     this.#fastify.listen({ port: address.port, host: address.address, [sharedPortMarker]: true }).catch(() => undefined)
   }
 
-  /** Answers a call of the server's `listen` if it results from {@link FastifyApp.listen}. */
+  /**
+   * Handles a call to the server's `listen` if it originates from {@link FastifyApp.listen}, and returns whether it
+   * did.
+   */
   interceptListen(options: unknown): boolean {
     if (typeof options !== 'object' || options === null || !(sharedPortMarker in options)) return false
     const { server } = this.#fastify
-    // Fastify has just added its listener. The others get the event from the peer, and must not get it twice.
+    // Call only the listener that Fastify has just added. The others get the event from the peer, and must not get it
+    // twice.
     if (this.#address() !== undefined) server.rawListeners('listening').at(-1)?.call(server)
     return true
   }
 
-  /** Fastify listens only once. Our call must not use that up, but `close` needs its effect until the user listens. */
+  /**
+   * Lets the user call `listen` after the peer has stopped, even though Fastify normally listens only once. The
+   * `listening` flag is reset only at that point, because `close` relies on it until then.
+   */
   #allowListenAfterStop(): void {
     const fastify = this.#fastify
     const { listen } = fastify
@@ -92,7 +99,10 @@ export class FastifyApp {
     }
   }
 
-  /** Before `ready()`, Fastify skips hooks and schemas, and throws at some requests, which would end the process. */
+  /**
+   * Responds with 503 until `ready()`. Before then, Fastify skips hooks and schemas, and throws on some requests, which
+   * would crash the process.
+   */
   #rejectUntilReady(): void {
     const { server } = this.#fastify
     const emit: (name: string, ...values: unknown[]) => boolean = server.emit.bind(server)
@@ -113,7 +123,8 @@ export class FastifyApp {
   }
 }
 
-// A server has no reference to its instance. Fastify announces each new one here, for instrumentation.
+// A server has no reference to its Fastify instance, but Fastify publishes each new instance on this diagnostics
+// channel.
 subscribe('fastify.initialization', (message) => {
   const { fastify } = message as { fastify: FastifyInstance }
   apps.set(fastify.server, new FastifyApp(fastify))

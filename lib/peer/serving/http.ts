@@ -2,15 +2,15 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import type { PeerPort } from '../port.js'
 
-/** The checked option `http`. */
+/** The validated `http` option. */
 export interface HTTPSettings {
-  /** Without a slash at the end; empty for the root. */
+  /** The path prefix without a trailing slash, or an empty string for the root. */
   readonly path: string
   readonly token: string | undefined
   readonly private: boolean
-  /** Canonical; with `address`. */
+  /** The accepted hostnames in canonical form, including the peer's `address`. */
   readonly hosts: readonly string[]
-  /** The option `hosts` alone. */
+  /** Only the hostnames from the `hosts` option. */
   readonly pages: readonly string[]
   readonly maxBodyBytes: number
   readonly legacy: boolean
@@ -21,22 +21,22 @@ export interface HTTPSettings {
 export interface HTTPService {
   /** Serves a connection whose first bytes, `head`, have been read already. */
   accept(socket: Socket, head: Uint8Array): void
-  /** Answers a request that a user's server has received; see `mount.ts`. */
+  /** Handles a request received by the user's server. See `mount.ts`. */
   handle(request: IncomingMessage, response: ServerResponse): void
-  /** Takes over the connection of a WebSocket that a user's server has received. */
+  /** Takes over a WebSocket connection received by the user's server. */
   upgrade(request: IncomingMessage, socket: Socket, head: Buffer): void
-  /** Answers `/readyz` with 503, and serves on until balancers have noticed. */
+  /** Makes `/readyz` respond with 503, but keeps serving while load balancers notice. */
   drain(): void
-  /** Closes all connections. Requests under way get a moment to finish. */
+  /** Closes all connections, after giving in-flight requests a short time to finish. */
   close(): Promise<void>
 }
 
-/** Makes the server of a peer. `isLocal`: only this machine reaches the peer. */
+/** Creates a peer's HTTP server. `isLocal` is true if only this machine can reach the peer. */
 type HTTPServiceFactory = (port: PeerPort, settings: HTTPSettings & { readonly isLocal: boolean }) => HTTPService
 
 let load: (() => Promise<HTTPServiceFactory>) | undefined
 
-/** Registers the HTTP server, which is loaded for the first peer that has the option `http`. */
+/** Registers the loader of the HTTP server, which is imported only once a peer has the `http` option. */
 export function registerHTTP(loader: () => Promise<HTTPServiceFactory>): void {
   load = loader
 }

@@ -7,8 +7,8 @@ type Upgrade = [request: IncomingMessage, socket: Socket, head: Buffer]
 type UpgradeCallback = (request: IncomingMessage) => boolean
 
 /**
- * Serves the routes of a peer on a user's server, below a path. The server emits no event for their requests, because
- * frameworks answer everything that they see: `ws`, for instance, refuses upgrades with a foreign path.
+ * Mounts a peer's routes under a path on the user's server. The server doesn't emit events for these requests, because
+ * frameworks respond to every request they see. For example, `ws` rejects upgrades on paths it doesn't know.
  */
 export class Mount {
   readonly #server: Server
@@ -20,7 +20,7 @@ export class Mount {
   #service: HTTPService | undefined
   #shouldUpgrade: UpgradeCallback | undefined
 
-  /** @param requests is informed of each request that the server does not emit */
+  /** @param requests notified of each request that the server doesn't emit */
   constructor(server: Server, isSecure: boolean, requests: ServerRequests) {
     this.#requests = requests
     this.#server = server
@@ -34,13 +34,13 @@ export class Mount {
     server.on(this.#connectionEvent, () => this.#wrapUpgradeCallback())
   }
 
-  /** Serves requests below `path`, which has no slash at its end. A service that has closed still answers with 503. */
+  /** Serves requests under `path`, which has no trailing slash. A service that has closed still responds, with 503. */
   serve(path: string, service: HTTPService): void {
     this.#path = path
     this.#service = service
   }
 
-  /** Handles an event if it is a request for the peer. */
+  /** Handles a server event if it is a request for the peer, and returns whether it did. */
   #intercept(name: string, values: readonly unknown[]): boolean {
     const service = this.#service
     if (service === undefined || (name !== 'request' && name !== 'checkContinue' && name !== 'upgrade')) return false

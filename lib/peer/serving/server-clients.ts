@@ -2,32 +2,35 @@ import type { Server } from 'node:http'
 import type { BlockList, Socket } from 'node:net'
 import { Server as TLSServer } from 'node:tls'
 
-/** A peer sends its first bytes at once. A connection that is silent for this long is treated as a client's. */
+/** A peer sends its first bytes immediately, so a connection that is silent for this long is treated as a client. */
 const detectionTimeoutMs = 250
 
-/** The longest delay of a timer. */
+/** The longest delay that `setTimeout` supports. */
 const maxTimerDelayMs = 2 ** 31 - 1
 
 /** Before Node.js 21, a `maxConnections` of 0 means no limit. */
 const isZeroUnlimited = Number.parseInt(process.versions.node) < 21
 
 /**
- * The connections of a user's server on a shared port. The server cannot see a connection before its first bytes show
- * that it is no peer's. Until then, this class applies the server's limits to it.
+ * Tracks the connections of a user's server on a shared port. The server doesn't see a connection until its first bytes
+ * show that it isn't from a peer, so this class enforces the server's limits until then.
  *
- * A silent connection is not simply passed on: the server would answer a slow peer with status 400.
+ * A silent connection can't simply be handed to the server, which would respond to a slow peer with status 400.
  */
 export class ServerClients {
   readonly #server: Server
-  /** The connections that count against `maxConnections`: those of the server, and silent ones. */
+  /** The connections that count toward `maxConnections`: the server's own, and those that have stayed silent. */
   readonly #counted = new Set<Socket>()
-  /** The connections that may still be from peers. */
+  /** The connections that may still turn out to be from peers. */
   readonly #unidentified = new Set<Socket>()
-  /** Those of them that the server has closed. They end as soon as they are treated as a client's. */
+  /**
+   * Unidentified connections that the server has asked to close. They are destroyed as soon as they are treated as
+   * clients.
+   */
   readonly #pendingClose = new WeakSet<Socket>()
   readonly #timers = new Map<Socket, NodeJS.Timeout>()
   #isOpen = false
-  /** Ends a pending `close`, once the last connection is gone. */
+  /** Completes a pending `close` once the last connection is gone. */
   #onEmpty: (() => void) | undefined
 
   constructor(server: Server) {
@@ -39,7 +42,7 @@ export class ServerClients {
     return this.#isOpen
   }
 
-  /** Whether `close` waits for connections. */
+  /** Whether `close` is waiting for connections to end. */
   get isClosing(): boolean {
     return this.#onEmpty !== undefined
   }
@@ -51,7 +54,7 @@ export class ServerClients {
     return count
   }
 
-  /** Whether a connection has not sent its first bytes. */
+  /** Whether any connection has yet to send its first bytes. */
   get hasUnidentified(): boolean {
     return this.#unidentified.size > 0
   }
@@ -66,27 +69,27 @@ export class ServerClients {
     this.#unidentified.add(socket)
     socket.on('close', () => this.remove(socket))
     this.#after(socket, detectionTimeoutMs, () => {
-      // A closed server must not cost slow peers their connections.
+      // Closing the server must not disconnect peers that are slow to send their first bytes.
       if (!this.#isOpen && !this.#pendingClose.has(socket)) return
       if (this.#tryAddClient(socket)) this.#startIdleTimeout(socket, stopWaiting)
     })
   }
 
-  /** A connection has closed, or is from a peer. */
+  /** Stops tracking a connection that has closed or has turned out to be from a peer. */
   remove(socket: Socket): void {
     this.#unidentified.delete(socket)
     this.#stopTimer(socket)
     if (this.#counted.delete(socket) && this.#counted.size === 0) this.#onEmpty?.()
   }
 
-  /** Returns whether the server gets a connection that is no peer's. If not, closes it. */
+  /** Returns whether a non-peer connection should be passed to the server, and closes it if not. */
   admit(socket: Socket): boolean {
     this.#unidentified.delete(socket)
     if (socket.bytesRead > 0) this.#stopTimer(socket)
     return this.#tryAddClient(socket)
   }
 
-  /** Closes the connections that the server has not seen, except new ones that prove to be from peers. */
+  /** Closes the connections that the server hasn't seen yet, except for new ones that turn out to be from peers. */
   closeUnidentified(): void {
     for (const socket of this.#unidentified) {
       if (this.#counted.has(socket)) socket.destroy()
@@ -94,11 +97,11 @@ export class ServerClients {
     }
   }
 
-  /** Admits no more clients, and calls `emptied` when the last one is gone. */
+  /** Stops admitting clients, and calls `onEmpty` when the last one has disconnected. */
   close(onEmpty: () => void): void {
     this.#isOpen = false
     this.closeUnidentified()
-    // Browsers open connections in advance. Node.js takes those for busy, and would wait for them.
+    // Browsers open connections in advance. Node.js treats those as busy and would wait for them.
     for (const socket of this.#counted) if (socket.bytesRead === 0) socket.destroy()
     this.#onEmpty = () => {
       this.#onEmpty = undefined
@@ -107,7 +110,7 @@ export class ServerClients {
     if (this.#counted.size === 0) this.#onEmpty()
   }
 
-  /** Counts a connection as a client's. Closes it and returns false if the server would have refused it. */
+  /** Counts a connection as a client. Closes it and returns false if the server would have rejected it. */
   #tryAddClient(socket: Socket): boolean {
     if (this.#counted.has(socket)) return true
     if (!this.#isOpen || this.#pendingClose.has(socket) || this.#isBlocked(socket)) {
@@ -133,7 +136,10 @@ export class ServerClients {
     return blockList.check(socket.remoteAddress, socket.remoteFamily === 'IPv6' ? 'ipv6' : 'ipv4')
   }
 
-  /** Enforces the first time limit of the server from the arrival on. Its own timers start only when it is passed. */
+  /**
+   * Enforces the server's shortest timeout, measured from when the connection arrived. The server's own timers don't
+   * start until it receives the connection.
+   */
   #startIdleTimeout(socket: Socket, stopWaiting: () => void): void {
     const [first] = serverTimeouts(this.#server, socket)
       .filter(({ ms }) => ms > 0)
@@ -146,7 +152,7 @@ export class ServerClients {
   }
 
   #after(socket: Socket, ms: number, run: () => void): void {
-    // After a stall of this process, bytes that arrived in time are still unread: read them first.
+    // After a stall, bytes that arrived in time may still be unread, so let the event loop read them first.
     const timer = setTimeout(
       () =>
         setImmediate(() => {
@@ -163,10 +169,12 @@ export class ServerClients {
   }
 }
 
-/** The time limits of a server for a silent connection, and what Node.js does at each. 0 means no limit. */
+/**
+ * Returns the server's timeouts for a silent connection, each with the action that Node.js takes. 0 means no timeout.
+ */
 function serverTimeouts(server: Server, socket: Socket): { ms: number; expire: () => void }[] {
   if (server instanceof TLSServer) {
-    // Node.js keeps `handshakeTimeout` only under a symbol of its own.
+    // Node.js stores `handshakeTimeout` only under a private symbol.
     const key = Object.getOwnPropertySymbols(server).find(({ description }) => description === 'handshake-timeout')
     return [{ ms: key === undefined ? 0 : Number(Reflect.get(server, key)), expire: () => socket.destroy() }]
   }
@@ -175,7 +183,7 @@ function serverTimeouts(server: Server, socket: Socket): { ms: number; expire: (
     socket.emit('error', Object.assign(new Error('Request timeout'), { code: 'ERR_HTTP_REQUEST_TIMEOUT' }))
   }
   return [
-    // A listener for `connection` may have given the socket another limit.
+    // A `connection` listener may have set a different timeout on the socket.
     { ms: timeout, expire: () => socket.timeout === timeout && socket.emit('timeout') },
     { ms: headersTimeout, expire },
     { ms: requestTimeout, expire },

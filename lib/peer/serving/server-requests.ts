@@ -6,15 +6,16 @@ import type { TLSSocket } from 'node:tls'
 const requestEvents = new Set(['request', 'checkContinue', 'checkExpectation'])
 
 /**
- * The open requests of a user's server, so that a stop can wait for them.
+ * Tracks the in-flight requests of a user's server, so that shutdown can wait for them.
  *
- * It wraps `emit`, because frameworks remove and count listeners. It closes idle connections itself: Node.js treats a
- * connection as idle once `end()` was called, and would cut off a large answer.
+ * It wraps `emit` instead of adding listeners, because frameworks remove and count listeners. It also closes idle
+ * connections itself, because Node.js treats a connection as idle as soon as `end()` is called, and would truncate a
+ * large response.
  */
 export class ServerRequests {
-  /** The open responses on each connection of HTTP/1. An idle or upgraded connection has none. */
+  /** The open responses on each HTTP/1 connection. An idle or upgraded connection has none. */
   readonly #responses = new Map<Socket, Set<ServerResponse>>()
-  /** Responses of the peer's own routes. Their own layer decides whether a stop waits for them. */
+  /** Responses from the peer's own routes. The peer's HTTP layer decides whether shutdown waits for them. */
   readonly #peerResponses = new WeakSet<ServerResponse>()
   readonly #streams = new Set<Http2Stream>()
   /** The streams of `EventSource` clients. */
@@ -24,7 +25,7 @@ export class ServerRequests {
   #isDraining = false
   #isClosing = false
 
-  /** @param requested called for each request and upgrade that is not for the peer's own routes */
+  /** @param onRequest called for each request and upgrade that isn't for the peer's own routes */
   constructor(server: Server, isSecure: boolean, onRequest: () => void) {
     const connection = isSecure ? 'secureConnection' : 'connection'
     const emit: (name: string, ...values: unknown[]) => boolean = server.emit.bind(server)
@@ -45,7 +46,7 @@ export class ServerRequests {
     }
   }
 
-  /** Whether the first request of a connection may be on its way. */
+  /** Whether any connection has yet to send its first request, which may already be in flight. */
   get hasUnused(): boolean {
     return this.#unusedSockets.size > 0
   }
@@ -57,13 +58,13 @@ export class ServerRequests {
     return count
   }
 
-  /** Keeps the connection open for a response of the peer's own routes. */
+  /** Tracks a response from the peer's own routes, so that its connection stays open. */
   addPeerResponse(response: ServerResponse): void {
     this.#peerResponses.add(response)
     this.#addResponse(response)
   }
 
-  /** A connection has carried a request. */
+  /** Records that a connection has carried a request. */
   markUsed(socket: Socket | undefined): void {
     if (socket && this.#unusedSockets.size > 0) this.#unusedSockets.delete(tcpSocketOf(socket))
   }
@@ -72,7 +73,7 @@ export class ServerRequests {
     this.#isClosing = false
   }
 
-  /** Answers with `Connection: close`. Idle connections stay open, because a request may be on its way. */
+  /** Starts responding with `Connection: close`. Idle connections stay open, because a request may be in flight. */
   drain(): void {
     this.#isDraining = true
     for (const responses of this.#responses.values()) disableKeepAlive([...responses].at(-1))
@@ -85,7 +86,8 @@ export class ServerRequests {
   /** Closes the idle and upgraded connections, and every other connection after its last response. */
   close(): void {
     this.#isClosing = true
-    // Waits two turns, so that requests that have arrived are read, and other layers can send their last packets.
+    // Wait two event loop iterations, so that requests that have already arrived are read, and other layers can send
+    // their last packets.
     setImmediate(() =>
       setImmediate(() => {
         for (const socket of this.#responses.keys()) this.#closeIfIdle(socket)
@@ -94,7 +96,7 @@ export class ServerRequests {
     )
   }
 
-  /** Cuts off the open requests, and the connections whose clients do not read. */
+  /** Aborts in-flight requests, and destroys connections whose clients have stopped reading. */
   abort(): void {
     for (const each of [...this.#streams, ...this.#eventSourceStreams]) each.destroy()
     for (const [socket, responses] of this.#responses) {
@@ -109,14 +111,14 @@ export class ServerRequests {
   }
 
   #addConnection(socket: Socket): void {
-    // a session of HTTP/2 closes its connection itself
+    // An HTTP/2 session closes its own connection.
     if ((socket as TLSSocket).alpnProtocol === 'h2' || this.#responses.has(socket)) return
     this.#responses.set(socket, new Set())
     socket.once('close', () => this.#responses.delete(socket))
   }
 
   #addResponse(response: ServerResponse): void {
-    // test tools emit requests that have no connection
+    // Test tools emit requests that have no connection.
     const socket = (response as Partial<ServerResponse> | undefined)?.req?.socket
     this.markUsed(socket)
     const responses = socket && this.#responses.get(socket)
@@ -138,7 +140,7 @@ export class ServerRequests {
     const streams = isEventSourceRequest(headers[':method'], headers) ? this.#eventSourceStreams : this.#streams
     const { session } = stream
     this.markUsed(session?.socket)
-    // The client may have sent further requests together with this one.
+    // Defer closing, because the client may have sent more requests along with this one.
     if (this.#isClosing) setImmediate(() => session?.close())
     streams.add(stream)
     stream.once('close', () => streams.delete(stream))
@@ -154,17 +156,17 @@ export class ServerRequests {
   }
 }
 
-/** Node.js has no public way from a TLS socket to the socket below it. */
+/** Returns the TCP socket underlying a TLS socket. Node.js has no public API for this. */
 function tcpSocketOf(socket: Socket): Socket {
   return (Reflect.get(socket, '_parent') as Socket | null | undefined) ?? socket
 }
 
-/** A response to an `EventSource` never ends, and its client reconnects. So a stop does not wait for it. */
+/** An `EventSource` response never ends and its client reconnects automatically, so shutdown doesn't wait for it. */
 function isEventSourceRequest(method: string | undefined, { accept }: IncomingHttpHeaders): boolean {
   return method === 'GET' && accept === 'text/event-stream'
 }
 
-/** Keeps the client from sending a further request on the connection. */
+/** Prevents the client from sending another request on the connection. */
 function disableKeepAlive(response: ServerResponse | undefined): void {
   if (response?.headersSent === false) response.shouldKeepAlive = false
 }

@@ -18,12 +18,12 @@ import type { ShutdownHooks } from '../shutdown/hooks.js'
 /** A server that can share a peer's port. See `TelepathineOptions.server`. */
 export type SharedServer = HTTPServer | HTTPSServer | Http2SecureServer
 
-/** The methods of a server that would report or close a port of its own. */
+/** The server methods that have to be replaced because they assume that the server has its own port. */
 type ReplacedMethods = Pick<HTTPServer, 'address' | 'close' | 'getConnections' | 'listen'>
 
 /**
- * A server of the user that shares the port of a peer. It never listens itself, so this class replaces some of its
- * methods: `listening`, `address()`, `close()` and those for its connections work as if it did.
+ * Wraps a user's server that shares a peer's port. The server never listens itself, so this class patches `listening`,
+ * `address()`, `close()` and the connection methods to behave as if it did.
  */
 export class UserServer implements PortServer {
   static readonly #instances = new WeakMap<SharedServer, UserServer>()
@@ -31,17 +31,17 @@ export class UserServer implements PortServer {
   readonly #server: SharedServer
   readonly #clients: ServerClients
   readonly #requests: ServerRequests
-  /** Sessions of HTTP/2. They stay open while idle, so `close` must end them. */
+  /** The HTTP/2 sessions. They stay open while idle, so `close` must end them. */
   readonly #sessions = new Set<Http2Session>()
   readonly #fastify: FastifyApp | undefined
   /** The address of the port while it is open and the server accepts connections. */
   #address: AddressInfo | undefined
-  /** A peer listens for this server, or is about to. */
+  /** Whether a peer is listening on behalf of this server, or is about to. */
   #isReserved = false
   #mount: Mount | undefined
   #closer: PortCloser | undefined
 
-  /** Returns the only object for a server: a later peer may use the same server again. */
+  /** Returns the single wrapper for a server, which is cached because another peer may reuse the server later. */
   static of(server: SharedServer): UserServer {
     let known = this.#instances.get(server)
     if (known === undefined) this.#instances.set(server, (known = new UserServer(server)))
@@ -59,9 +59,9 @@ export class UserServer implements PortServer {
   }
 
   /**
-   * Reserves the server for a peer that starts, and serves its own routes below a path.
+   * Reserves the server for a starting peer, and mounts the peer's routes under a path.
    *
-   * @throws TelepathineError `ERR_OPTION` if the server listens already, or belongs to another peer
+   * @throws TelepathineError `ERR_OPTION` if the server is already listening or belongs to another peer
    */
   reserve(port: PeerPort, path = '', routes?: HTTPService): void {
     checkNotListening(this.#server)
@@ -78,7 +78,7 @@ export class UserServer implements PortServer {
     this.#isReserved = true
     this.#clients.open()
     this.#requests.open()
-    // Node.js also needs this event to enforce the time limits of requests.
+    // Node.js also needs this event to enforce request timeouts.
     process.nextTick(() => this.#address === address && this.#server.emit('listening'))
     this.#fastify?.listen()
   }
@@ -100,7 +100,7 @@ export class UserServer implements PortServer {
     if (!this.#isSecure) socket.resume()
   }
 
-  /** Ends each connection after its next answer, so that its client can move to another process. */
+  /** Closes each connection after its next response, so that its client can move to another process. */
   drain(): void {
     this.#requests.drain()
   }
@@ -112,7 +112,7 @@ export class UserServer implements PortServer {
     this.#isReserved = false
   }
 
-  /** The port could not be opened. Returns the error for the user. */
+  /** Releases the server after the port failed to open, and returns the error to report to the user. */
   onListenError(error: unknown): unknown {
     this.closed()
     if (!isPortTakenInWorker(error)) return error
@@ -121,8 +121,8 @@ export class UserServer implements PortServer {
   }
 
   /**
-   * The steps for a stop of a peer. A later peer may have the server by then, so a stopped peer leaves the server
-   * alone.
+   * Returns the server's shutdown hooks for a peer. They do nothing once that peer has stopped, because another peer
+   * may be using the server by then.
    */
   shutdownHooks(port: PeerPort): ShutdownHooks {
     const server = this.#server as HTTPServer
@@ -160,7 +160,7 @@ export class UserServer implements PortServer {
     }
   }
 
-  /** Closes the server without the port, which belongs to the peer. */
+  /** Closes the server but not the port, which belongs to the peer. */
   #close(close: () => void): void {
     this.#address = undefined
     for (const session of this.#sessions) session.close()
@@ -186,7 +186,7 @@ export class UserServer implements PortServer {
           if ('closeIdleConnections' in server) server.closeIdleConnections()
           this.#close(() => close.call(server))
         } else if (this.#clients.isClosing && !isListening()) {
-          // A second call: Node.js would emit `close` at once, because it does not count these connections.
+          // On a repeated call, Node.js would emit `close` immediately, because it doesn't count these connections.
           server.once('close', done ?? (() => undefined))
         } else close.call(server, done)
         return server
@@ -209,7 +209,7 @@ export class UserServer implements PortServer {
         closeAllConnections.call(server)
       }
     }
-    // The method of an HTTP/2 server does nothing without a port of its own.
+    // On an HTTP/2 server, the original method does nothing unless the server has its own port.
     const dispose = server[Symbol.asyncDispose]
     server[Symbol.asyncDispose] = () =>
       this.#clients.isOpen ? new Promise((resolve) => server.close(() => resolve())) : dispose.call(server)
@@ -229,20 +229,20 @@ interface SocketSettings {
   readonly highWaterMark: number
 }
 
-/** Sets up a socket as the server would have, had it accepted the connection. */
+/** Configures a socket as the server would if it had accepted the connection itself. */
 function applySocketSettings(server: SharedServer, socket: Socket): void {
   const { allowHalfOpen, noDelay, keepAlive, keepAliveInitialDelay, highWaterMark } = server as Partial<SocketSettings>
   Object.assign(socket, { server, allowHalfOpen: allowHalfOpen ?? !(server instanceof TLSServer) })
   if (noDelay === false) socket.setNoDelay(false)
   if (keepAlive === true) socket.setKeepAlive(true, (keepAliveInitialDelay ?? 0) * 1_000)
   if (highWaterMark === undefined || highWaterMark === socket.writableHighWaterMark) return
-  // Streams have no public way to change it.
+  // Streams have no public API for changing `highWaterMark`.
   for (const state of ['_readableState', '_writableState']) {
     Object.assign(Reflect.get(socket, state) as object, { highWaterMark })
   }
 }
 
-/** @throws TelepathineError `ERR_OPTION` if a server listens */
+/** @throws TelepathineError `ERR_OPTION` if the server is already listening */
 export function checkNotListening(server: SharedServer): void {
   if (server.listening) throw alreadyListeningError('option server')
 }

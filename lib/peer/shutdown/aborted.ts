@@ -2,8 +2,8 @@ import type { LossKind } from '../../common/warnings.js'
 import type { PeerPort } from '../port.js'
 
 /**
- * Reports work that a stop has aborted while it ran. Only the stop of a peer with `grace` also prints a process
- * warning: other stops abort by request, and the callers get errors.
+ * Reports running work that was aborted by a shutdown. A process warning is printed only for a peer shutdown with
+ * `grace`, because other shutdowns abort work on request, and its callers receive errors.
  */
 export function reportAborted(port: PeerPort, reportLostMessages: LossKind, name: string, count: number): void {
   if (count === 0) return

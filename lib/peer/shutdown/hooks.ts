@@ -1,59 +1,70 @@
-/** The one registry of what a stop has to do. `peer-shutdown.ts` has the order and the times. */
+/** The registry of all shutdown hooks. `peer-shutdown.ts` defines their order and time limits. */
 import { sleep } from '../../common/async/wait.js'
 import type { Clock } from '../../common/time/clock.js'
 
 /**
- * The steps of one layer, in their order. None may throw or reject, and each reports what it loses.
+ * A layer's shutdown hooks, in the order in which they run. They must not throw or reject, and each must report any
+ * work or data that it loses.
  *
- * A stop without `grace` runs only `flush`, and the layer works again after the next start.
+ * A shutdown without `grace` runs only `flush`, and the layer resumes when the peer restarts.
  */
 export interface ShutdownHooks {
-  /** Takes no more work from outside. The layer still serves the work of its own peer. */
+  /** Stops accepting outside work. The layer keeps serving work that originates on its own peer. */
   stopAcceptingWork?(): void
-  /** Whether the layer has unfinished work. The grace ends early when no layer has any. */
+  /** Whether the layer has unfinished work. The grace period ends early once no layer has any. */
   isBusy?(): boolean
   /**
-   * Whether the layer has unfinished work that runs outside a handler, such as a web request, and so may make any call.
+   * Whether the layer has unfinished work that runs outside a handler, such as a web request, and so may still make any
+   * call.
    */
   hasWorkOutsideHandlers?(): boolean
-  /** No layer has unfinished work. The grace goes on if this step makes the layer busy, and the step then recurs. */
+  /**
+   * Called when no layer has unfinished work. If this hook makes the layer busy, the grace period continues and the
+   * hook is called again later.
+   */
   onAllIdle?(): void
-  /** The grace is over: aborts the work that runs, and returns the rest to its senders. */
+  /** Called when the grace period ends. Aborts running work, and returns waiting work to its senders. */
   abortWork?(): void
-  /** Passes on the state that outlives this peer. The peer waits at most `limitMs`. */
+  /** Hands off the state that must outlive this peer. The peer waits at most `limitMs`. */
   handOffState?(limitMs: number): Promise<unknown> | undefined
-  /** Waits until the other peers have the layer's messages. */
+  /** Waits until the other peers have received the layer's messages. */
   flush?(limitMs: number): Promise<unknown> | undefined
-  /** The grace of a later stop is over: aborts the work that `flush` waits for. */
+  /** Aborts the work that `flush` is waiting for. Called when the `grace` of a later `stop()` call ends. */
   abortFlush?(): void
-  /** Ends the layer for good. */
+  /** Closes the layer permanently. */
   close?(): Promise<unknown> | undefined
-  /** The time limit is over: kills the layer's processes. The stop waits for their exits, which follow at once. */
+  /**
+   * Kills the layer's processes when the shutdown times out. The shutdown waits for them to exit, which is immediate.
+   */
   killProcesses?(): Promise<unknown> | undefined
 }
 
 /**
- * How often a stop asks all layers whether they are busy. It polls, because an idle layer can get work from another.
+ * How often shutdown checks whether any layer is busy. It has to poll, because an idle layer can receive new work from
+ * another layer.
  */
 const pollIntervalMs = 10
-/** Work that no layer knows of, such as a listener for a closed connection, has so long to make its calls. */
+/** How long untracked work, such as a listener for a closed connection, can still make calls during shutdown. */
 const untrackedCallsGraceMs = 1_000
-/** Work that a stopping layer still takes has at least so long before a named limit ends. */
+/**
+ * A stopping layer stops accepting remote work this long before an explicit deadline, so that accepted work has time to
+ * finish.
+ */
 export const admissionCutoffMs = 1_000
 
-/** The stop of one layer or service, while it is under way. */
+/** An in-progress shutdown of a single layer or service. */
 export interface PendingShutdown {
   hasWork(): boolean
-  /** Its time is nearly over: takes no more work from other peers. */
+  /** Rejects all work from other peers. Called shortly before the deadline. */
   rejectAllRemoteWork?(): void
-  /** Ends its grace now. */
+  /** Ends the grace period immediately. */
   abort(): void
 }
 
-/** The phases of a peer's stop with `grace`, in their order. docs/stopping.md draws them. */
+/** The phases of a peer shutdown with `grace`, in order. See docs/stopping.md for a diagram. */
 type ShutdownPhase = 'none' | 'drain' | 'finish' | 'leave'
 
-/** The layers of one peer. */
+/** Holds the shutdown hooks of a peer's layers, and tracks the current shutdown phase. */
 export class ShutdownRegistry {
   readonly #clock: Clock
   readonly #layers = new Set<ShutdownHooks>()
@@ -67,17 +78,17 @@ export class ShutdownRegistry {
     this.#clock = clock
   }
 
-  /** True from the call of a stop with `grace`, until that grace is over. */
+  /** True from when `stop()` is called with `grace` until the grace period ends. */
   get hasGrace(): boolean {
     return this.#phase === 'drain' || this.#phase === 'finish'
   }
 
-  /** True from the end of the drain of a stop with `grace`, until the peer has stopped its layers. */
+  /** In a shutdown with `grace`, true from the end of the drain until the peer has stopped its layers. */
   get isFinishing(): boolean {
     return this.#phase === 'finish' || this.#phase === 'leave'
   }
 
-  /** Whether code outside handlers must make no more calls. A loop of such calls would use up the grace. */
+  /** Whether to reject calls made outside handlers, because a loop of such calls would use up the grace period. */
   get rejectsUntrackedCalls(): boolean {
     return (
       this.isFinishing &&
@@ -86,27 +97,27 @@ export class ShutdownRegistry {
     )
   }
 
-  /** Adds a layer. Returns a function that removes it. */
+  /** Registers a layer's hooks. Returns a function that removes them. */
   add(hooks: ShutdownHooks): () => void {
     this.#layers.add(hooks)
     if (this.isFinishing) queueMicrotask(() => this.#layers.has(hooks) && hooks.stopAcceptingWork?.())
     return () => void this.#layers.delete(hooks)
   }
 
-  // ---- stops that layers have begun themselves
+  // ---- Shutdowns of individual layers
 
-  /** Makes a stop of the peer without `grace` wait for this one. */
+  /** Tracks a layer's shutdown, so that a peer shutdown without `grace` waits for it. */
   track(stop: PendingShutdown, stopped: Promise<void>): void {
     const remove = (): void => void this.#layerShutdowns.delete(stop)
     this.#layerShutdowns.set(stop, stopped.then(remove, remove))
   }
 
-  /** Whether a layer has begun its own stop, and gives running work a grace. */
+  /** Whether a layer is shutting down independently and still waiting for its work to finish. */
   get hasBusyStoppingLayer(): boolean {
     return [...this.#layerShutdowns.keys()].some((stop) => stop.hasWork())
   }
 
-  /** Resolves when they have ended, or no time is left. */
+  /** Resolves when all tracked layer shutdowns have finished, or no time is left. */
   async awaitLayerShutdowns(leftMs: () => number): Promise<void> {
     while (this.#layerShutdowns.size > 0 && leftMs() > 0) {
       if (leftMs() <= admissionCutoffMs) for (const stop of this.#layerShutdowns.keys()) stop.rejectAllRemoteWork?.()
@@ -114,20 +125,20 @@ export class ShutdownRegistry {
     }
   }
 
-  /** Ends their graces. Returns the promises of their ends. */
+  /** Ends the grace period of every tracked layer shutdown, and returns promises for their completion. */
   abortLayerShutdowns(): Promise<unknown>[] {
     for (const stop of this.#layerShutdowns.keys()) stop.abort()
     return [...this.#layerShutdowns.values()]
   }
 
-  // ---- the steps of the peer's stop; each returns the promises that the next one waits for
+  // ---- Peer shutdown steps, each of which returns the promises that the next step waits for
 
-  /** A stop with `grace` was called. */
+  /** Enters the drain phase. Called when `stop()` is called with `grace`. */
   startDrain(): void {
     if (this.#phase === 'none') this.#phase = 'drain'
   }
 
-  /** Refuses further work, and waits until the rest has finished or `isOver`. */
+  /** Stops accepting new work, and waits until existing work has finished or `isOver` returns true. */
   finishWork(isOver: () => boolean): Promise<unknown>[] | undefined {
     this.#phase = 'finish'
     this.#outsideWorkSeenAt = this.#clock.now()
@@ -160,7 +171,7 @@ export class ShutdownRegistry {
     return this.#runHook((layer) => layer.killProcesses?.())
   }
 
-  /** The peer has stopped, or starts again. A drain goes on, as a start does not cancel it. */
+  /** Resets the phase when the peer has stopped or restarts. A drain continues, because `start()` doesn't cancel it. */
   reset(): void {
     if (this.isFinishing) this.#phase = 'none'
     this.#pollAbort.abort()
@@ -193,7 +204,10 @@ export class ShutdownRegistry {
   }
 }
 
-/** Resolves when `isBusy` returns false, at the latest when `isOver`. For a layer that stops by itself. */
+/**
+ * Resolves when `isBusy` returns false or `isOver` returns true. Used by a layer that shuts down independently of its
+ * peer.
+ */
 export async function pollUntilIdle(clock: Clock, isBusy: () => boolean, isOver: () => boolean): Promise<void> {
   while (isBusy() && !isOver()) await sleep(clock, pollIntervalMs)
 }

@@ -4,28 +4,40 @@ import { settledWithin } from '../../common/async/wait.js'
 import { awaited, type Clock } from '../../common/time/clock.js'
 import { pollUntilIdle, admissionCutoffMs, type PendingShutdown, type ShutdownRegistry } from './hooks.js'
 
-/** What a layer does when the program stops it, and not its peer. */
+/** Hooks that run when the application stops a single layer, rather than the whole peer. */
 export interface LayerShutdownHooks {
-  /** Whether the layer has unfinished work. Work of other layers must not count: it may be waiting for this stop. */
+  /**
+   * Whether the layer has unfinished work. It must not count the work of other layers, which may be waiting for this
+   * shutdown.
+   */
   hasWork(): boolean
-  /** Whether the stop of a layer below is waiting for that work. */
+  /** Whether the shutdown of a lower layer is waiting for this layer's work. */
   isAwaitedByLowerLayer?(): boolean
-  /** An earlier stop waits for the work: takes none from other peers or the queue, but serves its own process. */
+  /**
+   * Stops accepting work from other peers and the queue, but keeps serving the local process. Called if an earlier
+   * shutdown is waiting for the layer's work.
+   */
   stopAcceptingRemoteWork?(): void
-  /** A named grace is about to end: refuses the outside work that `retire` has still let in. */
+  /**
+   * Also rejects the remote work that `stopAcceptingRemoteWork` still allowed. Called shortly before an explicit
+   * `grace` ends.
+   */
   rejectAllRemoteWork?(): void
-  /** Refuses all work, gives the rest {@link OwnStop.graceMs} to finish, and closes the layer. */
+  /** Rejects all new work, gives running work {@link LayerShutdown.graceMs} to finish, and closes the layer. */
   finishAndClose(): Promise<void>
-  /** A named grace has ended during `run`: aborts the work, so that `run` goes on. May be called again. */
+  /**
+   * Aborts running work so that `finishAndClose` can continue. Called, possibly more than once, if an explicit `grace`
+   * ends during that hook.
+   */
   abortWork?(): void
 }
 
 /**
- * The stop of one layer, and the rules for stops that overlap:
+ * Shuts down a single layer, and applies these rules when shutdowns overlap:
  *
- * - A named grace is an upper bound from its call, and the earliest end wins.
- * - A stop that names no grace shortens none.
- * - During the grace of its peer, a busy layer still serves its own process.
+ * - An explicit `grace` is an upper bound measured from its `stop()` call, and the earliest deadline wins.
+ * - A `stop()` call without `grace` never shortens a grace period.
+ * - During the peer's grace period, a busy layer keeps serving the local process.
  */
 export class LayerShutdown implements PendingShutdown {
   readonly #clock: Clock
@@ -46,17 +58,20 @@ export class LayerShutdown implements PendingShutdown {
     this.#explicitGrace = new TimeLimit(clock)
   }
 
-  /** The promise of {@link stop}, once that was called. */
+  /** The promise returned by {@link stop}, or undefined if it hasn't been called. */
   get stopped(): Promise<void> | undefined {
     return this.#stopped
   }
 
-  /** The time for the next wait. All waits share a named grace, but each has a whole default. */
+  /**
+   * The time allowed for the next wait. An explicit `grace` is shared by all shutdown steps, whereas the default
+   * applies to each step.
+   */
   get graceMs(): number {
     return Math.min(this.#defaultGraceMs, this.#explicitGrace.leftMs)
   }
 
-  /** Whether the grace was passed to this stop or to the peer's, rather than being a default. */
+  /** Whether `grace` was passed to the layer's or the peer's `stop()`, rather than being a default. */
   get hasExplicitGrace(): boolean {
     return this.#defaultGraceMs === Infinity
   }
@@ -66,9 +81,9 @@ export class LayerShutdown implements PendingShutdown {
   }
 
   /**
-   * Begins the stop, or joins it.
+   * Starts the shutdown, or returns its promise if it has already started.
    *
-   * @param namedMs the grace that the caller has named
+   * @param explicitGraceMs the `grace` that the caller passed, if any
    */
   stop(explicitGraceMs: number | undefined, defaultGraceMs = 0): Promise<void> {
     this.#explicitGrace.shorten(explicitGraceMs ?? Infinity)
@@ -83,13 +98,13 @@ export class LayerShutdown implements PendingShutdown {
     this.#hooks.rejectAllRemoteWork?.()
   }
 
-  /** Ends the grace now, also that of a stop that is yet to begin. */
+  /** Ends the grace period immediately, even if the shutdown hasn't started yet. */
   abort(): void {
     this.#explicitGrace.shorten(0)
     if (this.#isClosing) outsideRequest(() => this.#hooks.abortWork?.())
   }
 
-  /** Resolves when all promises have settled, or the grace is over. */
+  /** Resolves when all promises have settled or the grace period has ended. */
   async wait(promises: readonly Promise<unknown>[]): Promise<void> {
     if (promises.length > 0)
       await settledWithin(this.#clock, this.#defaultGraceMs, [this.#explicitGrace.wait(promises)])
@@ -120,7 +135,10 @@ export class LayerShutdown implements PendingShutdown {
   }
 }
 
-/** The grace that a repeated stop names. Invalid options name none: released programs may pass anything there. */
+/**
+ * Reads the `grace` option of a repeated `stop()` call. Invalid options are ignored, because applications written for
+ * earlier releases may pass anything to that call.
+ */
 export function graceOfRepeatedStop(options: { readonly grace?: unknown } | undefined): number | undefined {
   const grace = options?.grace
   return typeof grace === 'number' && grace >= 0 ? grace : undefined

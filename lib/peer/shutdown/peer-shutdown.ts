@@ -5,24 +5,33 @@ import { TelepathineError } from '../../common/errors.js'
 import type { Reporter } from '../../common/warnings.js'
 import type { ShutdownRegistry } from './hooks.js'
 
-/** Most peers that an error names. */
+/** Maximum number of peers listed in an error message. */
 const maxListedPeers = 5
-/** The part of a stop's timeout that is reserved for confirming the leave. At most half of the timeout is reserved. */
+/**
+ * The part of the shutdown timeout that is reserved for leaving the cluster and waiting for acknowledgments. At most
+ * half of the timeout is reserved.
+ */
 const leaveReserveMs = 1_000
 
-/** One stop of a peer: its steps, their time limits, and how the program learns that confirmations are missing. */
+/**
+ * A single shutdown of a peer. Runs the shutdown steps within their time limits, and reports writes that other peers
+ * didn't acknowledge.
+ */
 export class PeerShutdown {
   readonly #clock: Clock
-  /** The shortest grace that was named before the end of the drain. Undefined: the layers are only flushed. */
+  /** The shortest `grace` passed before the drain ended. If undefined, the layers are only flushed. */
   #graceMs: number | undefined
-  /** Runs from the end of the drain. Later callers can shorten it. */
+  /** The grace period, which starts when the drain ends. Later `stop()` calls can shorten it. */
   readonly #grace: TimeLimit
   #hasExplicitGrace = false
   #timeoutMs: number
-  /** When a caller named the timeout, or else Infinity. That caller gets an error in place of a warning. */
+  /** When a caller passed `timeoutMS`, or Infinity if none did. That caller gets an error instead of a warning. */
   #explicitTimeoutSetAt = Infinity
   #timeoutStartedAt = Infinity
-  /** What the layers' own stops have used of a named timeout. It shortens the leave, but not the hand-over. */
+  /**
+   * How much of an explicit timeout was spent waiting for layers that were already shutting down. It is deducted from
+   * the time for leaving the cluster, but not from the time for the handoff.
+   */
   #layerWaitMs = 0
   #drainEndedAt = Infinity
   #sequence: StepSequence | undefined
@@ -35,8 +44,8 @@ export class PeerShutdown {
   }
 
   /**
-   * Runs the steps of the layers, and calls `leave` when they are done or their time is over. All layers finish one
-   * step before the next, so that no layer loses another too early.
+   * Runs the layers' shutdown hooks, and calls `leave` when they have finished or timed out. Every layer completes a
+   * step before any starts the next, so that no layer loses a dependency too early.
    */
   stopLayers(layers: ShutdownRegistry, leave: () => Promise<void>): Promise<void> {
     this.#drainEndedAt = this.#clock.now()
@@ -71,39 +80,48 @@ export class PeerShutdown {
     return this.#run([() => this.#startTimeout(), () => this.#abortFlushAfterGrace(layers, flushed)], leave)
   }
 
-  /** Leaves now, if the peer waits for its layers. */
+  /** Stops waiting for the layers, so that the peer leaves immediately. Does nothing if it isn't waiting. */
   skipLayerWait(): void {
     this.#sequence?.fastForward()
   }
 
-  /** While the peer waits for its layers: the promise of the whole stop. */
+  /** The promise for the entire shutdown, or undefined if the peer isn't waiting for its layers. */
   get pending(): Promise<void> | undefined {
     return this.#isWaitSkipped ? undefined : this.#sequence?.ended
   }
 
-  /** Whether this stop ends the layers for good. */
+  /** Whether this shutdown closes the layers permanently. */
   get closesLayers(): boolean {
     return this.#graceMs !== undefined
   }
 
-  /** Whether this stop is still in its drain, or has only been called. */
+  /**
+   * Whether this shutdown has yet to start stopping the layers, because it is still draining or was only just
+   * requested.
+   */
   get isBeforeLayers(): boolean {
     return this.#drainEndedAt === Infinity
   }
 
-  /** The time that is left for the leave. */
+  /** The time remaining for leaving the cluster. */
   get timeoutMs(): number {
     return Math.max(this.#timeoutMs - this.#layerWaitMs - this.#spentMs, this.#timeoutMs - this.#layerBudgetMs)
   }
 
-  /** A caller names a grace. It counts from that call or from the end of the drain, and the earliest end wins. */
+  /**
+   * Applies an explicit `grace`. It is measured from this call or from the end of the drain, whichever is later. If
+   * several callers pass one, the earliest deadline wins.
+   */
   setGrace(graceMs: number): void {
     this.#hasExplicitGrace = true
     if (this.isBeforeLayers) this.#graceMs = Math.min(this.#graceMs ?? Infinity, graceMs)
     else this.#grace.shorten(graceMs)
   }
 
-  /** A caller names the timeout, and will call {@link Departure.check}. The earliest end wins here too. */
+  /**
+   * Applies an explicit `timeoutMS`, whose caller must later call {@link PeerShutdown.throwIfUnconfirmed}. If several
+   * callers pass one, the earliest deadline wins.
+   */
   setExplicitTimeout(timeoutMs: number): void {
     const now = this.#clock.now()
     if (now + timeoutMs >= this.#explicitTimeoutSetAt + this.#timeoutMs) return
@@ -112,8 +130,8 @@ export class PeerShutdown {
   }
 
   /**
-   * The peer has stopped. `unconfirmed` are the peers that may lack some of its writes. If those are all on its disk,
-   * they are only delayed, which is no loss.
+   * Reports the peers that may be missing some of this peer's writes after it has stopped. If all those writes are
+   * saved on disk, they are only delayed, so no loss is counted.
    */
   reportUnconfirmed(name: string, unconfirmed: readonly string[], reporter: Reporter, areSaved = false): void {
     if (unconfirmed.length === 0) return
@@ -147,7 +165,10 @@ export class PeerShutdown {
     return this.#sequence.ended
   }
 
-  /** A flush waits for the methods of entities. A later stop can still name a grace for them. */
+  /**
+   * Aborts the flush when the grace period ends. A flush waits for running entity methods, and a later `stop()` call
+   * can still pass a `grace` to limit that wait.
+   */
   #abortFlushAfterGrace(layers: ShutdownRegistry, flushed: Promise<unknown>[]): Promise<unknown>[] {
     this.#sequence?.onDoneWaiting(this.#grace.onEnd(() => layers.abortFlush()))
     return flushed
@@ -159,12 +180,18 @@ export class PeerShutdown {
     this.#sequence?.onDoneWaiting(setLongTimeout(this.#clock, this.#layerBudgetLeftMs, () => this.skipLayerWait()))
   }
 
-  /** A timeout that is named without a grace includes the wait for the layers' own stops. Otherwise Infinity. */
+  /**
+   * When an explicit timeout without an explicit `grace` started. Such a timeout also covers the wait for layers that
+   * were already shutting down. Infinity in all other cases.
+   */
   get #overallTimeoutStartedAt(): number {
     return this.#hasExplicitGrace ? Infinity : Math.max(this.#drainEndedAt, this.#explicitTimeoutSetAt)
   }
 
-  /** Nothing is reserved for the hand-over, as that would abort work that fits into the timeout. */
+  /**
+   * The time left for layers that were already shutting down. None is reserved for the handoff, because that would
+   * abort work that could finish within the timeout.
+   */
   get #layerShutdownsLeftMs(): number {
     return Math.min(this.#grace.leftMs, this.#overallTimeoutStartedAt + this.#timeoutMs - this.#clock.now())
   }

@@ -2,20 +2,23 @@ import type { Clock } from '../../common/time/clock.js'
 import type { PeerObserver, PeerPort } from '../port.js'
 import type { ShutdownHooks } from './hooks.js'
 
-/** How long a stop waits for the first request on an accepted connection. Browsers open some that they never use. */
+/**
+ * How long shutdown waits for the first request on an accepted connection. Browsers open connections that they never
+ * use.
+ */
 const firstRequestTimeoutMs = 1_000
 
 /**
- * Decides when a stop with `grace` closes the TCP port. A proxy without health checks sends requests until its
- * connections are refused, and only a refusal lets it send a POST elsewhere.
+ * Decides when a shutdown with `grace` closes the TCP port. A proxy without health checks keeps sending requests until
+ * its connections are refused, and only a refused connection lets it retry a POST elsewhere.
  *
- * Peers and health checks use the port too. So it stays open until a request arrives, or the work has ended.
+ * Peers and health checks use the port too, so it stays open until a request arrives or all work has finished.
  */
 export class PortCloser implements ShutdownHooks, PeerObserver {
   readonly #port: PeerPort
   readonly #clock: Clock
   #hasClients = false
-  /** Undefined while the port is open; Infinity while it closes. */
+  /** When the port was closed. It is undefined while the port is open, and Infinity while it is closing. */
   #closedAt: number | undefined
 
   static of(port: PeerPort): PortCloser {
@@ -29,17 +32,17 @@ export class PortCloser implements ShutdownHooks, PeerObserver {
     port.observe(this)
   }
 
-  /** Whether a connection without a request still holds up the stop. */
+  /** Whether shutdown should still wait for connections that haven't sent a request yet. */
   get awaitsFirstRequests(): boolean {
     return this.#closedAt !== undefined && this.#clock.now() < this.#closedAt + firstRequestTimeoutMs
   }
 
-  /** A client has connected, so more may come. */
+  /** Records that a client has connected, which suggests that more will follow. */
   onConnection(): void {
     this.#hasClients = true
   }
 
-  /** A request has arrived that the stop would wait for. */
+  /** Called for each request that shutdown would wait for. Closes the port if the grace period has started. */
   onRequest(): void {
     this.onConnection()
     if (this.#port.shutdown.isFinishing) this.#close()

@@ -11,24 +11,24 @@ import { BrokerConnection, type OperationLimits } from './connection.js'
 const log = createDebug('telepathine:queue')
 
 /**
- * The timeout for a single attempt, as a multiple of `persistMs`, since queues may have to be created first.
- * `transferFactor` is for operations that transfer a lot of data.
+ * Timeouts for a single attempt, as multiples of `retryTimeoutMs`. `attemptTimeoutFactor` allows time to create queues
+ * first, and `transferTimeoutFactor` is for operations that transfer a lot of data.
  */
 const attemptTimeoutFactor = 4
 export const transferTimeoutFactor = 40
 const retryDelayMs = 200
 const maxRetryDelayMs = 2_000
 
-/** Opens a connection, whose socket the signal destroys. */
+/** Opens a connection to the broker. Aborting the signal destroys its socket. */
 export type Connect = (signal: AbortSignal) => Promise<ChannelModel>
 
 export interface BrokerClientDeps {
   readonly connect: Connect
   /** How long to keep retrying an operation, in milliseconds. */
   readonly retryTimeoutMs: number
-  /** See {@link BrokerConnection.over}. */
+  /** The name of the exclusive queue that serves as a lock for creating queues; see {@link QueueDeclarations}. */
   readonly creationLockQueue: string
-  /** Makes the declarations that every new connection needs. */
+  /** Declares the queues that every new connection needs. */
   readonly prepare: (connection: BrokerConnection) => Promise<void>
   /** Called when a lost connection has been replaced. */
   readonly onReconnect: () => void
@@ -48,7 +48,7 @@ export class BrokerClient {
     this.#deps = deps
   }
 
-  /** Unix time at which the connection was opened, or Infinity. */
+  /** When the current connection was opened, as Unix time in ms. Infinity while disconnected. */
   get connectedSince(): number {
     return this.#connection?.openedAt ?? Infinity
   }
@@ -57,10 +57,10 @@ export class BrokerClient {
     return this.#connection === connection
   }
 
-  /** Opens a connection, and replaces it whenever it is lost. */
+  /** Opens a connection, and reconnects automatically whenever it is lost. */
   async connect(): Promise<void> {
     const { connect, retryTimeoutMs } = this.#deps
-    // amqplib has no time limits for a broker that accepts a connection and then stays silent
+    // amqplib has no timeout for a broker that accepts a connection but never responds.
     const abort = (this.#connectAbort = new AbortController())
     const abortIn = (ms: number): NodeJS.Timeout =>
       setTimeout(() => abort.abort(new Error('the broker is not responding')), ms)
@@ -82,9 +82,9 @@ export class BrokerClient {
   /**
    * Runs an operation, and retries it while the broker is unavailable.
    *
-   * @param operation gets the number of earlier tries, which may have had an effect
-   * @param factor limits each try to this multiple of `persistMs`
-   * @throws TelepathineError `ERR_QUEUE` by rejection
+   * @param operation receives the number of earlier attempts, which may have taken effect
+   * @param factor the timeout for each attempt, as a multiple of `retryTimeoutMs`
+   * @throws Rejects with a `TelepathineError` with code `ERR_QUEUE`.
    */
   withRetry<T>(
     operation: (connection: BrokerConnection, tries: number) => Promise<T>,
@@ -114,7 +114,7 @@ export class BrokerClient {
     })
   }
 
-  /** Ends the connection, which returns all held jobs to their queues. */
+  /** Closes the connection, which makes the broker requeue all jobs that this process holds. */
   async close(): Promise<void> {
     this.isClosed = true
     this.#connectAbort?.abort(new Error('the queue was closed'))
@@ -162,7 +162,10 @@ export class BrokerClient {
   }
 }
 
-/** Rejects when the signal is aborted, as amqplib does not settle all of its promises when a connection ends. */
+/**
+ * Rejects when the signal is aborted. This is needed because amqplib leaves some promises pending when a connection
+ * closes.
+ */
 async function unlessAborted<T extends object>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
   const result = await raceTimeout(refSystemTimers, Infinity, promise, signal)
   if (result === undefined) throw toError(signal.reason)

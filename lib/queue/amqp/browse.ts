@@ -9,29 +9,30 @@ import { isNotFoundError } from './channel-error.js'
 
 const log = createDebug('telepathine:queue')
 
-/** Longest time without messages, while other readers have their turns. */
+/** Maximum time to wait for a message, including the time spent waiting for other readers to finish. */
 const readIdleTimeoutMs = 15_000
-/** How long other readers' marks stay in the queue. Longer than clocks may differ. */
+/** How long the marker messages of other readers stay in the queue. This must exceed any clock skew. */
 const markerTtlSeconds = 600
-/** Limit of the messages that are being published again. */
+/** Maximum total size of the messages that are being republished at one time, in bytes. */
 const maxRepublishBytes = 64 << 20
 
 /** Selects messages for {@link browse}. */
 export interface BrowseOptions {
-  /** Which messages to keep in memory; default all. */
+  /** Selects the messages to keep in memory. By default, all are kept. */
   readonly filter?: (message: ConsumeMessage) => boolean
-  /** How many of them to keep. */
+  /** Maximum number of messages to keep in memory. */
   readonly limit?: number
   /** Called for each message that was kept. Resolves to true to remove the message from the queue. */
   readonly shouldRemove?: (message: ConsumeMessage) => Promise<boolean>
 }
 
 /**
- * Reads all messages of a queue, in any order, and leaves them there.
+ * Reads all messages in a queue, in any order, without consuming them.
  *
- * The queue has a single active consumer: other readers wait until this one closes its channel, which returns all
- * messages to the queue. A reader publishes two marks. The first one shows that the reader is active. The last one ends
- * the read: the reader has then seen everything, including what the previous reader published again.
+ * The queue has a single active consumer, so other readers wait until this one closes its channel, which requeues all
+ * messages. A reader publishes two marker messages. Receiving the first shows that it has become the active consumer.
+ * Receiving the second completes the read, because the reader has then seen every message, including any that the
+ * previous reader republished.
  */
 export async function browse(
   connection: BrokerConnection,
@@ -63,7 +64,7 @@ export async function browse(
         }
         const isMarker = String(messageId).startsWith(markerPrefix)
         if (!isMarker && messages.length < limit && filter(message)) messages.push(message)
-        // other readers need their marks, unless they are so old that their readers must be gone
+        // Other readers still need their markers, so only markers old enough to be abandoned are removed.
         else if (isMarker && Number(timestamp) <= nowSeconds() - markerTtlSeconds) opened.ack(message)
         else republisher.add(opened, message)
       })
@@ -86,14 +87,15 @@ export async function browse(
     throw error
   } finally {
     reading.end()
-    // returns all other messages to the queue
+    // Closing the channel requeues all unacknowledged messages.
     await channel?.close().catch(() => undefined)
   }
 }
 
 /**
- * Waits until no acknowledgement can be lost any more. The broker forwards a few at a time, and forgets the others when
- * their channel closes. When it confirms a later message, they have been forwarded. That message expires at once.
+ * Waits until earlier acknowledgments can no longer be lost. The broker forwards only a few at a time, and drops the
+ * rest when their channel closes. Once it confirms a later message, they have all been forwarded, so this publishes a
+ * message that expires immediately.
  */
 function flush(channel: ConfirmChannel, queue: string): Promise<void> {
   return publishOnChannel(channel, queue, Buffer.alloc(0), { ...markerOptions(markerPrefix), expiration: '0' })
@@ -108,8 +110,9 @@ function nowSeconds(): number {
 }
 
 /**
- * Messages that are published again instead of being returned. A quorum queue counts how often a message is returned,
- * and deletes it beyond the `delivery-limit` of a policy, which overrides the limit that the queue was declared with.
+ * Republishes browsed messages instead of requeuing them. A quorum queue counts how often a message is requeued, and
+ * deletes it once the count exceeds a policy's `delivery-limit`, which overrides the limit that the queue was declared
+ * with.
  */
 class Republisher {
   readonly #pending: Promise<boolean>[] = []
@@ -122,12 +125,12 @@ class Republisher {
     this.#readerId = reader
   }
 
-  /** Whether this reader has published the message again. */
+  /** Whether this reader has already republished the message. */
   has({ properties: { headers } }: ConsumeMessage): boolean {
     return headers?.['reader'] === this.#readerId
   }
 
-  /** Publishes a message again, unless it was never returned. */
+  /** Republishes a message, unless it has never been requeued or the size limit has been reached. */
   add(channel: ConfirmChannel, message: ConsumeMessage): void {
     const {
       content,
@@ -136,7 +139,7 @@ class Republisher {
     } = message
     if (getRequeueCount(message) === 0 || this.#bytes + content.length > maxRepublishBytes) return
     this.#bytes += content.length
-    // the broker's own headers contain the count of returns
+    // Drop the broker's `x-` headers, because they contain the requeue count.
     const own = Object.fromEntries(Object.entries(headers).filter(([name]) => !name.startsWith('x-')))
     const options = { messageId, timestamp, headers: { ...own, reader: this.#readerId } } as Options.Publish
     const republish = async (): Promise<boolean> => {
@@ -145,7 +148,7 @@ class Republisher {
         channel.ack({ fields } as ConsumeMessage)
         return true
       } catch (error) {
-        // the message is returned instead
+        // The message is requeued instead when the channel closes.
         log('%s: %s', this.#queue, errorMessage(error))
         return false
       } finally {
@@ -155,27 +158,30 @@ class Republisher {
     this.#pending.push(republish())
   }
 
-  /** Resolves to the number of messages that were published again. */
+  /** Resolves to the number of messages that were republished. */
   async settled(): Promise<number> {
     return (await Promise.all(this.#pending)).filter(Boolean).length
   }
 }
 
-/** The progress of a read. It fails if no message arrives for a while. */
+/** Tracks the progress of a read, and fails it if no message arrives within the idle timeout. */
 export class ReadProgress {
-  /** Resolves when the read has ended. */
+  /** Resolves when the read is complete. */
   readonly ended: Promise<void>
-  /** Rejects {@link Reading.ended}, unless it has resolved. */
+  /** Rejects {@link ReadProgress.ended}, unless it has already resolved. */
   readonly fail: (error: Error) => void
   isEnded = false
   readonly #resolve: () => void
   readonly #timer: NodeJS.Timeout
 
-  /** @param silenceMs longest time without progress @param why the error message after that time */
+  /**
+   * @param idleTimeoutMs the maximum time without progress
+   * @param timeoutMessage the error message to use when the read times out
+   */
   constructor(idleTimeoutMs: number, timeoutMessage: string) {
     const { promise, resolve, reject } = deferred()
     this.ended = promise
-    // it may fail before the caller waits for it
+    // Prevents an unhandled rejection if the read fails before the caller awaits it.
     this.ended.catch(() => undefined)
     this.#resolve = resolve
     this.fail = reject

@@ -8,7 +8,7 @@ import { QueueDeclarations } from './queues.js'
 
 const log = createDebug('telepathine:queue')
 
-/** A queue that does not confirm a message within this time is compared with another queue. */
+/** If a queue doesn't confirm a probe message within this time, another queue is probed for comparison. */
 const probeTimeoutMs = 5_000
 
 /** How long a connection may take to close. */
@@ -19,38 +19,42 @@ const connectionLostMessage = 'the connection was lost'
 
 /** Time limits of an operation. */
 export interface OperationLimits {
-  /** Interval at which the operation fails if the broker is blocked, milliseconds. */
+  /** How often to check whether the broker has blocked the connection, in ms. If it has, the operation fails. */
   readonly blockedCheckMs: number
-  /** Limit of the whole operation, milliseconds. */
+  /** Timeout for the whole operation, in ms. */
   readonly totalMs: number
 }
 
 /** One connection to the broker, with one channel for publishing and one for declarations. */
 export class BrokerConnection {
   readonly queues: QueueDeclarations
-  /** Unix time at which it was opened. */
+  /** When the connection was opened, as Unix time in ms. */
   readonly openedAt = Date.now()
   readonly #model: ChannelModel
   readonly #publisher: ConfirmChannel
   readonly #socketAbort: AbortController
-  /** The channel of {@link BrokerConnection.isDeliverable}. */
+  /** The channel on which {@link BrokerConnection.isDeliverable} publishes its probe messages. */
   #probeChannel: Promise<ConfirmChannel> | undefined
-  /** Probes that the broker returned, by correlation id. */
+  /** The correlation IDs of probe messages that the broker returned as unroutable. */
   readonly #returnedProbes = new Set<string>()
-  /** Published messages without a confirmation, by correlation id. */
+  /** Callbacks that reject the publishes still awaiting confirmation, by correlation ID. */
   readonly #unconfirmed = new Map<string, (error: Error) => void>()
-  /** Functions that reject current operations. */
+  /** Callbacks that reject the in-flight operations. */
   readonly #operations = new Set<(error: Error) => void>()
   #lastCorrelationId = 0
-  /** Why the broker accepts no messages, as its memory or disk is full. */
+  /**
+   * The reason that the broker gave for blocking publishers, such as low memory or disk space. Undefined if it isn't
+   * blocking them.
+   */
   #blockedReason: string | undefined
   isLost = false
 
   /**
    * Opens the channels of a new connection.
    *
-   * @param turnQueue the queue whose owner may create queues; see {@link QueueDeclarations}
-   * @param socketAbort destroys the socket
+   * @param creationLockQueue the exclusive queue that serves as a lock for creating queues; see
+   *   {@link QueueDeclarations}
+   * @param socketAbort destroys the socket when aborted
    */
   static async create(
     model: ChannelModel,
@@ -70,7 +74,7 @@ export class BrokerConnection {
     publisher.on('error', (error: Error) => log('%s', error.message))
     publisher.on('close', () => {
       connection.markLost()
-      // if only this channel was closed, the whole connection is replaced
+      // Replace the whole connection, even if only this channel was closed.
       setImmediate(() => void connection.close())
     })
     publisher.on('return', ({ properties }: Message) => connection.#onReturned(String(properties.correlationId)))
@@ -91,8 +95,9 @@ export class BrokerConnection {
   }
 
   /**
-   * Runs an operation, which fails when the connection is lost, or after its time limits. A broker whose memory or disk
-   * is full reads nothing more from a connection that has published, so no operation gets an answer.
+   * Runs an operation, and rejects if the connection is lost or a time limit is exceeded. A broker that is out of
+   * memory or disk space stops reading from any connection that has published, so no operation on that connection gets
+   * a response.
    */
   async run<T>(operation: () => Promise<T>, { blockedCheckMs, totalMs }: OperationLimits): Promise<T> {
     if (this.isLost) throw new Error(connectionLostMessage)
@@ -125,17 +130,17 @@ export class BrokerConnection {
     return openAndPrepare(() => this.#model.createChannel(), prepare)
   }
 
-  /** Like {@link BrokerConnection.openChannel}, for a channel that confirms messages. */
+  /** Like {@link BrokerConnection.openChannel}, but opens a channel with publisher confirms. */
   openConfirmChannel(prepare: (channel: ConfirmChannel) => Promise<void>): Promise<ConfirmChannel> {
     return openAndPrepare(() => this.#model.createConfirmChannel(), prepare)
   }
 
   /**
-   * Whether a queue exists, without renewing the time after which it expires, as any declaration would. Publishes a
-   * message that expires at once, and that the broker returns if there is no queue for it.
+   * Checks whether a queue exists without resetting its TTL, which any declaration would do. It publishes a message
+   * that expires immediately, and that the broker returns if it is unroutable.
    *
-   * Undefined if the queue does not confirm the message, while another one does. A crash of the broker may have
-   * destroyed it then, and the channel stays blocked for a minute.
+   * Resolves to undefined if the queue doesn't confirm the message although another queue does. In that case, a broker
+   * crash may have destroyed the queue, and the channel stays blocked for a minute.
    *
    * @param otherQueue a queue that is known to work
    */
@@ -164,7 +169,7 @@ export class BrokerConnection {
   /** Publishes a message to a queue that must exist. Resolves when the message is stored. */
   publish(exchange: string, key: string, bytes: Uint8Array, options: Options.Publish): Promise<void> {
     return new Promise((resolve, reject) => {
-      // The broker also confirms messages without a queue. Because of `mandatory`, it returns them first.
+      // The broker confirms unroutable messages too, but `mandatory` makes it return them first.
       const correlationId = String(++this.#lastCorrelationId)
       this.#unconfirmed.set(correlationId, reject)
       const content = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
@@ -177,13 +182,16 @@ export class BrokerConnection {
     })
   }
 
-  /** There was no queue for a message, so other declared queues may be gone as well. */
+  /** Handles an unroutable message. Because its queue is gone, other declared queues may be gone as well. */
   #onReturned(correlationId: string): void {
     this.queues.invalidateAll()
     this.#unconfirmed.get(correlationId)?.(new Error('the queue does not exist'))
   }
 
-  /** Rejects everything that waits for the broker. amqplib does not do so for all of its promises. */
+  /**
+   * Marks the connection as lost and rejects all pending operations, because amqplib leaves some of its promises
+   * pending.
+   */
   markLost(): void {
     this.isLost = true
     const error = new Error(connectionLostMessage)
@@ -214,7 +222,7 @@ async function openAndPrepare<T extends Channel>(
   return channel
 }
 
-/** Publishes over a given channel. Resolves when the message is stored. */
+/** Publishes a message on the given channel. Resolves when the message is stored. */
 export function publishOnChannel(
   channel: ConfirmChannel,
   queue: string,

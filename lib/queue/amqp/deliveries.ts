@@ -15,30 +15,30 @@ import type { OutcomeStream } from './outcome-stream.js'
 
 const log = createDebug('telepathine:queue')
 
-/** How long a consumer that stops waits for the broker. */
+/** How long to wait for the broker when stopping a consumer. */
 const stopTimeoutMs = 2_000
 const retryDelayMs = 200
 const maxRetryDelayMs = 2_000
-/** The limit of AMQP for unacknowledged messages of a consumer, which has 16 bits. */
+/** Maximum number of unacknowledged messages per consumer. AMQP's prefetch count is a 16-bit field. */
 const maxPrefetch = 2 ** 16 - 1
-/** How long a job is held while the node that stores its key is down, before it moves to the back of the queue. */
+/** How long to hold a job whose key is stored on an unavailable node, before moving it to the back of the queue. */
 const keyRetryDelayMs = 1_000
-/** How much clocks may differ. */
+/** Maximum expected difference between the clocks of two processes. */
 const maxClockSkewMs = 5_000
 
-/** A job that is held here, as a message without an acknowledgement. */
+/** A job that this process holds as an unacknowledged message. */
 export interface BrokerDelivery extends Delivery {
   readonly header: JobHeader
-  /** Whether the message was delivered before, and returned. */
+  /** Whether the message was delivered before and then requeued by the broker. */
   readonly wasRequeued: boolean
-  /** Unique to the message. */
+  /** A random ID that distinguishes this message from duplicates of it. */
   readonly publishId: string
   readonly message: ConsumeMessage
   readonly channel: Channel
   readonly consumer: BrokerConsumer
-  /** Whether it is known to be the valid job of its key. */
+  /** Whether this job is known to own its idempotency key. */
   ownsKey: boolean
-  /** Whether it is known to be the valid message of the job's latest revision. */
+  /** Whether this message is known to be the valid copy of the job's latest revision. */
   isLatest: boolean
 }
 
@@ -60,10 +60,10 @@ interface DeliveriesDeps {
 }
 
 /**
- * The jobs that this process holds, and their consumers. Each consumer has a channel of its own.
+ * Manages this process's consumers and the jobs that they hold. Each consumer has its own channel.
  *
- * The broker returns jobs to their queue when the channel or the connection ends. Their deliveries are dropped here, as
- * they can no longer be acknowledged.
+ * The broker requeues jobs when their channel or connection closes. Those deliveries are then dropped, because they can
+ * no longer be acknowledged.
  */
 export class BrokerDeliveries {
   readonly #deps: DeliveriesDeps
@@ -82,7 +82,7 @@ export class BrokerDeliveries {
     try {
       await this.#deps.broker.withRetry((connection) => this.#start(connection, consumer))
     } catch (error) {
-      // the broker may still start the consumer
+      // The broker may still start the consumer, so mark it as stopped.
       consumer.isStopped = true
       throw error
     }
@@ -97,26 +97,28 @@ export class BrokerDeliveries {
     }
   }
 
-  /** Removes a job after `store` has stored its outcome. Does nothing if the job is not held any more. */
+  /**
+   * Calls `store` to save a job's outcome, and then acknowledges the job. Does nothing if the job is no longer held.
+   */
   async settle({ id }: Delivery, store: (delivery: BrokerDelivery) => Promise<void>): Promise<void> {
     const delivery = this.#held.get(id)
     if (delivery === undefined) return
-    // the key must stay known as long as the outcome
+    // Renew the key so that it lasts as long as the outcome.
     await this.#renewKey(delivery)
-    // after a lost connection, two workers may run the job: the first outcome stays
+    // After a lost connection, two workers may have run the job. The first outcome wins.
     const mayHaveRunTwice =
       (delivery.isPossibleRedelivery && delivery.attempt > firstAttempt) || this.#closedChannels.has(delivery.channel)
     if (!mayHaveRunTwice || (await this.#deps.outcomes.outcome(delivery.token)) === undefined) await store(delivery)
     await this.#acknowledge(delivery)
   }
 
-  /** Publishes a job again, and then acknowledges the old message. */
+  /** Republishes a job, and then acknowledges the old message. */
   async requeue({ id }: Delivery, delayMs: number, counting: Counting): Promise<void> {
     const { jobs, outcomes } = this.#deps
     const delivery = this.#held.get(id)
     if (delivery === undefined) return
     const { header, isPossibleRedelivery } = delivery
-    // another process may hold the job and requeue it as well, but only one of the two may publish it
+    // Another process may hold and requeue the same job, but only one of the two may republish it.
     if (isPossibleRedelivery && !delivery.isLatest) {
       return this.#release(delivery, () => delivery.channel.nack(delivery.message))
     }
@@ -127,13 +129,13 @@ export class BrokerDeliveries {
     await this.#acknowledge(delivery)
   }
 
-  /** See the engine's `isCurrent`. */
+  /** Implements `Engine.isCurrent`. */
   async isCurrent({ id }: Delivery): Promise<boolean> {
     const delivery = this.#held.get(id)
     if (delivery === undefined || !(await this.#isLatest(delivery)) || !(await this.#ownsKey(delivery))) return false
     if (!delivery.wasRequeued) return true
-    // The broker returns jobs whenever a connection ends, even if their worker continues. All returns of a message
-    // count as one attempt. So the job is published again, with a count of its own.
+    // The broker requeues jobs whenever a connection closes, even if their worker is still running. All requeues of one
+    // message are treated as a single attempt, so the job is republished to give it a fresh requeue count.
     await this.requeue(delivery, 0, 'uncounted')
     return false
   }
@@ -156,19 +158,19 @@ export class BrokerDeliveries {
       })
       await opened.prefetch(Math.min(consumer.concurrency, maxPrefetch))
       const { consumerTag } = await opened.consume(queue, (message) => {
-        // null: the queue was deleted
+        // A null message means that the queue was deleted.
         if (message === null) opened.close().catch(() => undefined)
         else void this.#onMessage(consumer, opened, message)
       })
       tag = consumerTag
     })
     if (this.#closedChannels.has(channel)) throw new Error('the channel was closed')
-    // this try took too long, and another one has succeeded
+    // This attempt took too long, and a later one has already succeeded.
     if (consumer.channel !== before) return void channel.close().catch(() => undefined)
     isStarted = true
     consumer.channel = channel
     consumer.tag = tag
-    // stopped while it was starting
+    // The consumer was stopped while it was starting.
     if (consumer.isStopped) {
       await channel.cancel(tag).catch(() => undefined)
       await this.#closeIfIdle(consumer)
@@ -183,7 +185,7 @@ export class BrokerDeliveries {
     if (channel !== undefined) await settledWithin(refSystemTimers, stopTimeoutMs, [channel.close()])
   }
 
-  /** Starts a consumer again whose channel the broker has closed, for example because a job was held for too long. */
+  /** Restarts a consumer whose channel the broker has closed, for example because a job was held for too long. */
   #onChannelClosed(consumer: BrokerConsumer, channel: Channel): void {
     const { broker } = this.#deps
     if (broker.isClosed || consumer.isStopped || consumer.channel !== channel) return
@@ -202,9 +204,9 @@ export class BrokerDeliveries {
     const { messageId, headers = {} } = message.properties
     const header = decodeHeader(headers)
     const wasRequeued = getRequeueCount(message) > 0
-    // after a crash, the broker does not mark messages as redelivered that it had delivered before
+    // After a crash, the broker doesn't set the redelivered flag on messages that it had already delivered.
     const isOlder = Number(headers['sent'] ?? 0) < this.#deps.broker.connectedSince + maxClockSkewMs
-    // a job that was delivered before it was due has not been tried
+    // A job that was delivered before it was due hasn't used an attempt.
     const counting = wasRequeued && header.dueAt - Date.now() < minDelayStepMs ? 'counted' : 'uncounted'
     const delivery: BrokerDelivery = {
       id: ++this.#lastId,
@@ -231,7 +233,7 @@ export class BrokerDeliveries {
     })
   }
 
-  /** Passes a job to its consumer, unless it is delayed, or another job has its key. */
+  /** Passes a job to its consumer, unless it is delayed or another job owns its key. */
   async #deliverIfReady(held: BrokerDelivery): Promise<void> {
     const { header, consumer } = held
     const remainingMs = header.dueAt - Date.now()
@@ -245,13 +247,16 @@ export class BrokerDeliveries {
     consumer.deliver({ id, token, service, bytes, attempt, isPossibleRedelivery })
   }
 
-  /** Whether a job is still held. If its channel is closed, the broker delivers it again. */
+  /** Whether this process still holds a job. If its channel has closed, the broker redelivers it instead. */
   #isHeld(delivery: BrokerDelivery): boolean {
     if (this.#deps.broker.isClosed || this.#closedChannels.has(delivery.channel)) this.#held.delete(delivery.id)
     return this.#held.has(delivery.id)
   }
 
-  /** Whether a doubtful delivery is the valid message of the job's latest revision. Others are removed. */
+  /**
+   * Checks whether a possible redelivery is the valid copy of the job's latest revision, and removes it from the queue
+   * if not.
+   */
   async #isLatest(delivery: BrokerDelivery): Promise<boolean> {
     const isLatest = await this.#deps.outcomes.claim(revisionOf(delivery.token, delivery.header), delivery.publishId)
     if (!this.#isHeld(delivery)) return false
@@ -263,8 +268,9 @@ export class BrokerDeliveries {
   // ---- keys
 
   /**
-   * Whether a job owns its key. If not, it is removed. While the broker can't respond, the job moves to the back of
-   * the queue, unless it is doubtful, in which case {@link BrokerDeliveries.isCurrent} checks again.
+   * Checks whether a job owns its key, and removes the job if not. If the broker can't determine the owner, the job
+   * moves to the back of the queue. The exception is a possible redelivery, which {@link BrokerDeliveries.isCurrent}
+   * checks again later.
    */
   async #ownsKey(delivery: BrokerDelivery): Promise<boolean> {
     const {
@@ -288,7 +294,7 @@ export class BrokerDeliveries {
     if (isValid === false) log('%s: its key has expired, and now belongs to another job', token)
   }
 
-  /** Renews the keys of all held jobs, so that they stay known however long a job runs. */
+  /** Renews the keys of all held jobs, so that they don't expire however long a job runs. */
   async #renewKeys(): Promise<void> {
     for (const delivery of this.#held.values()) {
       if (delivery.ownsKey) {
@@ -302,10 +308,10 @@ export class BrokerDeliveries {
     this.#keyRenewalTimer = setTimeout(() => void this.#renewKeys(), this.#deps.keepMs / 3)
   }
 
-  // ---- acknowledgements
+  // ---- acknowledgments
 
   async #acknowledge(delivery: BrokerDelivery): Promise<void> {
-    // if the channel is closed, the job is delivered again, and its outcome is found then
+    // If the channel is closed, the job is redelivered, and the next consumer finds its stored outcome.
     await this.#release(delivery, () => delivery.channel.ack(delivery.message))
   }
 
@@ -314,7 +320,7 @@ export class BrokerDeliveries {
     try {
       respond()
     } catch (error) {
-      // amqplib throws if the channel is closed
+      // amqplib throws if the channel is closed.
       log('%s', errorMessage(error))
     }
     await this.#closeIfIdle(delivery.consumer)

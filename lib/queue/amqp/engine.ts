@@ -1,24 +1,26 @@
 /**
- * The engine for RabbitMQ, by AMQP 0-9-1. What must not be lost is in quorum queues, and every message is confirmed.
+ * The RabbitMQ engine, which uses AMQP 0-9-1. Data that must not be lost is stored in quorum queues, and every message
+ * uses publisher confirms.
  *
  * ```
  * <name>.work.<service>   quorum queue   jobs
- * <name>.later.<ms>       quorum queue   jobs that wait for their delay, in steps of powers of two
- * <name>.dead             quorum queue   dead letters of all services
- * <name>.outcomes         stream         outcomes, for a limited time, and claims to doubtful jobs
- * <name>.blob.<id>        queue          pieces of a large value
- * <name>.key.<token>      queue          decides which of several jobs with one key is valid
- * <name>.turn             queue          belongs to the connection that creates queues at the moment
- * <queue>                 exchange       has the name of a queue, and marks that the queue would survive a crash
+ * <name>.later.<ms>       quorum queue   delayed jobs; the delays are powers of two
+ * <name>.dead             quorum queue   dead letters for all job names
+ * <name>.outcomes         stream         outcomes (kept for a limited time) and claims on possible redeliveries
+ * <name>.blob.<id>        queue          chunks of a large value
+ * <name>.key.<token>      queue          records which job owns an idempotency key
+ * <name>.turn             queue          a lock, owned by the connection that is currently creating queues
+ * <queue>                 exchange       marks the queue of the same name as able to survive a crash
  * ```
  *
- * **Who holds a job.** The broker keeps a job for its consumer as long as the connection is open. The engine's thread
- * answers heartbeats, so a blocked peer keeps its jobs. The broker closes a connection after two missing heartbeats. It
- * also closes the channel of a job that is held for longer than `consumer_timeout`, half an hour by default.
+ * **Job ownership.** The broker reserves a job for its consumer while the connection is open. The engine's thread
+ * responds to heartbeats, so a peer with a blocked event loop keeps its jobs. The broker closes a connection after two
+ * missed heartbeats. It also closes the channel of a job that is held for longer than `consumer_timeout`, which is half
+ * an hour by default.
  *
- * **Doubtful deliveries.** A job is doubtful if it is delivered again, or is older than the connection; see
- * `deliveries.ts`. A crash of the broker may leave two copies of a job, of which one is valid; see
- * `outcome-stream.ts`.
+ * **Possible redeliveries.** Another worker may still be running a job that is flagged as redelivered or is older than
+ * the connection; see `deliveries.ts`. A broker crash can also leave two copies of a job, of which only one is valid;
+ * see `outcome-stream.ts`.
  */
 import type { ConsumeMessage } from 'amqplib'
 import { TelepathineError } from '../../common/errors.js'
@@ -53,13 +55,13 @@ import type {
 const heartbeatSeconds = 30
 const defaultRetryTimeoutMs = 15_000
 const chunkBytes = 256 << 10
-/** Most dead letters of a service among which the newest are chosen. */
+/** Maximum number of dead letters to read for a job name when looking for the newest ones. */
 const maxDeadLettersScanned = 10_000
 
 /**
- * Opens a queue: `amqp://[user:password@]host[:port][/vhost]`.
+ * Opens a queue at `amqp://[user:password@]host[:port][/vhost]`.
  *
- * @param persistMs how long operations are repeated while the broker is away, milliseconds
+ * @param retryTimeoutMs how long to retry an operation while the broker is unavailable, in ms
  */
 export async function open(
   url: string,
@@ -71,10 +73,10 @@ export async function open(
   if (!address.searchParams.has('heartbeat')) address.searchParams.set('heartbeat', String(heartbeatSeconds))
   const socket = {
     clientProperties: { connection_name: 'telepathine' },
-    // otherwise small packets wait until the broker has acknowledged earlier ones, which takes 40 ms each time
+    // Otherwise, each small packet waits 40 ms for the broker to acknowledge earlier ones.
     noDelay: true,
     keepAlive: true,
-    // amqplib does not decode a login with characters beyond ASCII correctly
+    // amqplib decodes non-ASCII credentials in a URL incorrectly.
     ...(user === '' && password === '' ? undefined : { credentials: amqp.credentials.plain(user, password) }),
   }
   const connect: Connect = (signal) => amqp.connect(address.href, Object.assign({ signal }, socket))
@@ -130,7 +132,7 @@ export class AMQPEngine implements Engine {
   }
 
   async join(): Promise<void> {
-    // not needed: the broker notices lost connections itself
+    // Nothing to do, because the broker detects lost connections itself.
   }
 
   async add({ token, service, bytes, delayMs, isKeyed }: NewJob): Promise<AddResult> {
@@ -193,7 +195,7 @@ export class AMQPEngine implements Engine {
     const filter = ({ content, properties: { headers } }: ConsumeMessage): boolean =>
       headers?.['service'] === service && decodeDeadLetter(content) !== undefined
     const messages = await this.#browse('dead', { filter, limit })
-    // by revision, as a dead letter may have been published twice
+    // Keyed by revision, because a dead letter may have been published twice.
     const letters = new Map<string, DeadLetter>()
     for (const {
       content,
@@ -213,7 +215,7 @@ export class AMQPEngine implements Engine {
       const letter = decodeDeadLetter(content)
       if (letter === undefined) return false
       const header = decodeHeader(headers)
-      // after the key has expired, another job may have been stored with it
+      // If the key has expired, another job may own it by now.
       const isValid = !header.isKeyed || (await this.#keys.claim(token, header.jobId))
       if (isValid === undefined) {
         throw new TelepathineError('ERR_QUEUE', `RabbitMQ: the node with the key of ${token} is down`)
@@ -238,7 +240,7 @@ export class AMQPEngine implements Engine {
     })
   }
 
-  /** AMQP counts only waiting messages, and only in queues whose names are known. */
+  /** AMQP can count only waiting messages, and only in queues whose names this connection knows. */
   async depths(): Promise<Depth[]> {
     return this.#broker.withRetry((connection) =>
       Promise.all(
@@ -259,7 +261,7 @@ export class AMQPEngine implements Engine {
   async putBlob(id: string, bytes: Uint8Array, expires: boolean): Promise<void> {
     const queue = this.#queueName(`blob.${id}`)
     await this.#broker.withRetry(async (connection) => {
-      // an earlier try may have left some pieces
+      // An earlier attempt may have left some chunks behind.
       await connection.queues.delete(queue)
       await connection.queues.declare(
         queue,
@@ -289,7 +291,7 @@ export class AMQPEngine implements Engine {
   }
 
   lost(): void {
-    // as in join
+    // Nothing to do, because the broker detects lost connections itself.
   }
 
   async close(): Promise<void> {
@@ -299,13 +301,13 @@ export class AMQPEngine implements Engine {
     await this.#broker.close()
   }
 
-  /** Removes a dead letter if `act` resolves to true. Resolves to whether it was removed. */
+  /** Removes the dead letters with these tokens for which `handle` resolves to true. Resolves to the number removed. */
   async #removeDeadLetters(
     tokens: readonly string[],
     handle: (message: ConsumeMessage) => Promise<boolean>,
   ): Promise<number> {
     const wanted = new Set<unknown>(tokens)
-    // revisions that have been removed; a second copy of one is removed without calling `act`
+    // The revisions removed so far. A duplicate of one of them is removed without calling `handle`.
     const removed = new Set<string>()
     await this.#browse('dead', {
       filter: ({ properties }) => wanted.has(properties.messageId),
@@ -335,7 +337,7 @@ function parseAddress(url: string): { address: URL; user: string; password: stri
     const address = new URL(url)
     return { address, user: decodeURIComponent(address.username), password: decodeURIComponent(address.password) }
   } catch {
-    // neither the URL nor the cause may appear in the error, as they contain the password
+    // The error must not include the URL or the cause, because both contain the password.
     const form = 'amqp://[user:password@]host[:port][/vhost], with special characters encoded, such as %40 for @'
     throw new TelepathineError('ERR_OPTION', `queue url must be ${form}`)
   }

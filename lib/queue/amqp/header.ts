@@ -1,15 +1,15 @@
 import { randomBytes } from 'node:crypto'
 import type { ConsumeMessage, MessagePropertyHeaders } from 'amqplib'
 
-/** What is stored about a job beside its bytes, in the headers of its message. */
+/** A job's metadata, which is stored in the headers of its message. */
 export interface JobHeader {
   readonly attempt: number
-  /** Unique to the job, even among jobs with the same key. */
+  /** Uniquely identifies the job, even among jobs with the same key. */
   readonly jobId: string
-  /** How often the job was requeued. */
+  /** The number of times that the job has been requeued. */
   readonly serial: number
   readonly isKeyed: boolean
-  /** Unix time, milliseconds. */
+  /** When the job may start, as Unix time in ms. */
   readonly dueAt: number
 }
 
@@ -28,16 +28,16 @@ export function encodeHeader({ attempt, jobId, serial, isKeyed, dueAt }: JobHead
 }
 
 /**
- * Identifies a revision of a job, which each requeue replaces by the next one. Several messages may have the same
- * revision, if one was published again because its confirmation was lost.
+ * Returns an ID for a revision of a job. Each requeue creates a new revision. Several messages can have the same
+ * revision if one was republished because its confirmation was lost.
  */
 export function revisionOf(token: string, { jobId, serial }: JobHeader): string {
   return `${token} ${jobId} ${serial}`
 }
 
-/** How often a quorum queue has delivered a message and got it back. */
+/** Returns how many times a quorum queue has delivered a message and then requeued it. */
 export function getRequeueCount({ properties: { headers = {} } }: ConsumeMessage): number {
-  // since RabbitMQ 4.3, `x-delivery-count` counts only failures
+  // Since RabbitMQ 4.3, `x-delivery-count` counts only failures.
   return Number(headers['x-acquired-count'] ?? headers['x-delivery-count'] ?? 0)
 }
 

@@ -3,11 +3,14 @@ import type { BrokerConnection } from './connection.js'
 import { encodeHeader, type JobHeader, randomId } from './header.js'
 import { quorumOptions } from './queues.js'
 
-/** Delays are steps in powers of two from this one on. The consumer waits for a rest that is shorter. */
+/**
+ * The shortest delay queue. A delay is split into steps that are powers of two, and the consumer waits out any
+ * remainder shorter than this.
+ */
 export const minDelayStepMs = 64
 const maxDelayStepMs = 2 ** 30
 
-/** The queues where jobs wait for a consumer, or for their delay to end. */
+/** The queues in which jobs wait for a consumer or for their delay to elapse. */
 export class JobQueues {
   readonly #broker: BrokerClient
   readonly #queueName: (suffix: string) => string
@@ -17,14 +20,14 @@ export class JobQueues {
     this.#queueName = queueName
   }
 
-  /** Resolves to the name of a service's queue, which is created if it is missing. */
+  /** Creates the queue for a job name if it is missing, and resolves to the queue's name. */
   async ensure(connection: BrokerConnection, service: string): Promise<string> {
     const queue = this.#queueName(`work.${service}`)
     await connection.queues.ensure(queue, quorumOptions)
     return queue
   }
 
-  /** The services whose queues this connection knows, with their names. */
+  /** Returns the job queues that this connection knows about, each with its job name. */
   knownQueues({ queues }: BrokerConnection): { service: string; queue: string }[] {
     const prefix = this.#queueName('work.')
     return queues.names
@@ -33,9 +36,10 @@ export class JobQueues {
   }
 
   /**
-   * Publishes a job to its queue, or to one where it waits for its delay.
+   * Publishes a job to its queue, or to a delay queue if it isn't due yet.
    *
-   * @param isDoubtful whether the job comes from a doubtful delivery, so that another consumer may publish it as well
+   * @param isPossibleRedelivery whether the job comes from a possible redelivery, in which case another consumer may
+   *   publish it too
    */
   async publish(
     { service, token, bytes }: { readonly service: string; readonly token: string; readonly bytes: Uint8Array },
@@ -44,7 +48,8 @@ export class JobQueues {
   ): Promise<void> {
     const { dueAt } = header
     await this.#broker.withRetry(async (connection, tries) => {
-      // 0 makes the next delivery doubtful: an earlier try may have been stored although it was not confirmed
+      // A `sent` time of 0 marks the next delivery as a possible redelivery, because an unconfirmed earlier attempt may
+      // have been stored.
       const sent = isPossibleRedelivery || tries > 0 ? 0 : Date.now()
       const options = { messageId: token, headers: { ...encodeHeader(header), sent, mark: randomId() } }
       const queue = await this.ensure(connection, service)
@@ -56,13 +61,14 @@ export class JobQueues {
   }
 
   /**
-   * Resolves to the name of an exchange that delays messages. It puts them into a queue where they expire after that
-   * time. The broker then moves them to the queue in their routing key, which is that of their service.
+   * Resolves to the name of an exchange that delays messages by `stepMs`. The exchange routes them to a queue where
+   * they expire after that time. The broker then moves each message to the job queue named by its routing key.
    */
   async #ensureDelayExchange(connection: BrokerConnection, stepMs: number): Promise<string> {
     const name = this.#queueName(`later.${stepMs}`)
     await connection.queues.declareOnce(`later ${stepMs}`, async (channel) => {
-      // the rest of a delay needs the shorter steps; all queues together take no longer to create than one
+      // The remainder of the delay needs the shorter steps. Creating all of their queues together takes no longer than
+      // creating one.
       const shorter = stepMs > minDelayStepMs ? this.#ensureDelayExchange(connection, stepMs / 2) : undefined
       const own = connection.queues.ensure(name, {
         messageTtl: stepMs,

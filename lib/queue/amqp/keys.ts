@@ -8,22 +8,23 @@ import { parseArgumentMismatch } from './channel-error.js'
 
 const log = createDebug('telepathine:queue')
 
-/** How long a declaration may take. Since RabbitMQ 4.0, the broker looks for a node that is down for a minute. */
+/** Timeout for a declaration. Since RabbitMQ 4.0, the broker spends a minute looking for a node that is down. */
 const declareTimeoutMs = 5_000
-/** The argument of a key's queue that contains the id of the job. */
+/** The queue argument that stores the ID of the job that owns the key. */
 const jobIdArgument = 'x-dead-letter-routing-key'
 
 /**
- * Decides which of several jobs with the same key is valid.
+ * Decides which of several jobs with the same idempotency key owns that key.
  *
- * Each job declares a queue for its key, with its own id as an argument. The broker refuses all declarations but the
- * first, as their arguments differ. So the queue is a register that can be written once, although it never contains a
- * message. (A queue with a maximum length of one would not do: messages that a consumer holds do not count.)
+ * Each job declares a queue for its key, with its own ID as an argument. The broker rejects every declaration but the
+ * first, because their arguments differ. The queue therefore acts as a write-once register, although it never contains
+ * a message. (A queue with a maximum length of one wouldn't work, because unacknowledged messages don't count toward
+ * the length.)
  *
- * The queue expires if it is not declared for as long as outcomes are kept. So it is declared again while its job is
- * held, and when the job is settled.
+ * The queue's TTL equals the retention time for outcomes, and each declaration resets it. It is therefore redeclared
+ * while its job is held, and when the job is settled.
  *
- * The queues are declared without a type, as earlier releases did. A virtual host may make them quorum queues.
+ * The queues are declared without a type, as in earlier releases, so a virtual host may make them quorum queues.
  */
 export class JobKeys {
   readonly #broker: BrokerClient
@@ -44,10 +45,10 @@ export class JobKeys {
     return this.#broker.withRetry(async (connection) => {
       const { queues } = connection
       const queue = this.#queueName(token)
-      // any declaration would renew the queue, and keep the key known for longer
+      // Probe with a message, because any declaration would reset the queue's TTL and extend the key's lifetime.
       const isDeliverable = await connection.isDeliverable(queue, this.#healthyQueue)
       if (isDeliverable !== undefined) return isDeliverable
-      // a queue that a crash has destroyed never expires, so it is created again for the same job
+      // A queue that was destroyed by a crash never expires, so recreate it for the same job.
       if (!(await queues.isDeclared(queue))) return false
       const jobId = await this.#register(connection, queue, randomId())
       await queues.delete(queue)
@@ -57,8 +58,8 @@ export class JobKeys {
   }
 
   /**
-   * Whether this job is the valid one, which it becomes if there is none. Undefined while the broker cannot answer, as
-   * the node with the queue may be down.
+   * Claims a key for a job unless it already has an owner, and resolves to whether this job owns it. Resolves to
+   * undefined if the broker can't tell, which happens when the node that hosts the key's queue is down.
    */
   claim(token: string, jobId: string): Promise<boolean | undefined> {
     return this.#broker.withRetry(async (connection) => {
@@ -72,8 +73,9 @@ export class JobKeys {
   }
 
   /**
-   * Declares the queue for a job. Resolves to the id of the job for which it was declared first. Adopts arguments in
-   * which the existing queue differs, such as a type or another time to expire.
+   * Declares a key's queue on behalf of a job, and resolves to the ID of the job that declared it first. If the
+   * existing queue has other arguments that differ, such as its type or TTL, the declaration is retried with those
+   * values.
    */
   async #register(connection: BrokerConnection, queue: string, jobId: string): Promise<string | undefined> {
     const args: Record<string, string | number | undefined> = {

@@ -10,15 +10,17 @@ import { reportToAll } from '../../common/warnings.js'
 const log = createDebug('telepathine:queue')
 
 const retryDelayMs = 200
-/** Message ids that begin with this are revisions of jobs that were requeued. */
+/** Message IDs with this prefix record that a job revision was superseded by a requeue. */
 const supersededPrefix = 'over '
 
 /**
- * The stream of outcomes. Each process that needs one reads the whole stream, so all processes see the same order.
+ * The RabbitMQ stream that stores job outcomes. Any process that needs an outcome reads the whole stream, so all
+ * processes see the same order.
  *
- * That order also decides which copy of a job is valid. A message may be in a queue twice: published again because the
- * broker crashed before it confirmed the first one, or requeued and not acknowledged in time. So a process claims a
- * doubtful copy here before it begins the job, and the first claim counts.
+ * That order also decides which copy of a job is valid. A job can be in a queue twice, either because it was
+ * republished after the broker crashed before confirming it, or because it was requeued and the old message wasn't
+ * acknowledged in time. A process therefore claims a possible redelivery in this stream before it starts the job, and
+ * the first claim wins.
  */
 export class OutcomeStream {
   readonly #broker: BrokerClient
@@ -53,7 +55,7 @@ export class OutcomeStream {
       .withRetry((connection) => connection.queues.getDifferingArgument(this.#queue, this.#options, 'x-max-age'))
       .catch(() => undefined)
     if (retention === undefined) return
-    // RabbitMQ 4.3 answers with milliseconds, earlier versions with the declared text, such as `60s`
+    // RabbitMQ 4.3 responds with milliseconds, and earlier versions with the declared string, such as `60s`.
     const seconds = typeof retention === 'number' ? retention / 1_000 : Number.parseInt(retention, 10)
     if (seconds * 1_000 >= this.#keepMs) return
     const dropped = `RabbitMQ drops outcomes after ${seconds}s, the retention that ${this.#queue} was created with`
@@ -61,7 +63,7 @@ export class OutcomeStream {
     reportToAll({ code: 'ERR_OPTION', subject: cause, cause, remedy: 'lower keep, or delete that stream' })
   }
 
-  /** Stores an outcome. An empty one revokes the outcome before it. */
+  /** Stores an outcome. An empty outcome revokes the previous one. */
   async store(token: string, outcome: Uint8Array): Promise<void> {
     await this.#broker.withRetry(async (connection) => {
       await this.declare(connection)
@@ -81,12 +83,15 @@ export class OutcomeStream {
     return startWatch(this.#cache.watch(token, listener), this.outcome(token), listener)
   }
 
-  /** Stores that a revision of a job has been replaced by the next one. */
+  /** Records that a job revision has been superseded by the next one. */
   async markSuperseded(revision: string): Promise<void> {
     await this.store(`${supersededPrefix}${revision}`, Buffer.from('over'))
   }
 
-  /** Claims a revision for one message. False if it was requeued, or another message with this revision came first. */
+  /**
+   * Claims a job revision for the message with this ID. Resolves to false if the revision was superseded, or if a
+   * duplicate claimed it first.
+   */
   async claim(revision: string, id: string): Promise<boolean> {
     await this.store(`${claimPrefix}${revision}`, Buffer.from(id))
     await this.#broker.withRetry((connection) => this.#catchUp(connection))
@@ -95,7 +100,7 @@ export class OutcomeStream {
     return isFirst && this.#cache.get(`${supersededPrefix}${revision}`) === undefined
   }
 
-  /** Continues to read after the connection or the channel was lost, if there are watches. */
+  /** Resumes reading after the connection or channel was lost, if any outcomes are being watched. */
   resume(): void {
     if (this.#broker.isClosed || !this.#cache.isWatched) return
     this.#broker
@@ -110,7 +115,7 @@ export class OutcomeStream {
     this.#cache.close()
   }
 
-  /** Begins to read the stream if necessary. Resolves when everything has been read that is in it now. */
+  /** Starts reading the stream if necessary, and resolves once all messages currently in it have been read. */
   async #catchUp(connection: BrokerConnection): Promise<void> {
     await connection.queues.declareOnce('outcomes', async () => {
       await this.declare(connection)
@@ -126,7 +131,7 @@ export class OutcomeStream {
           this.#queue,
           (message) => {
             if (message === null) {
-              // the stream was moved to another node, or restarted
+              // The stream was restarted or moved to another node.
               channel.close().catch(() => undefined)
             } else {
               this.#cache.add(String(message.properties.messageId), message.content)

@@ -3,16 +3,16 @@ import { refSystemTimers } from '../../common/async/timers.js'
 import { deferred, raceTimeout } from '../../common/async/wait.js'
 import type { OutcomeListener } from '../engine.js'
 
-/** Limits of the outcomes in memory. */
+/** Limits on the cache: the number of outcomes (`maxOutcomes`) and their total size (`maxOutcomeBytes`). */
 const maxOutcomes = 100_000
 const maxOutcomeBytes = 128 << 20
-/** How long a mark may take to arrive. */
+/** How long to wait for a marker message to be read back from the stream. */
 const markerTimeoutMs = 15_000
 
-/** Message ids that begin with this are marks, which show how far a reader has read. */
+/** Message IDs with this prefix identify markers, which a reader publishes to find out when it has caught up. */
 export const markerPrefix = 'mark '
 
-/** Message ids that begin with this are claims. Of several with the same id, the first one counts. */
+/** Message IDs with this prefix identify claims. If several claims have the same ID, the first one wins. */
 export const claimPrefix = 'claim '
 
 /** The newest outcomes and claims that this process has read from the stream. */
@@ -20,13 +20,13 @@ export class OutcomeCache {
   readonly #keepMs: number
   readonly #entries = new Map<string, { readonly bytes: Uint8Array; readonly at: number }>()
   readonly #watches = new Map<string, Set<OutcomeListener>>()
-  /** Functions to call when a mark arrives. */
+  /** Callbacks to run when a marker arrives, by marker ID. */
   readonly #markerCallbacks = new Map<string, () => void>()
   #bytes = 0
-  /** Whether the stream is being read again, so that outcomes may appear which were revoked later. */
+  /** Whether the stream is being replayed. During a replay, the cache may contain outcomes that were later revoked. */
   #isReplaying = false
   #catchingUp: Promise<void> | undefined
-  /** How many marks have been written. */
+  /** The number of markers written so far. */
   #markerCount = 0
 
   constructor(keepMs: number) {
@@ -51,7 +51,7 @@ export class OutcomeCache {
     }
   }
 
-  /** Adds a message of the stream. An empty one revokes the outcome before it. */
+  /** Adds a message from the stream to the cache. An empty message revokes the previous outcome. */
   add(id: string, bytes: Uint8Array): void {
     const onMarker = this.#markerCallbacks.get(id)
     if (onMarker !== undefined) return onMarker()
@@ -75,15 +75,16 @@ export class OutcomeCache {
   }
 
   /**
-   * Resolves when all messages have been read that are in the stream now. Writes a mark, and waits until it arrives.
-   * Callers that come while a mark is on its way share the next one, as theirs may be newer than the current mark.
+   * Resolves once all messages currently in the stream have been read, by writing a marker and waiting for it to
+   * arrive. Calls made while a marker is in flight share the next one, because they may need messages that are newer
+   * than the current marker.
    */
   async catchUp(writeMarker: (marker: string) => Promise<void>): Promise<void> {
     const current = this.#catchingUp
     if (current !== undefined) {
       const count = this.#markerCount
       await current.catch(() => undefined)
-      // another caller has written the next mark
+      // Another caller has already written the next marker.
       if (this.#markerCount > count) return this.#catchingUp
     }
     this.#catchingUp ??= this.#roundTripMarker(writeMarker).finally(() => (this.#catchingUp = undefined))
@@ -107,7 +108,7 @@ export class OutcomeCache {
     }
   }
 
-  /** Call before the stream is read again. Nothing is known until the next mark has arrived. */
+  /** Clears the cache before the stream is replayed. Lookups return nothing until the next marker arrives. */
   restart(): void {
     this.#isReplaying = true
     this.#entries.clear()

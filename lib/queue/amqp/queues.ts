@@ -3,15 +3,18 @@ import { refSystemTimers } from '../../common/async/timers.js'
 import { sleep } from '../../common/async/wait.js'
 import { parseArgumentMismatch, isNotFoundError, isChannelError, type ChannelError } from './channel-error.js'
 
-/** Pause after new quorum queues were created, during which no others are; see {@link QueueDeclarations}. */
+/**
+ * How long to wait for the broker to persist new quorum queues. No other queues are created meanwhile; see
+ * {@link QueueDeclarations}.
+ */
 const persistDelayMs = 1_500
-/** Interval at which a connection asks for its turn to create queues. */
+/** How often a connection retries acquiring the lock for creating queues. */
 const lockRetryMs = 100
 /** RESOURCE_LOCKED: the queue belongs to another connection. */
 const resourceLocked = 405
 /**
- * A quorum queue drops a message that was returned this often, which must never happen. Without a limit of our own, the
- * default of newer brokers would apply.
+ * A quorum queue drops a message that has been requeued this many times, so the value is too high to be reached.
+ * Without an explicit limit, newer brokers would apply their default.
  */
 const deliveryLimit = 1_000_000_000
 
@@ -20,12 +23,15 @@ export const quorumOptions: Options.AssertQueue = {
   arguments: { 'x-queue-type': 'quorum', 'x-delivery-limit': deliveryLimit },
 }
 
-/** For large values. They are at one node only, but the queue can be used at once, unlike a quorum queue. */
+/**
+ * Queue options for large values. A classic queue is stored on only one node, but unlike a quorum queue, it can be used
+ * immediately.
+ */
 export const classicOptions: Options.AssertQueue = { durable: true, arguments: { 'x-queue-type': 'classic' } }
 
 /**
- * Makes a queue deliver to one consumer at a time, in the order in which they came. Quorum queues have no exclusive
- * consumers: two readers would get half of the messages each, and wait for the others without end.
+ * Makes a queue deliver to one consumer at a time, in the order in which they subscribed. Quorum queues don't support
+ * exclusive consumers, so two readers would otherwise get half of the messages each and wait forever for the rest.
  */
 export function withSingleConsumer(options: Options.AssertQueue): Options.AssertQueue {
   return { ...options, arguments: { ...options.arguments, 'x-single-active-consumer': true } }
@@ -38,25 +44,25 @@ interface ChannelSource {
 }
 
 /**
- * Declares queues so that they survive a crash of the broker.
+ * Declares queues in a way that lets them survive a broker crash.
  *
- * RabbitMQ stores its list of quorum queues half a second to a second after the last one was created. A crash before
- * that destroys the new queues, even those with confirmed messages. Their names remain, but accept no more messages.
+ * RabbitMQ persists its list of quorum queues 0.5 to 1 s after the last one was created. A crash before that destroys
+ * the new queues, even if they contain confirmed messages. Their names remain, but they no longer accept messages.
  *
- * Therefore connections take turns to create queues, and wait for {@link registeredMs} before the turn ends. Then they
- * declare an exchange with the name of each queue, as a mark that the queue is safe. Nothing is stored in a queue
- * without a mark, and one that a crash left without a mark is created anew. Taking turns also avoids a fault of the
- * broker, which fails the connections of two clients that declare the same quorum queue at once.
+ * A connection therefore holds a lock while it creates queues, and waits for {@link persistDelayMs} before releasing
+ * it. It then declares an exchange with the name of each queue, to mark that queue as crash-safe. Nothing is stored in
+ * an unmarked queue, and a queue that a crash left unmarked is recreated. The lock also avoids a broker bug that closes
+ * the connections of two clients that declare the same quorum queue concurrently.
  */
 export class QueueDeclarations {
   readonly #connection: ChannelSource
-  /** An exclusive queue with this name belongs to the connection that creates queues. */
+  /** The name of the exclusive queue that serves as a lock. Only the connection that owns it may create queues. */
   readonly #creationLockQueue: string
   #channel: Channel
-  /** What {@link QueueDeclarations.once} has declared, or is declaring, over this connection. */
+  /** The completed and in-flight declarations made by {@link QueueDeclarations.declareOnce} on this connection. */
   readonly #declared = new Map<string, Promise<unknown>>()
   readonly #names = new Set<string>()
-  /** Queues to be created in the next turn. */
+  /** The queues to create the next time this connection holds the lock. */
   readonly #queuesToCreate = new Map<string, Options.AssertQueue>()
   #creating: Promise<void> = Promise.resolve()
 
@@ -83,12 +89,14 @@ export class QueueDeclarations {
     this.#names.add(queue)
   }
 
-  /** Declares a queue without a mark, every time, as it may have expired. */
+  /**
+   * Declares a queue without the crash protection of `ensure`. The result isn't cached, because the queue may expire.
+   */
   async declare(queue: string, options: Options.AssertQueue): Promise<void> {
     await this.#declare((channel) => channel.assertQueue(queue, options))
   }
 
-  /** Runs a declaration once per connection, unless it fails or is forgotten. */
+  /** Runs a declaration once per connection. It runs again only if it failed or was invalidated. */
   async declareOnce(key: string, declare: (channel: Channel) => Promise<unknown>): Promise<void> {
     let declared = this.#declared.get(key)
     if (declared === undefined) {
@@ -99,7 +107,7 @@ export class QueueDeclarations {
     await declared
   }
 
-  /** Makes {@link QueueDeclarations.once} run a declaration again. */
+  /** Makes {@link QueueDeclarations.declareOnce} run a declaration again. */
   invalidate(key: string): void {
     this.#declared.delete(key)
   }
@@ -127,7 +135,7 @@ export class QueueDeclarations {
     return this.#exists((channel) => channel.checkQueue(queue))
   }
 
-  /** The value of a queue's argument, if it differs from the one in these options. */
+  /** Resolves to the existing queue's value for the argument `name`, if it differs from the value in `options`. */
   async getDifferingArgument(
     queue: string,
     options: Options.AssertQueue,
@@ -138,7 +146,10 @@ export class QueueDeclarations {
     return mismatch?.name === name ? mismatch.value : undefined
   }
 
-  /** Runs a request that the broker may refuse, on a channel of its own, as a refusal closes the channel. */
+  /**
+   * Runs a request, and resolves to the broker's error if it rejects the request. A separate channel is used because a
+   * rejection closes the channel.
+   */
   async tryRequest(request: (channel: Channel) => Promise<unknown>): Promise<ChannelError | undefined> {
     const channel = await this.#connection.openChannel()
     try {
@@ -159,7 +170,7 @@ export class QueueDeclarations {
     return this.#exists((channel) => channel.checkExchange(queue))
   }
 
-  /** Waits for the turn of this connection, and creates all wanted queues. */
+  /** Acquires the creation lock, and creates all pending queues. */
   async #createPending(): Promise<void> {
     if (this.#queuesToCreate.size === 0) return
     const lockOptions = { exclusive: true, durable: false }
@@ -181,20 +192,23 @@ export class QueueDeclarations {
         await this.#declare((channel) => channel.assertExchange(queue, 'fanout', { durable: true }))
       }
     } finally {
-      // if the turn cannot be ended, the end of the connection does it
+      // If the lock can't be released, closing the connection releases it.
       await this.#exists((channel) => channel.deleteQueue(this.#creationLockQueue)).catch(() =>
         this.#connection.close(),
       )
     }
   }
 
-  /** Deletes an empty queue without a mark, as a crash may have made it unusable. */
+  /** Deletes an unmarked queue if it is empty, because a crash may have made it unusable. */
   async #deleteIfEmpty(queue: string): Promise<void> {
     const isDeclared = await this.isDeclared(queue)
     if (isDeclared && (await this.count(queue)) === 0) await this.#declare((channel) => channel.deleteQueue(queue))
   }
 
-  /** Whether a request succeeds; false if the queue or exchange is missing, or belongs to another connection. */
+  /**
+   * Resolves to true if a request succeeds, or to false if the queue or exchange is missing or belongs to another
+   * connection.
+   */
   async #exists(request: (channel: Channel) => Promise<unknown>): Promise<boolean> {
     const rejection = await this.tryRequest(request)
     if (rejection === undefined) return true
@@ -202,7 +216,7 @@ export class QueueDeclarations {
     throw rejection
   }
 
-  /** Runs a declaration on the common channel, which a refusal closes. */
+  /** Runs a declaration on the shared channel. If it fails, the channel is replaced, because a rejection closes it. */
   async #declare<T>(declare: (channel: Channel) => Promise<T>): Promise<T> {
     try {
       return await declare(this.#channel)

@@ -1,14 +1,14 @@
-/** The number of jobs by service and state. A transaction sums up its changes, and writes each count once. */
+/** Counts jobs by job name and state. A transaction accumulates its changes in memory, and writes each count once. */
 import type { Depth } from '../engine.js'
 import type { CountRow, TypedTable } from './table.js'
 
-/** The states of a job, as positions in a row of counts. */
+/** The states of a job. Each value is an index into a row of counts. */
 export const JobState = { ready: 0, later: 1, held: 2, dead: 3 } as const
 export type JobState = (typeof JobState)[keyof typeof JobState]
 
 export class CountTable {
   readonly #table: TypedTable
-  /** The changes of this transaction, by service. */
+  /** The count changes made by the current transaction, by job name. */
   readonly #changes = new Map<string, CountRow>()
 
   constructor(table: TypedTable) {
@@ -21,19 +21,18 @@ export class CountTable {
     changes[state] += delta
   }
 
-  /** The counts of the last commit. */
+  /** Returns the job counts as of the last commit. */
   depths(): Depth[] {
     return this.#table.all(['count']).map(({ key: [, service], value: [waiting, delayed, running, dead] }) => {
       return { service, waiting, delayed, running, dead }
     })
   }
 
-  /** Begins a transaction. */
   beginTransaction(): void {
     this.#changes.clear()
   }
 
-  /** Writes the changes of the transaction. */
+  /** Writes the count changes of the current transaction. */
   flush(): void {
     for (const [service, changes] of this.#changes) {
       const [ready, later, held, dead] = this.#table.get(['count', service]) ?? [0, 0, 0, 0]

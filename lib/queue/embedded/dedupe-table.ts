@@ -1,20 +1,20 @@
 /**
- * The latest jobs of each id of `dedupe`. Every method is a part of a transaction.
+ * Tracks the latest jobs for each `dedupe` ID. Every method must run inside a transaction.
  *
- * The end of a job does not change its entry, so workers of earlier releases need not know this table.
+ * Finishing a job doesn't change its entry, so workers on earlier releases don't need to know about this table.
  */
 import type { DedupedJob } from '../engine.js'
 import type { TypedTable } from './table.js'
 
 const version = 1
 /**
- * Storing a new id checks this many other ids for finished jobs. Ids are hashes, so about one entry in this many is
- * stale.
+ * When a new ID is stored, this many other IDs are checked and removed if their jobs have finished. Because IDs are
+ * hashes, about one entry in this many is stale.
  */
 const cleanupBatchSize = 4
 
 export interface LatestJob extends Pick<DedupedJob, 'token' | 'attempts' | 'expiresAt' | 'blob'> {
-  /** The job that must end before this job begins. */
+  /** The token of the job that must finish before this one starts. */
   readonly earlier: string | undefined
 }
 
@@ -22,7 +22,7 @@ export class DedupeTable {
   readonly #table: TypedTable
   readonly #isUnfinished: (token: string) => boolean
 
-  /** @param isUnfinished whether a job waits, is held, or is a dead letter */
+  /** @param isUnfinished returns whether a job is waiting, held or a dead letter */
   constructor(table: TypedTable, isUnfinished: (token: string) => boolean) {
     this.#table = table
     this.#isUnfinished = isUnfinished

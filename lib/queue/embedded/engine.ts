@@ -1,14 +1,17 @@
 /**
- * The engine for queues whose processes all change one sorted table: a folder (`lib/queue/lmdb/engine.ts`) and memory
- * (`memory/`). No process owns the queue, so none has to take over when another fails. Any other process returns the
- * jobs of a dead one to the queue.
+ * The engine for queues whose processes all write to one sorted table, either in a directory
+ * (`lib/queue/lmdb/engine.ts`) or in memory (`memory/`). No process owns the queue, so no failover is needed. When a
+ * process dies, any other process requeues its jobs.
  *
- * - `table.ts` lists the entries; `writer.ts` groups changes into transactions, whose `notices.ts` reach the others
- * - `job-store.ts` stores jobs and outcomes, with the tables for counts, held jobs, expiries, waits and ids of `dedupe`
- * - `local-consumers.ts` takes jobs for this process, by the pauses and limits in `lib/queue/job-controls.ts`
- * - `lock-table.ts` has the locks, and `local-locks.ts` the requests of this process for them
- * - `record-table.ts` has the schedules, and `value-table.ts` the values
- * - `item-table.ts` has the items of stores, and `local-stores.ts` the access of this process to them
+ * - `table.ts` defines the entries. `writer.ts` batches writes into transactions, and `notices.ts` defines how other
+ *   processes are told about them.
+ * - `job-store.ts` stores jobs and outcomes, using the tables for counts, held jobs, expiration, dependencies and
+ *   `dedupe` IDs.
+ * - `local-consumers.ts` claims jobs for this process, subject to the pauses and rate limits in
+ *   `lib/queue/job-controls.ts`.
+ * - `lock-table.ts` stores the locks, and `local-locks.ts` manages this process's lock requests.
+ * - `record-table.ts` stores the schedules, and `value-table.ts` stores the values.
+ * - `item-table.ts` stores the items of key-value stores, and `local-stores.ts` manages this process's access to them.
  */
 import { sleep } from '../../common/async/wait.js'
 import type { Clock } from '../../common/time/clock.js'
@@ -56,35 +59,35 @@ import { Writer } from './writer.js'
 
 const log = createDebug('telepathine:queue')
 
-/** The table of a queue as one process has it open, and its way to the other processes. */
+/** Gives one process access to a queue's table and a way to notify the other processes. */
 export interface EmbeddedHost {
   readonly table: Table
-  /** The id of this process. */
+  /** The ID of this process. */
   readonly process: string
   readonly clock: Clock
-  /** Calls `run` after the steps that are requested together with the current one. */
+  /** Defers `run` so that writes requested at about the same time can share a transaction. */
   soon(run: () => void): void
-  /** Runs a function in a transaction. When it rejects, the transaction had no effect. */
+  /** Runs a function in a transaction. If the promise rejects, the transaction had no effect. */
   transaction(act: () => void): Promise<unknown>
-  /** Makes later reads see what other processes have written by now. */
+  /** Makes subsequent reads see everything that other processes have written so far. */
   refresh(): void
-  /** A read has ended, and needs its snapshot no longer. */
+  /** Called after a read, when its snapshot is no longer needed. */
   releaseSnapshot?(): void
-  /** A read has failed. */
+  /** Called when a read fails. */
   onReadError?(): void
   /** Sends notices to all other processes. */
   notify(lines: readonly string[]): void
-  /** A dead process was removed from the table. */
+  /** Called after a dead process has been removed from the table. */
   cleanUpProcess?(process: string): Promise<void>
   /** Called after the last transaction. */
   close(): Promise<void>
 }
 
-/** Pause before a failed step is tried again. */
+/** Delay before retrying a failed attempt to reclaim a dead process's jobs. */
 const retryDelayMs = 1_000
-/** Most steps of a bounded page. */
+/** Maximum number of scans for one page of jobs when `isBounded` is set. */
 const maxScansPerPage = 10
-/** Most services whose first jobs a survey reads. */
+/** Maximum number of job names for which `#countJobs` reads the first waiting jobs. */
 const maxJobNamesInspected = 1_000
 
 export class EmbeddedEngine implements Engine, SiblingListener {
@@ -132,10 +135,13 @@ export class EmbeddedEngine implements Engine, SiblingListener {
   readonly #keepMs: number
   readonly #consumers: LocalConsumers
   readonly #watches = new Map<string, Set<OutcomeListener>>()
-  /** Jobs that this process stores or has just stored, without those whose outcomes it was notified of. */
+  /**
+   * The tokens of jobs that this process is storing or has just stored. A token is removed when a notice reports its
+   * outcome.
+   */
   readonly #newTokens = new Set<string>()
   #storedTokens: string[] = []
-  /** Watched jobs whose outcomes were announced and are not read yet. */
+  /** The tokens of watched jobs whose outcomes have been announced but not read yet. */
   #settledTokens: string[] = []
   #closed: Promise<void> | undefined
 
@@ -176,7 +182,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
     })
   }
 
-  /** Registers this process. Resolves to the ids of all processes that have the queue open. */
+  /** Registers this process. Resolves to the IDs of all processes that have the queue open. */
   async register(): Promise<string[]> {
     this.#read(() => this.#jobStore.checkFormat())
     await this.#writer.write((jobStore) => jobStore.registerProcess(this.#host.process))
@@ -185,7 +191,8 @@ export class EmbeddedEngine implements Engine, SiblingListener {
   }
 
   async join(): Promise<void> {
-    // Nothing to publish: the operating system reports dead processes, more reliably than membership does.
+    // Nothing to publish, because the operating system reports dead processes more reliably than cluster membership
+    // does.
   }
 
   async add(job: NewJob): Promise<AddResult> {
@@ -238,7 +245,8 @@ export class EmbeddedEngine implements Engine, SiblingListener {
     let listeners = this.#watches.get(token)
     if (listeners === undefined) this.#watches.set(token, (listeners = new Set()))
     listeners.add(listener)
-    // A job that was just stored has no outcome yet. Skipping that read helps most callers, which wait at once.
+    // A job that was just stored has no outcome yet. Skipping the read helps most callers, because they start waiting
+    // immediately.
     const known = this.#newTokens.has(token) ? undefined : await this.outcome(token)
     if (known !== undefined) listener(known)
     return () => {
@@ -269,7 +277,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
   }
 
   async #cancel(token: string, outcome: Uint8Array): Promise<Uint8Array | undefined> {
-    // The due time is searched outside the transaction, because a long search would block all writers.
+    // Search for the due time outside the transaction, because a long search would block all writers.
     const due = this.#read(() => this.#jobStore.findDueTime(token))
     return this.#writer.write((jobStore, now, notices) => {
       const bytes = jobStore.cancel(token, due, outcome, now + this.#keepMs)
@@ -285,7 +293,8 @@ export class EmbeddedEngine implements Engine, SiblingListener {
     const readiness = await this.#writer.write((jobStore, now) => jobStore.readiness(held, after, now))
     if (readiness !== 'waits') return readiness
     await this.#consumers.refund(delivery)
-    // A process whose clock is past the job's expiry ends each delay at once, so only the holder can space the looks.
+    // A process whose clock is past the job's expiry cuts every delay short, so only the process that holds the job can
+    // throttle the dependency checks.
     const { clock } = this.#host
     if (this.#read(() => this.#jobStore.isBeforeRecheck(held.token, clock.wall())))
       await sleep(clock, recheckDelayMs(0))
@@ -293,7 +302,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
     return readiness
   }
 
-  /** Reads a page in steps, with a turn of the event loop between them. */
+  /** Reads a page of jobs in several scans, and yields to the event loop between them. */
   async #page(...[service, state, limit, start, options]: Parameters<EngineLists['page']>): Promise<JobPage> {
     const jobs: ListedJob[] = []
     for (let from = start, steps = 1; ; steps++) {
@@ -349,7 +358,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
   }
 
   lost(): void {
-    // Nothing to do: the operating system reports dead processes.
+    // Nothing to do, because the operating system reports dead processes.
   }
 
   close(): Promise<void> {
@@ -359,7 +368,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
   async #close(): Promise<void> {
     this.#consumers.stopAll()
     this.stores.close()
-    // if this fails, the neighbours return the held jobs to the queue once this process is gone
+    // If this write fails, the other processes requeue the held jobs once this process is gone.
     await this.#writer
       .write((jobStore, now, notices) => {
         this.#consumers.requeueParked(now)
@@ -371,7 +380,10 @@ export class EmbeddedEngine implements Engine, SiblingListener {
     await this.#host.close()
   }
 
-  /** Forgets a new token before the next event, so that its sender can watch it first. */
+  /**
+   * Removes a token from `#newTokens` on the next tick, so that the caller that added the job can start watching it
+   * first.
+   */
   #untrackNewToken(token: string): void {
     if (this.#storedTokens.push(token) > 1) return
     process.nextTick(() => {
@@ -398,7 +410,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
     }
   }
 
-  /** Passes notices on to the neighbours and to this process. */
+  /** Sends notices to the other processes, and handles them in this process too. */
   #notify(notices: ReadonlySet<string>): void {
     const lines = [...notices]
     this.#host.notify(lines)
@@ -419,7 +431,7 @@ export class EmbeddedEngine implements Engine, SiblingListener {
     if (this.#watches.has(token) && this.#settledTokens.push(token) === 1) queueMicrotask(() => this.#reportSettled())
   }
 
-  /** Reads the outcomes of one batch of notices together: a refresh costs more than a read. */
+  /** Reads the outcomes for a batch of notices together, because refreshing the snapshot costs more than a read. */
   #reportSettled(): void {
     const tokens = this.#settledTokens
     this.#settledTokens = []
@@ -427,13 +439,13 @@ export class EmbeddedEngine implements Engine, SiblingListener {
     try {
       outcomes = this.#read(() => tokens.map((token) => this.#jobStore.outcome(token)))
     } catch (error) {
-      // each listener then reads its outcome itself
+      // Each listener then looks up its outcome separately.
       log('%O', error)
     }
     tokens.forEach((token, at) => this.#watches.get(token)?.forEach((listener) => listener(outcomes[at])))
   }
 
-  /** Notices may have been missed: looks for jobs and locks, and has all watches look for their outcomes. */
+  /** Rechecks jobs, locks, expiring items and watched outcomes. Called when notices may have been missed. */
   #recheckAll(): void {
     this.#newTokens.clear()
     this.#consumers.checkCancelled()
@@ -443,13 +455,13 @@ export class EmbeddedEngine implements Engine, SiblingListener {
     for (const listeners of this.#watches.values()) for (const listener of listeners) listener()
   }
 
-  // ---- neighbours
+  // ---- other processes
 
   onProcessDied(process: string): void {
     void this.#reclaim(process)
   }
 
-  /** Returns the jobs of a dead process to the queue, and passes on its locks. */
+  /** Requeues the jobs of a dead process, and grants its locks to the next waiters. */
   async #reclaim(process: string): Promise<void> {
     if (this.#closed !== undefined) return
     try {

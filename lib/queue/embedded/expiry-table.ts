@@ -1,12 +1,12 @@
 /**
- * Removes outcomes and blobs when they expire. Those of one transaction share one entry, and expire together at the
- * latest of their times.
+ * Removes outcomes and blobs when they expire. All outcomes and blobs from one transaction share an entry, and expire
+ * together at the latest of their expiration times.
  */
 import type { TableEntry, TypedTable } from './table.js'
 
-/** Most outcomes and blobs that one sweep removes. */
+/** Maximum number of outcomes and blobs that one sweep removes. */
 const maxRemovalsPerSweep = 1_000
-/** Pause before the next sweep if the last one left nothing that had expired. */
+/** Delay before the next sweep, if the previous one removed everything that had expired. */
 const sweepIntervalMs = 100
 
 interface ExpiryGroup {
@@ -18,7 +18,7 @@ interface ExpiryGroup {
 export class ExpiryTable {
   readonly #table: TypedTable
   readonly #removeOutcome: (token: string) => void
-  /** What this transaction has added. */
+  /** The outcomes and blobs that the current transaction has added. */
   #pendingGroup: ExpiryGroup | undefined
   #nextSweepAt = 0
 
@@ -35,15 +35,15 @@ export class ExpiryTable {
     this.#getPendingGroup(expiresAt).blobs.push(id)
   }
 
-  /** Whether anything has expired and is still stored. */
+  /** Whether any expired outcome or blob is still stored. */
   hasExpired(now: number): boolean {
     return this.#firstExpired(now) !== undefined
   }
 
-  /** Removes expired outcomes and blobs. Returns whether it stopped at {@link sweepMax}. */
+  /** Removes expired outcomes and blobs. Returns true if it stopped early at {@link maxRemovalsPerSweep}. */
   sweep(now: number): boolean {
     for (let left = maxRemovalsPerSweep; left > 0;) {
-      // one entry at a time, as there is usually none
+      // Read one entry at a time, because usually none has expired.
       const entry = this.#firstExpired(now)
       if (entry === undefined) return false
       const [tokens, blobs] = entry.value
@@ -55,14 +55,14 @@ export class ExpiryTable {
     return true
   }
 
-  /** Begins a transaction. The sweep goes first, as the transaction may use the keys of expired outcomes again. */
+  /** Starts a transaction. The sweep runs first, because the transaction may reuse the keys of expired outcomes. */
   beginTransaction(now: number): void {
     this.#pendingGroup = undefined
     if (now < this.#nextSweepAt && now > this.#nextSweepAt - sweepIntervalMs) return
     this.#nextSweepAt = this.sweep(now) ? now : now + sweepIntervalMs
   }
 
-  /** Writes the entry of the transaction, if it needs one. */
+  /** Writes the expiration entry for the current transaction, if it added anything. */
   flush(nextSeq: () => number): void {
     if (this.#pendingGroup === undefined) return
     const { at, tokens, blobs } = this.#pendingGroup
@@ -70,7 +70,7 @@ export class ExpiryTable {
   }
 
   #firstExpired(now: number): TableEntry<'fade'> | undefined {
-    // the range ends here, as it takes long to decode an entry
+    // End the range at `now` so that an unexpired entry is never decoded, which is slow.
     const [entry] = this.#table.scan(['fade'], ['fade', now], 1)
     return entry
   }

@@ -1,11 +1,11 @@
 /**
- * The jobs that processes hold. Jobs that were taken together share one entry, a batch. A transaction changes batches
- * in memory, and writes each of them once.
+ * Tracks the jobs that processes hold. Jobs that were claimed together share one entry, called a batch. A transaction
+ * updates batches in memory, and writes each one once.
  */
 import { firstAttempt, parkedAttempt } from '../attempts.js'
 import type { Key, Row, TypedTable } from './table.js'
 
-/** Most jobs in a batch, which is written again whenever some of them are settled. */
+/** Maximum number of jobs in a batch. The whole batch is rewritten whenever some of its jobs are settled. */
 export const maxBatchSize = 64
 
 /** A job that a process holds. */
@@ -14,23 +14,23 @@ export interface HeldJob {
   readonly service: string
   readonly bytes: Uint8Array
   readonly attempt: number
-  /** How many workers it has lost. */
+  /** How many times a worker was lost while running this job. */
   readonly losses: number
-  /** The id of the process. */
+  /** The ID of the process that holds the job. */
   readonly process: string
   readonly batch: number
 }
 
-/** A job of a process that has left. `attempt` counts as made if the process died. */
+/** A job that was held by a process that has closed the queue or died. If it died, `attempt` is treated as used. */
 export interface OrphanedJob extends Pick<HeldJob, 'token' | 'attempt' | 'losses' | 'batch'> {
-  /** False if the job was parked, or if its process does not record that. */
+  /** False if the job was parked, or if its process runs a release that doesn't track this. */
   readonly hasStarted: boolean
 }
 
-/** Jobs that were taken together, without those that have been settled. */
+/** A batch of jobs that were claimed together. Settled jobs are removed from it. */
 interface HeldBatch {
   readonly process: string
-  /** Attempts by token. */
+  /** The attempt number of each job, by token. */
   readonly attempts: Map<string, number>
   isChanged: boolean
 }
@@ -44,17 +44,17 @@ export class HeldTable {
     this.#table = table
   }
 
-  /** Whether a job is still held, by the last commit. */
+  /** Whether a job is still held as of the last commit. */
   isCommitted({ token, process, batch }: HeldJob): boolean {
     return this.#table.get(['held', process, batch])?.includes(token) === true
   }
 
-  /** The tokens of all held jobs, by the last commit. */
+  /** Returns the tokens of all held jobs as of the last commit. */
   tokens(): string[] {
     return this.#table.all(['held']).flatMap(({ value }) => value.filter((item) => typeof item === 'string'))
   }
 
-  /** The attempt of a held job, by the last commit; undefined if it is not held. */
+  /** Returns the attempt number of a held job as of the last commit, or undefined if it isn't held. */
   attemptOf(token: string): number | undefined {
     const row = this.#table.all(['held']).find(({ value }) => value.includes(token))?.value
     return row && Number(row[row.indexOf(token) + 1])
@@ -66,7 +66,7 @@ export class HeldTable {
     return this.#getBatch(['held', process, batch]).attempts.has(token)
   }
 
-  /** Registers a process whose jobs count their losses. */
+  /** Records that a process tracks worker losses for the jobs that it holds. */
   registerProcess(process: string): void {
     this.#table.put(lossTrackingKey(process), [0, false])
   }
@@ -78,20 +78,20 @@ export class HeldTable {
     if (attempt > firstAttempt) this.#table.put(['losses', process, batch, token], [losses, state === 'parked'])
   }
 
-  /** Returns whether the job was held. */
+  /** Removes a job from its batch. Returns whether the job was held. */
   remove({ token, attempt, process, batch }: HeldJob): boolean {
     if (attempt > firstAttempt) this.#table.remove(['losses', process, batch, token])
     return removeFrom(this.#getBatch(['held', process, batch]), token)
   }
 
-  /** Removes a job from the batch of any process. Returns that process; undefined if none had it. */
+  /** Removes a job from whichever batch contains it. Returns the process that held it, or undefined if none did. */
   removeToken(token: string): string | undefined {
     for (const { key, value } of this.#table.all(['held'])) if (value.includes(token)) this.#getBatch(key)
     for (const batch of this.#batches.values()) if (removeFrom(batch, token)) return batch.process
     return undefined
   }
 
-  /** Removes and returns all jobs of a process that has no `life` any more. */
+  /** Removes and returns all jobs held by a process whose `life` entry has been deleted. */
   removeProcess(process: string): OrphanedJob[] {
     for (const { key } of this.#table.all(['held', process])) this.#getBatch(key)
     const tracksLosses = this.#table.has(lossTrackingKey(process))
@@ -105,7 +105,7 @@ export class HeldTable {
       held.attempts.clear()
       held.isChanged = true
     }
-    // An earlier release leaves these entries behind when it removes a process.
+    // Earlier releases leave `losses` entries behind when they remove a process.
     for (const { key } of this.#table.all(['losses'])) {
       const [, holder] = key
       if (!this.#table.has(['life', holder])) this.#table.remove(key)
@@ -113,7 +113,6 @@ export class HeldTable {
     return jobs
   }
 
-  /** Begins a transaction. */
   beginTransaction(): void {
     this.#batches.clear()
   }
@@ -127,7 +126,7 @@ export class HeldTable {
     }
   }
 
-  /** A batch as this transaction has changed it so far. */
+  /** Returns a batch, including any changes that the current transaction has made to it. */
   #getBatch(key: Key<'held'>): HeldBatch {
     const [, process, batch] = key
     let known = this.#batches.get(batch)
@@ -151,7 +150,7 @@ function removeFrom(batch: HeldBatch, token: string): boolean {
   return true
 }
 
-/** A loop, as `flat()` takes many times as long. */
+/** Flattens a batch into a table row. It uses a loop because `flat()` is many times slower. */
 function toBatchRow(attempts: ReadonlyMap<string, number>): Row<'held'> {
   const row: (string | number)[] = []
   attempts.forEach((attempt, token) => row.push(token, attempt))

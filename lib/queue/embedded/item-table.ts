@@ -1,10 +1,13 @@
-/** The items of stores, in the same table as the jobs of the embedded queue. */
+/** Stores the items of key-value stores in the same table as the embedded queue's jobs. */
 import { TelepathineError } from '../../common/errors.js'
 import type { Item, ItemChange, ItemRange, ItemResult } from '../engine.js'
 import { type Key, type Row, type Table, type TableEntry, TypedTable } from './table.js'
 
 const version = 1
-/** A page ends after this many items or bytes, so that it holds up neither the event loop nor other writers. */
+/**
+ * Limits on the number of items (`maxPageItems`) and bytes (`maxPageBytes`) in a page, so that a page blocks neither
+ * the event loop nor other writers.
+ */
 const maxPageItems = 1_000
 const maxPageBytes = 16 << 20
 
@@ -46,7 +49,7 @@ export class ItemTable {
     return { keys: entries.filter(({ value }) => toLiveItem(value, now)).map(({ key }) => decodeUserKey(key)), next }
   }
 
-  /** Removes one page. Returns the first key of the next one. */
+  /** Removes one page of items. Returns the first key of the next page. */
   clear(range: ItemRange): string | undefined {
     const { entries, next } = this.#readPage(range)
     for (const { key, value } of entries) {
@@ -56,13 +59,13 @@ export class ItemTable {
     return next
   }
 
-  /** When the next item expires; Infinity if none does. */
+  /** Returns when the next item expires, or Infinity if no item has an expiration time. */
   firstExpiry(): number {
     const [, expiresAt = Infinity] = this.#table.all(['lapse'], 1)[0]?.key ?? []
     return expiresAt
   }
 
-  /** Removes one page of expired items, plus up to `further` items. */
+  /** Removes one page of expired items, plus up to `extraItems` more. */
   sweep(now: number, extraItems: number): void {
     let bytesLeft = maxPageBytes * (1 + extraItems / maxPageItems)
     for (const { key, value } of Array.from(this.#table.scan(['lapse'], ['lapse', now], maxPageItems + extraItems))) {
@@ -91,7 +94,7 @@ export class ItemTable {
   }
 }
 
-/** Undefined if the row has expired. */
+/** Decodes an item from its row. Returns undefined if the row is missing or has expired. */
 function toLiveItem(row: Row<'item'> | undefined, now: number): Item | undefined {
   const item = row && decodeItem(row)
   return item !== undefined && item.expiresAt > now ? item : undefined
@@ -103,14 +106,14 @@ function decodeItem([rowVersion, revision, expiresAt, bytes]: Row<'item'>): Item
 }
 
 /**
- * Users' text cannot be a part of a key; see `value-table.ts`. Hex keeps its order and its prefixes. The longest name
- * and key take 1,424 of the 1,978 bytes that a key may have.
+ * Hex-encodes a user-supplied string, which can't be used in a table key directly; see `value-table.ts`. Hex preserves
+ * sort order and prefixes. The longest store name and key take 1,424 of the 1,978 bytes allowed for a table key.
  */
 function encode(text: string): string {
   return Buffer.from(text).toString('hex')
 }
 
-/** The user's key of an item. */
+/** Returns the user's key from an item's table key. */
 function decodeUserKey([, , key]: Key<'item'>): string {
   return Buffer.from(key, 'hex').toString()
 }

@@ -1,10 +1,10 @@
 /**
- * The jobs of an embedded queue, and how they change their state. `table.ts` lists the entries. Every method that
- * writes is a part of a transaction. Callers pass the time.
+ * Stores the jobs of an embedded queue and implements their state transitions. `table.ts` defines the entries. Every
+ * method that writes must run inside a transaction, and callers pass in the current time.
  *
- * Only one process can write at a time, so the time that a transaction takes limits the throughput. A job is therefore
- * written as few times as possible: its bytes once, a small entry while it waits, one entry for a batch of held jobs,
- * and its outcome. Tokens begin with the time, so the entries of new jobs share a few pages at the end of the table.
+ * Only one process can write at a time, so transaction time limits throughput. A job is therefore written as few times
+ * as possible: its bytes once, a small entry while it waits, one entry per batch of held jobs, and its outcome. Tokens
+ * start with a timestamp, so the entries of new jobs share a few pages at the end of the table.
  */
 import { TelepathineError } from '../../common/errors.js'
 import { formatErrorMessage, currentFormat } from '../../common/disk/stored.js'
@@ -35,18 +35,21 @@ import { type DependencyWait, WaitTable } from './wait-table.js'
 /** The highest priority. */
 export const maxPriority = 10
 
-/** Most delayed jobs that become ready in one transaction. */
+/** Maximum number of delayed jobs that one transaction makes ready. */
 const maxPromotedJobs = 1_000
-/** Most jobs of other services that one step of a list passes over. */
+/** Maximum number of jobs with other job names that one call to `list` skips. */
 const maxSkippedJobs = 2_000
-/** The wait of a successor never expires. This value distinguishes it from the wait of a job with `after`. */
+/**
+ * The expiration time of a deduplicated job that waits for the running job with the same ID. That wait never expires,
+ * and this value distinguishes it from the wait of a job with the `after` option.
+ */
 const successorExpiry = Number.MAX_VALUE
 
-/** A job that is not finished; see {@link JobRow}. */
+/** An unfinished job; see {@link JobRow}. */
 type StoredJob = ReturnType<typeof parseJobRow>
 
 export class EmbeddedJobStore {
-  /** The services of the jobs that this transaction has made ready or delayed. */
+  /** The job names for which the current transaction has queued a ready or delayed job. */
   readonly queuedJobNames = new Set<string>()
   readonly #table: TypedTable
   readonly #counts: CountTable
@@ -67,8 +70,9 @@ export class EmbeddedJobStore {
   }
 
   /**
-   * Adds a job. `dropped` if a job with its key is known. `again` if only an outcome is known that may have expired:
-   * the next transaction removes more expired outcomes, so the caller retries there.
+   * Adds a job. Returns `dropped` if a job with the same key exists. Returns `again` if the key has only an outcome
+   * that may have expired, in which case the caller should retry in the next transaction, which removes more expired
+   * outcomes.
    */
   add(added: NewJob, now: number): Exclude<AddResult, 'known'> | 'again' {
     const { token, isKeyed, after } = added
@@ -86,8 +90,9 @@ export class EmbeddedJobStore {
   }
 
   /**
-   * See {@link EngineDeduping.add}. A successor waits for the held job as for a predecessor, so workers of release
-   * 1.2.0 free it too. Its record names no predecessor, so its worker runs it after a failure as well.
+   * Implements {@link EngineDeduping.add}. If a job with the same ID is running, the new job (its successor) waits for
+   * it like any other dependency, so workers on release 1.2.0 can unblock it too. The successor's payload lists no
+   * dependency, so it runs even if the earlier job fails.
    */
   dedupe(added: DedupedJob, now: number): string {
     const latest = this.#dedupes.get(added.id)
@@ -123,12 +128,15 @@ export class EmbeddedJobStore {
     else this.#enqueueDependent([token, firstAttempt], job, wait, now)
   }
 
-  /** Takes up to `limit` jobs of a service for a process, but no quarantined ones. */
+  /** Claims up to `limit` jobs with a job name for a process. Quarantined jobs are skipped. */
   take(service: string, process: string, limit: number): HeldJob[] {
     return this.#hold([...this.#table.scan(['ready', service], ['ready', service, maxPriority], limit)], process)
   }
 
-  /** Takes the first quarantined job of a service, parked. If an earlier release moved it, it is an ordinary job. */
+  /**
+   * Claims and parks the first quarantined job with a job name. If an earlier release has moved the job, it is treated
+   * as an ordinary job.
+   */
   takeQuarantined(service: string, process: string): HeldJob[] {
     return this.#hold([...this.#table.scan(['ready', service, quarantineRank], ['ready', service], 1)], process)
   }
@@ -152,7 +160,7 @@ export class EmbeddedJobStore {
     return taken
   }
 
-  /** Makes jobs ready whose delay has ended. */
+  /** Makes delayed jobs ready once they are due. */
   promoteDue(now: number): void {
     for (const { key, value } of Array.from(this.#table.scan(['later'], ['later', now], maxPromotedJobs))) {
       const [token] = value
@@ -166,7 +174,7 @@ export class EmbeddedJobStore {
     }
   }
 
-  /** A service's first ready job, from a rank on. */
+  /** Returns the first ready job with a job name whose rank is at least `fromRank`. */
   firstReady(service: string, fromRank = 0): { token: string; rank: number; seq: number } | undefined {
     const [head] = [...this.#table.scan(['ready', service, fromRank], ['ready', service], 1)]
     if (head === undefined) return undefined
@@ -175,20 +183,20 @@ export class EmbeddedJobStore {
     return { token, rank, seq }
   }
 
-  /** When the next delay ends; Infinity if no job is delayed. */
+  /** Returns when the next delayed job is due, or Infinity if no job is delayed. */
   nextDue(): number {
     const [, due = Infinity] = this.#table.all(['later'], 1)[0]?.key ?? []
     return due
   }
 
-  /** Replaces a job by its outcome. False if the job is not held any more. */
+  /** Replaces a job with its outcome. Returns false if the job is no longer held. */
   finish(held: HeldJob, outcome: Uint8Array, expiresAt: number): boolean {
     if (!this.#release(held)) return false
     this.#settle(held.token, outcome, expiresAt)
     return true
   }
 
-  /** Returns a job to the queue. False if it is not held any more. */
+  /** Puts a job back in the queue. Returns false if it is no longer held. */
   requeue(held: HeldJob, attempt: number, delayMs: number, now: number): boolean {
     const job = this.#getJob(held.token)
     if (!this.#release(held) || job === undefined) return false
@@ -198,7 +206,7 @@ export class EmbeddedJobStore {
     return true
   }
 
-  /** Moves a job to the dead letters. False if it is not held any more. */
+  /** Turns a job into a dead letter. Returns false if it is no longer held. */
   bury(held: HeldJob, outcome: Uint8Array): boolean {
     const { token, service } = held
     const job = this.#getJob(token)
@@ -211,19 +219,19 @@ export class EmbeddedJobStore {
     return true
   }
 
-  /** Stores that a held job has not begun. */
+  /** Records that a held job hasn't started yet. */
   park(held: HeldJob): void {
     if (this.#held.has(held)) this.#held.put(held, 'parked')
   }
 
-  /** Stores that a parked job begins. False if it is not held any more. */
+  /** Records that a parked job is starting. Returns false if it is no longer held. */
   unpark(held: HeldJob): boolean {
     if (!this.#held.has(held)) return false
     this.#held.put(held, 'begun')
     return true
   }
 
-  /** Whether a job is still held, by the last commit. */
+  /** Whether a job is still held as of the last commit. */
   isHeld(held: HeldJob): boolean {
     return this.#held.isCommitted(held)
   }
@@ -265,7 +273,7 @@ export class EmbeddedJobStore {
     return jobs.map(({ token, bytes, outcome }) => ({ token, service, bytes, outcome: outcome as Uint8Array }))
   }
 
-  /** Returns a dead letter to the queue, as its first attempt. False if there is none. */
+  /** Requeues a dead letter, starting over at the first attempt. Returns false if there is no such dead letter. */
   revive(token: string, now: number): boolean {
     const job = this.#removeDeadLetter(token)
     if (job === undefined) return false
@@ -275,7 +283,10 @@ export class EmbeddedJobStore {
     return true
   }
 
-  /** Delays a ready job if a predecessor is open again. It would count as waiting until a worker took it. */
+  /**
+   * Delays a ready job again if one of its dependencies has been revived. Otherwise, it would be reported as waiting
+   * until a worker claimed it.
+   */
   #delayIfBlocked(token: string, now: number): void {
     const job = this.#getJob(token)
     const wait = job && this.#waits.get(token, job.seq)
@@ -286,14 +297,17 @@ export class EmbeddedJobStore {
     this.#enqueueDependent(row, job, wait, now)
   }
 
-  /** Replaces a dead letter by an outcome. Returns the job's bytes; undefined if there is no such dead letter. */
+  /** Replaces a dead letter with an outcome. Returns the job's bytes, or undefined if there is no such dead letter. */
   discard(token: string, outcome: Uint8Array, expiresAt: number): Uint8Array | undefined {
     const job = this.#removeDeadLetter(token)
     if (job !== undefined) this.#settle(token, outcome, expiresAt)
     return job?.bytes
   }
 
-  /** See {@link EngineLists.page}. `isCut`: it has passed over many jobs of others, and goes on at `next`. */
+  /**
+   * Implements {@link EngineLists.page}. `isTruncated` is set if the scan stopped after skipping many jobs with other
+   * job names, in which case it can be continued from `next`.
+   */
   list(
     service: string,
     state: 'waiting' | 'delayed' | 'dead',
@@ -335,8 +349,8 @@ export class EmbeddedJobStore {
   }
 
   /**
-   * When the delay of a job ends; undefined if it is not delayed. Takes long if many are delayed, and an earlier
-   * release has delayed this one between two attempts.
+   * Returns when a delayed job is due, or undefined if it isn't delayed. This is slow if there are many delayed jobs
+   * and an earlier release scheduled this job's retry.
    */
   findDueTime(token: string): number | undefined {
     const job = this.#getJob(token)
@@ -350,9 +364,9 @@ export class EmbeddedJobStore {
   }
 
   /**
-   * Replaces a job that waits or is held by an outcome. Returns its bytes; undefined if there is no such job.
+   * Replaces a waiting or held job with an outcome. Returns the job's bytes, or undefined if there is no such job.
    *
-   * @param due see {@link EmbeddedJobStore.dueOf}; the job may have moved since
+   * @param due the result of {@link EmbeddedJobStore.findDueTime}, which may be outdated
    */
   cancel(token: string, due: number | undefined, outcome: Uint8Array, expiresAt: number): Uint8Array | undefined {
     const job = this.#getJob(token)
@@ -363,7 +377,10 @@ export class EmbeddedJobStore {
     return job.bytes
   }
 
-  /** Removes a job from where it waits or is held, and returns that state. The quickest lookups come first. */
+  /**
+   * Removes a job from the ready, delayed or held jobs, and returns the state that it was in. The cheapest lookups come
+   * first.
+   */
   #dequeue(token: string, job: StoredJob, due: number | undefined): JobState | undefined {
     const { service, rank, seq } = job
     if (this.#table.take(['ready', service, rank, seq])) return JobState.ready
@@ -379,7 +396,10 @@ export class EmbeddedJobStore {
 
   // ---- cancelled jobs whose handlers still run
 
-  /** Holds the successor of a cancelled job back, until the process has settled that job or has left. */
+  /**
+   * Blocks the deduplicated job that follows a cancelled job, until the process running the cancelled job has settled
+   * it or is gone.
+   */
   #blockSuccessor(token: string, process: string): void {
     if (!this.#waits.isUsed || this.#table.get(['life', process]) !== 2) return
     const successor = this.#waits
@@ -388,7 +408,7 @@ export class EmbeddedJobStore {
     if (successor !== undefined) this.#table.put(['lingers', token], [process, successor])
   }
 
-  /** Frees the successor of a cancelled job, if it has one. */
+  /** Unblocks the deduplicated job that follows a cancelled job, if there is one. */
   unblockSuccessor(token: string): void {
     const [, successor] = this.#table.take(['lingers', token]) ?? []
     if (successor !== undefined) this.#wake(successor)
@@ -400,21 +420,21 @@ export class EmbeddedJobStore {
     return successor === token && this.#table.has(['life', process])
   }
 
-  // ---- jobs that wait for others
+  // ---- job dependencies
 
-  /** Whether all predecessors of a job are known to have succeeded, by the last commit. */
+  /** Whether all of a job's dependencies are known to have succeeded as of the last commit. */
   hasDependenciesMet(token: string): boolean {
     const wait = this.#getWait(token)
     return wait !== undefined && this.#waits.hasDependenciesMet(token, wait)
   }
 
-  /** Whether a held job with an expiry has become ready before the next look at its predecessors was due. */
+  /** Whether a held job with an expiration time became ready before its next dependency check was due. */
   isBeforeRecheck(token: string, now: number): boolean {
     const wait = this.#getWait(token)
     return wait !== undefined && wait.expiresAt < successorExpiry && now < wait.due
   }
 
-  /** Looks at the predecessors of a held job. `waits` if it is not held any more. */
+  /** Checks the dependencies of a held job. Returns `waits` if the job is no longer held. */
   readiness(held: HeldJob, after: JobDependencies, now: number): Readiness {
     const { token } = held
     const job = this.#getJob(token)
@@ -423,7 +443,7 @@ export class EmbeddedJobStore {
     return this.#waits.check(token)
   }
 
-  /** Returns a held job to the queue, to wait for its predecessors. False if it is not held any more. */
+  /** Requeues a held job so that it waits for its dependencies. Returns false if it is no longer held. */
   defer(held: HeldJob, now: number): boolean {
     const job = this.#getJob(held.token)
     const wait = job && this.#waits.get(held.token, job.seq)
@@ -436,7 +456,7 @@ export class EmbeddedJobStore {
     return this.#waits.get(token, this.#getJob(token)?.seq ?? 0)
   }
 
-  /** Delays a job while it has to wait for its predecessors, and makes it ready otherwise. */
+  /** Queues a job that has dependencies: as delayed if it still has to wait for them, and otherwise as ready. */
   #enqueueDependent(row: WaitingRow, job: StoredJob, wait: DependencyWait, now: number): void {
     const [token] = row
     const isOver =
@@ -446,7 +466,7 @@ export class EmbeddedJobStore {
     this.#enqueue(row, job, delayMs, now)
   }
 
-  /** Makes a job ready if only its predecessors delay it. */
+  /** Makes a job ready if it is delayed only because of its dependencies. */
   #wake(token: string): void {
     const job = this.#getJob(token)
     const wait = job && this.#waits.get(token, job.seq)
@@ -476,7 +496,7 @@ export class EmbeddedJobStore {
     return this.#counts.depths()
   }
 
-  /** See {@link Survey.heads}. */
+  /** Returns the value of {@link JobCounts.heads} for a job name. */
   heads(service: string): (number | Uint8Array)[] {
     const heads: (number | Uint8Array)[] = []
     for (let head = this.firstReady(service); head !== undefined; head = this.firstReady(service, head.rank + 1)) {
@@ -487,7 +507,10 @@ export class EmbeddedJobStore {
     return heads
   }
 
-  /** The first jobs whose delay has ended, by service. They stay delayed while no process consumes jobs. */
+  /**
+   * Summarizes the first delayed jobs that are past due, by job name. Such jobs stay delayed as long as no process is
+   * consuming jobs.
+   */
   overdue(now: number): Map<string, { count: number; readonly dueAt: number }> {
     const overdue = new Map<string, { count: number; readonly dueAt: number }>()
     for (const { key, value } of this.#table.scan(['later'], ['later', now], maxPromotedJobs)) {
@@ -519,7 +542,11 @@ export class EmbeddedJobStore {
 
   // ---- processes
 
-  /** MUST be called before the first write. @throws TelepathineError `ERR_QUEUE` if the queue has another format */
+  /**
+   * Checks the queue's storage format. MUST be called before the first write.
+   *
+   * @throws TelepathineError `ERR_QUEUE` if the format is incompatible
+   */
   checkFormat(): void {
     const format = this.#table.get(['format'])
     if (format === undefined && this.#table.get(['seq']) === undefined) return
@@ -540,7 +567,7 @@ export class EmbeddedJobStore {
     return this.#table.all(['life']).map(({ key: [, process] }) => process)
   }
 
-  /** Removes a process, and returns the jobs it held to the queue. */
+  /** Unregisters a process, and requeues the jobs that it held. */
   removeProcess(process: string, counting: Counting, now: number): void {
     this.#table.remove(['life', process])
     const orphaned = this.#held.removeProcess(process)
@@ -562,18 +589,18 @@ export class EmbeddedJobStore {
 
   // ---- transactions
 
-  /** Begins a transaction: drops what a failed transaction has left in memory, and removes expired outcomes. */
+  /** Starts a transaction by discarding any in-memory state left by a failed one, and removing expired outcomes. */
   beginTransaction(now: number): void {
     this.#seq = undefined
     this.queuedJobNames.clear()
     this.#counts.beginTransaction()
     this.#held.beginTransaction()
     this.#waits.beginTransaction()
-    // Expiries come last, because removing them changes entries of the other tables.
+    // The expiry table goes last, because removing expired outcomes changes entries in the other tables.
     this.#expiries.beginTransaction(now)
   }
 
-  /** Writes the entries that the whole transaction shares. */
+  /** Writes the entries that were accumulated in memory during the transaction. */
   flush(): void {
     this.#counts.flush()
     this.#held.flush()
@@ -600,7 +627,7 @@ export class EmbeddedJobStore {
     return parseJobRow(row)
   }
 
-  /** The key of a job that is ready or delayed. */
+  /** Returns the table key under which a job is queued as ready or delayed, or undefined if it is neither. */
   #findQueueKey(token: string, job: StoredJob): Key<'ready' | 'later'> | undefined {
     const { service, rank, seq } = job
     if (this.#table.has(['ready', service, rank, seq])) return ['ready', service, rank, seq]
@@ -621,7 +648,7 @@ export class EmbeddedJobStore {
     return undefined
   }
 
-  /** Moves a stored job that is not ready to a block of ranks; see {@link quarantineRank}. */
+  /** Moves a stored job that isn't ready to another tier of ranks; see {@link quarantineRank}. */
   #setRankTier(token: string, tier: 0 | 1 | 2): StoredJob {
     const [service, rank, ...rest] = this.#table.get(['job', token]) as JobRow
     return this.#put(token, [service, (rank % quarantineRank) + tier * quarantineRank, ...rest])
@@ -660,7 +687,7 @@ export class EmbeddedJobStore {
   }
 
   #removeOutcome(token: string): void {
-    // The waiters get the outcome before it is removed, because a worker of an earlier release does not pass it on.
+    // Pass the outcome to dependent jobs before removing it, because a worker on an earlier release doesn't do so.
     const known = this.#waits.isUsed ? this.#jobOrOutcome(token) : undefined
     if (known !== undefined && 'outcome' in known) this.#notifyDependents(token, known.outcome)
     this.#table.remove(['job', token])
@@ -680,7 +707,7 @@ function parseJobRow([service, rank, seq, bytes, due]: JobRow) {
   return { service, rank, seq, bytes, due }
 }
 
-/** When the job at this key is due; undefined if it is not delayed. */
+/** Returns when the job with this table key is due, or undefined if it isn't delayed. */
 function dueTimeFromKey([kind, due]: Key<'ready' | 'later' | 'dead'>): number | undefined {
   return kind === 'later' ? due : undefined
 }

@@ -21,69 +21,72 @@ import type { WriteOperation, Writer } from './writer.js'
 
 const log = createDebug('telepathine:queue')
 
-/** Pause before a failed step is tried again. */
+/** Delay before retrying a failed read or write. */
 const retryDelayMs = 1_000
 
 interface LocalConsumer {
   readonly service: string
   readonly deliver: (delivery: Delivery) => void
   readonly rateLimiter: RateLimiter
-  /** How many more jobs it may hold. */
+  /** How many more jobs this consumer may hold. */
   freeSlots: number
   isClaiming: boolean
   isStopped: boolean
-  /** Whether a job was settled that the current take does not know of, so that another take must follow. */
+  /**
+   * Whether a job was settled too late for the in-flight claim to reuse its slot, so that another claim must follow.
+   */
   needsAnotherClaim: boolean
-  /** Whether a job may have been cancelled that the current take has not delivered yet. */
+  /** Whether a job in the in-flight claim may have been cancelled before it is delivered. */
   isClaimStale: boolean
-  /** Called when the current take has ended. */
+  /** Callbacks to run when the in-flight claim completes. */
   readonly onIdle: (() => void)[]
 }
 
 interface LocalDelivery extends Delivery {
   readonly held: HeldJob
   consumer: LocalConsumer
-  /** Whether the job no longer counts against the consumer, as its settlement is committed or being committed. */
+  /** Whether the job's slot has been released because its settlement is committed or being committed. */
   isSlotReleased: boolean
   hasPermit: boolean
 }
 
-/** A step of a transaction about a job that this process holds. */
+/** An operation within a transaction on a job that this process holds. */
 export type HeldJobOperation<T> = (held: HeldJob, ...args: Parameters<WriteOperation<void>>) => T
 
 export interface LocalConsumersDeps {
   readonly jobStore: EmbeddedJobStore
   readonly records: RecordTable
   readonly writer: Writer
-  /** The id of this process. */
+  /** The ID of this process. */
   readonly process: string
   readonly clock: Clock
   readonly read: <T>(read: () => T) => T
 }
 
 /**
- * The consumers of this process in an embedded queue, and the jobs that they hold. The transaction that takes jobs also
- * reads the pause and the limit of their service, so a consumer holds only jobs that may begin.
+ * Manages this process's consumers in an embedded queue, and the jobs that they hold. The transaction that claims jobs
+ * also reads the pause state and rate limit for their job name, so a consumer holds only jobs that are allowed to
+ * start.
  */
 export class LocalConsumers {
   readonly cancelListeners = new Set<CancelListener>()
   readonly #deps: LocalConsumersDeps
   readonly #consumers = new Set<LocalConsumer>()
-  /** The consumers, by the {@link noticedName} of their service. */
+  /** The consumers by job name, as truncated by {@link toNoticeName}. */
   readonly #byName = new Map<string, Set<LocalConsumer>>()
-  /** Consumers that look again when the timer ends, after an error or because a rule holds their jobs back. */
+  /** Consumers that poll again when the timer fires, because of an error, a pause or a rate limit. */
   readonly #postponed = new Set<LocalConsumer>()
   readonly #held = new Map<number, LocalDelivery>()
   readonly #parked = new Set<LocalDelivery>()
   readonly #rules = new JobControlReader()
-  /** Consumers whose services may have quarantined jobs. */
+  /** Consumers for which there may be quarantined jobs. */
   readonly #quarantineCandidates = new Set<LocalConsumer>()
   readonly #quarantineSlot: QuarantineSlot<LocalDelivery>
-  /** The consumer whose current take has a quarantined job. */
+  /** The consumer whose in-flight claim includes a quarantined job. */
   #quarantineClaimer: LocalConsumer | undefined
   #lastId = 0
   #isClosing = false
-  /** When the timer ends; monotonic. */
+  /** When the poll timer fires, on the monotonic clock. */
   #nextPollAt = Infinity
   #cancelTimer: (() => void) | undefined
 
@@ -135,7 +138,7 @@ export class LocalConsumers {
     this.#cancelTimer?.()
   }
 
-  /** Returns the parked jobs to the queue, as a part of the transaction in which this process leaves. */
+  /** Requeues the parked jobs. Must run in the transaction that unregisters this process. */
   requeueParked(now: number): void {
     for (const { held } of this.#parked) this.#deps.jobStore.requeue(held, held.attempt, 0, now)
   }
@@ -146,17 +149,18 @@ export class LocalConsumers {
     return this.#rules.read(records.get(pausesRecordName), records.get(limitsRecordName))
   }
 
-  // ---- taking jobs
+  // ---- claiming jobs
 
-  /** Takes runnable jobs, for one service or all of them, on behalf of consumers with free slots. */
+  /** Claims runnable jobs with one job name, or with any, for the consumers that have free slots. */
   poll(service?: string): void {
     this.#poll(service === undefined ? this.#consumers : (this.#byName.get(toNoticeName(service)) ?? []))
   }
 
-  /** Looks for jobs for these consumers, and for due delayed jobs of any service. */
+  /** Polls for jobs for these consumers, and for delayed jobs with any job name that have become due. */
   #poll(consumers: Iterable<LocalConsumer>): void {
     for (const consumer of consumers) if (!consumer.isStopped) this.#quarantineCandidates.add(consumer)
-    // A consumer that cannot take jobs now looks again when its take ends, or when one of its jobs is settled.
+    // A consumer that can't claim jobs now polls again when its in-flight claim completes or one of its jobs is
+    // settled.
     const available = [...consumers].filter(canClaim)
     const anyAvailable = available[0] ?? this.#findAvailableConsumer()
     if (anyAvailable === undefined) return
@@ -178,7 +182,7 @@ export class LocalConsumers {
     const { jobStore, clock } = this.#deps
     const now = Math.floor(clock.wall())
     const due = jobStore.nextDue()
-    // each take makes due jobs ready, and their notices reach the other consumers
+    // Any claim makes the due jobs ready, and the resulting notices wake the other consumers.
     if (due <= now) void this.#claimJobs(anyAvailable)
     else if (due !== Infinity) this.#schedulePoll(due + 1 - now)
     for (const consumer of available) {
@@ -196,7 +200,10 @@ export class LocalConsumers {
     if (next !== undefined && canClaim(next)) void this.#claimJobs(next)
   }
 
-  /** The consumer that may take a quarantined job now: the one whose job comes first, over all services. */
+  /**
+   * Returns the consumer that may claim a quarantined job now, which is the one whose job comes first across all job
+   * names.
+   */
   #nextQuarantineClaimer(now: number): LocalConsumer | undefined {
     if (!this.#quarantineSlot.isFree || this.#quarantineClaimer !== undefined) return undefined
     let next: { consumer: LocalConsumer; rank: number; seq: number } | undefined
@@ -229,14 +236,15 @@ export class LocalConsumers {
     })
   }
 
-  /** When the rules let a consumer take its next job. */
+  /** Returns when the rate limit lets a consumer claim its next job, or Infinity if it can't claim any for now. */
   #nextAllowedStart(consumer: LocalConsumer, now: number): number {
     const { service, rateLimiter } = consumer
     const { paused, limits } = this.rules()
     const perSecond = limits.get(service)
     if (paused.has(service)) return Infinity
     if (perSecond === undefined) return now
-    // A rate-limited consumer with a parked job takes no more, or all would begin at once when slots free up.
+    // A rate-limited consumer with a parked job claims no more jobs, or they would all start in a burst when slots free
+    // up.
     for (const parked of this.#parked) if (parked.consumer === consumer) return Infinity
     return rateLimiter.nextStartAt(getLastStart(this.#deps.records.get(rateRecordName(service))), perSecond, now)
   }
@@ -245,7 +253,7 @@ export class LocalConsumers {
     consumer.isClaiming = true
     consumer.needsAnotherClaim = consumer.isClaimStale = false
     let hasPermit = false
-    // The take runs last in its transaction, so that jobs settled in that transaction make room for new jobs.
+    // The claim runs last in its transaction, so that it can reuse the slots of jobs settled in that transaction.
     const taken = await this.#deps.writer
       .writeLast((jobStore, now) => {
         jobStore.promoteDue(now)
@@ -265,7 +273,7 @@ export class LocalConsumers {
       if (!consumer.isClaimStale || this.#isHeld(held)) this.#deliver(consumer, held, hasPermit)
       else this.#dropCancelled(held)
     }
-    // Cleared only after the deliveries, because a job that is settled during its delivery sets `isTakeDue`.
+    // Cleared only after the deliveries, because a job that is settled during its delivery sets `needsAnotherClaim`.
     consumer.isClaiming = false
     for (const resolve of consumer.onIdle.splice(0)) resolve()
     if (this.#quarantineClaimer === consumer) this.#quarantineClaimer = undefined
@@ -284,7 +292,10 @@ export class LocalConsumers {
       : [...taken, ...jobStore.take(consumer.service, process, limit - taken.length)]
   }
 
-  /** A job that was cancelled before its delivery is never settled, so its successor has to be freed here. */
+  /**
+   * Unblocks the deduplicated job that follows a job that was cancelled before delivery. Settling would normally do
+   * that, but an undelivered job is never settled.
+   */
   #dropCancelled(held: HeldJob): void {
     const { writer, clock } = this.#deps
     writer
@@ -337,7 +348,10 @@ export class LocalConsumers {
 
   // ---- held jobs
 
-  /** Reports a job if it was cancelled while this process holds it. Without a token, looks at all. */
+  /**
+   * Notifies the cancel listeners if a job held by this process has been cancelled. Without a token, it checks all held
+   * jobs.
+   */
   checkCancelled(token?: string): void {
     for (const consumer of this.#consumers) consumer.isClaimStale = true
     for (const { id, held, isSlotReleased } of this.#held.values()) {
@@ -346,7 +360,10 @@ export class LocalConsumers {
     }
   }
 
-  /** Returns true if the queue can't be read, which is safe because a cancelled job keeps its outcome anyway. */
+  /**
+   * Whether this process still holds a job. Returns true if the queue can't be read, which is safe because a cancelled
+   * job keeps its outcome anyway.
+   */
   #isHeld(held: HeldJob): boolean {
     try {
       return this.#deps.read(() => this.#deps.jobStore.isHeld(held))
@@ -356,7 +373,7 @@ export class LocalConsumers {
     }
   }
 
-  /** The job of a delivery; undefined once that is settled. */
+  /** Returns the job for a delivery, or undefined if the delivery has been settled. */
   getHeldJob({ id }: Delivery): HeldJob | undefined {
     return this.#held.get(id)?.held
   }
@@ -402,7 +419,7 @@ export class LocalConsumers {
     })
   }
 
-  /** Runs the step that ends a delivery, unless that has ended already. */
+  /** Runs the write that settles a delivery, unless it is already settled. */
   settle({ id }: Delivery, settle: HeldJobOperation<void>): Promise<void> {
     const delivery = this.#held.get(id)
     if (delivery === undefined) return Promise.resolve()
@@ -412,7 +429,7 @@ export class LocalConsumers {
       if (!delivery.isSlotReleased) delivery.consumer.freeSlots++
       delivery.isSlotReleased = true
     })
-    // takes the next job in the same transaction; if a take is being committed already, in the one after it
+    // Claim the next job in the same transaction, or in the following one if a claim is already being committed.
     if (consumer.isClaiming) consumer.needsAnotherClaim = true
     else if (!consumer.isStopped) void this.#claimJobs(consumer)
     return settled.then(

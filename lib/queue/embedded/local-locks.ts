@@ -10,7 +10,7 @@ const retryDelayMs = 1_000
 export interface LocalLocksDeps {
   readonly table: LockTable
   readonly clock: Clock
-  /** The id of this process. */
+  /** The ID of this process. */
   readonly process: string
   readonly read: <T>(read: () => T) => T
   readonly write: <T>(step: WriteOperation<T>) => Promise<T>
@@ -18,10 +18,11 @@ export interface LocalLocksDeps {
 }
 
 /**
- * The locks of this process in an embedded queue. A lock passes on when it is released, or when the operating system
- * reports that its process is gone. So it needs no lease, and a process that is blocked or stopped keeps its locks.
+ * Manages this process's locks in an embedded queue. A lock goes to the next waiter when it is released, or when the
+ * operating system reports that its process is gone. It therefore needs no lease, and a blocked or suspended process
+ * keeps its locks.
  *
- * Notices to other processes: `lock <process> <id>` when a request has its lock.
+ * When a request is granted, the notice `lock <process> <id>` is sent to the other processes.
  */
 export class LocalLocks {
   readonly #deps: LocalLocksDeps
@@ -68,12 +69,12 @@ export class LocalLocks {
     if (process === this.#deps.process) this.#waiting.get(Number(id))?.()
   }
 
-  /** Notices may have been missed: all requests look at their locks. */
+  /** Makes all waiting requests recheck their locks. Called when notices may have been missed. */
   recheck(): void {
     for (const recheck of this.#waiting.values()) recheck()
   }
 
-  /** Passes on the locks of processes that are gone, as a part of a transaction. */
+  /** Hands off the locks of processes that are gone to the next waiters. Must run inside a transaction. */
   handOffOrphans(now: number, notices: Set<string>): void {
     const { table } = this.#deps
     for (const name of table.orphans()) addNotice(notices, table.grantNext(name, now))
@@ -85,7 +86,10 @@ export class LocalLocks {
     if (read(() => table.orphans()).length > 0) await write((_, now, notices) => this.handOffOrphans(now, notices))
   }
 
-  /** Resolves when the request is removed, or the queue is closed, which removes it as well. */
+  /**
+   * Removes a lock request, retrying on failure. Resolves once it is removed or the queue is closed, which also removes
+   * it.
+   */
   #release(name: string, requester: LockRequester, ticket: number): Promise<void> {
     const { table, clock, write, isClosed } = this.#deps
     const release = async (): Promise<void> => {

@@ -5,7 +5,7 @@ import type { ItemTable } from './item-table.js'
 
 const log = createDebug('telepathine:queue')
 
-/** A sweep comes this long after an expiry, so that many items share its commit. */
+/** A sweep runs this long after an item expires, so that one commit can remove many items. */
 const sweepDelayMs = 1_000
 
 export interface LocalStoresDeps {
@@ -16,17 +16,18 @@ export interface LocalStoresDeps {
 }
 
 /**
- * The stores as this process uses them. It plans a sweep for each expiry that it writes. It also looks for the earliest
- * expiry when it opens the queue and when another process leaves, so each item has a process that will remove it.
+ * Gives this process access to the key-value stores, and removes expired items. It schedules a sweep for every expiring
+ * item that it writes. It also looks up the earliest expiration time when it opens the queue and when another process
+ * leaves, so that some process always removes each item.
  */
 export class LocalStores implements Required<EngineStores> {
   readonly #deps: LocalStoresDeps
-  /** The expiry for which a sweep is planned. */
+  /** The expiration time for which the next sweep is scheduled. */
   #scheduledExpiry = Infinity
   #cancelTimer: (() => void) | undefined
   /**
-   * The number of expiring items written during a sweep's last page. The next page is that much longer, so that writers
-   * cannot outrun the sweep.
+   * The number of expiring items written since the sweep last removed a page. The next page is that much larger, so
+   * that writers can't outrun the sweep.
    */
   #expiringWrites = 0
   #isSweeping = false
@@ -59,7 +60,7 @@ export class LocalStores implements Required<EngineStores> {
 
   readonly clear: EngineStores['clear'] = (range) => this.#deps.write(() => this.#deps.table.clear(range))
 
-  /** Plans a sweep for the first expiry of any process. */
+  /** Schedules a sweep for the earliest expiration time of any item, whichever process wrote it. */
   scheduleNextSweep(): void {
     const { read, table, clock } = this.#deps
     try {
@@ -102,7 +103,7 @@ export class LocalStores implements Required<EngineStores> {
     this.#isSweeping = true
     this.#expiringWrites = 0
     try {
-      // Always a transaction, because a plain read would miss items that are being committed.
+      // Always use a transaction, because a plain read would miss items that are being committed.
       for (let hasMore = true; hasMore;) {
         hasMore = await write((now) => {
           table.sweep(now, this.#expiringWrites)

@@ -1,15 +1,15 @@
 /**
- * The locks of the embedded queue, in the same table as its jobs. Every method is a part of a transaction.
+ * Stores the embedded queue's locks in the same table as its jobs. Every method must run inside a transaction.
  *
- * A lock belongs to its process as long as the job store has an entry `life` for that process. Releases without locks
- * remove that entry as well when a process has died, so they need not know of locks.
+ * A process keeps its locks for as long as it has a `life` entry in the job store. Releases without lock support also
+ * remove that entry when a process dies, so they don't need to know about locks.
  */
 import { TelepathineError } from '../../common/errors.js'
 import { type Table, TypedTable } from './table.js'
 
 const version = 1
 
-/** One request for a lock. */
+/** Identifies one request for a lock. */
 export interface LockRequester {
   readonly process: string
   /** Unique within the process. */
@@ -23,9 +23,12 @@ export class LockTable {
     this.#table = new TypedTable(table)
   }
 
-  /** Adds a request. Returns its turn. Callers MUST then call {@link LockTable.pass}. */
+  /**
+   * Adds a request to a lock's wait queue, and returns its ticket number. Callers MUST then call
+   * {@link LockTable.grantNext}.
+   */
   request(name: string, { process, id }: LockRequester): number {
-    // a later release may have changed what the entries mean
+    // Throws if a later release holds the lock, because the entries may then have a different meaning.
     this.#holder(name)
     const ticket = (this.#table.get(['turns']) ?? 0) + 1
     this.#table.put(['turns'], ticket)
@@ -33,13 +36,13 @@ export class LockTable {
     return ticket
   }
 
-  /** The token of a lock if this user holds it. */
+  /** Returns the lock's fencing token if this requester holds the lock. */
   token(name: string, { process, id }: LockRequester): number | undefined {
     const holder = this.#holder(name)
     return holder?.process === process && holder.id === id ? holder.token : undefined
   }
 
-  /** Ends a request, whether it waits or holds the lock. Returns the next holder, if there is a new one. */
+  /** Removes a request, whether it is waiting or holds the lock. Returns the new holder if the lock changed hands. */
   release(name: string, requester: LockRequester, ticket: number, now: number): LockRequester | undefined {
     this.#table.remove(['turn', name, ticket])
     const token = this.token(name, requester)
@@ -48,7 +51,7 @@ export class LockTable {
     return this.grantNext(name, now)
   }
 
-  /** Gives a lock to the next user if its holder is gone. Returns that user. */
+  /** Grants a lock to the next live requester if it is free or its holder is gone. Returns the new holder. */
   grantNext(name: string, now: number): LockRequester | undefined {
     const holder = this.#holder(name)
     if (holder !== undefined) {
@@ -67,13 +70,13 @@ export class LockTable {
     }
   }
 
-  /** The locks whose processes are gone. */
+  /** Returns the names of the locks held by processes that are gone. */
   orphans(): string[] {
     const held = this.#table.all(['lock']).filter(({ value: [, , process] }) => !this.#isAlive(process))
     return held.map(({ key: [, name] }) => name)
   }
 
-  /** Remembers the token, so that the next one is higher even if the clock was set back. */
+  /** Frees a lock and saves its fencing token, so that the next token is higher even if the clock was set back. */
   #free(name: string, token: number): void {
     this.#table.put(['token'], Math.max(token, this.#table.get(['token']) ?? 0))
     this.#table.remove(['lock', name])

@@ -1,24 +1,24 @@
 /**
- * What the processes of an embedded queue report to each other. A notice is one line:
+ * The notices that the processes of an embedded queue send to each other. Each notice is one line:
  *
- * - `job <service>`: jobs are ready or delayed, with `*` for any service
+ * - `job <service>`: jobs with this job name are ready or delayed (`*` stands for any job name)
  * - `out <token>`: a job has an outcome
  * - `cancel <token>`: a job was cancelled
- * - `lock <process> <id>`: a request has its lock
+ * - `lock <process> <id>`: a lock request was granted
  */
 
-/** Notifies a process that it may have missed notices, and has to look at the queue itself. */
+/** Tells a process that it may have missed notices, and must recheck the queue itself. */
 export const recheckNotice = 'look'
 
-/** As much of a service's name as its notice carries to another process. */
+/** Truncates a job name at its first newline, because a notice carries only one line. */
 export function toNoticeName(service: string): string {
   const end = service.indexOf('\n')
   return end < 0 ? service : service.slice(0, end)
 }
 
 export interface SiblingListener {
-  /** A notice from another process; {@link lookLine} if some may have been missed. */
+  /** Called with each notice from another process, or with {@link recheckNotice} if some may have been missed. */
   onNotice(line: string): void
-  /** The operating system reports that the process is gone. */
+  /** Called when the operating system reports that a process is gone. */
   onProcessDied(id: string): void
 }

@@ -1,9 +1,11 @@
-/** Records that processes change by compare-and-set, in the same table as the jobs of the embedded queue. */
+/** Stores records that are updated by compare-and-set, in the same table as the embedded queue's jobs. */
 import type { EngineRecord, RecordChanges } from '../engine.js'
 import { type Row, type Table, TypedTable } from './table.js'
 
 const version = 1
-/** Changes that are remembered. A reader that is further behind reads all records. */
+/**
+ * The number of changes kept in the change log. A reader that falls behind by more than this must reread all records.
+ */
 const changeLogSize = 2_048
 
 export class RecordTable {
@@ -13,18 +15,18 @@ export class RecordTable {
     this.#table = new TypedTable(table)
   }
 
-  /** All records, except those of a later release. */
+  /** Returns all records, except those written by a later release. */
   all(): EngineRecord[] {
     return this.#table.all(['record']).flatMap(({ key: [, name], value }) => parseRecordRow(name, value) ?? [])
   }
 
-  /** Undefined if there is none, or a later release stored it. */
+  /** Returns a record, or undefined if it doesn't exist or was written by a later release. */
   get(name: string): EngineRecord | undefined {
     const row = this.#table.get(['record', name])
     return row && parseRecordRow(name, row)
   }
 
-  /** See {@link EngineRecords.changes}. A mark is the last revision. */
+  /** Implements {@link EngineRecords.changes}. The `mark` cursor is the last revision number. */
   changes(mark: string | undefined): RecordChanges {
     const last = this.#table.get(['records']) ?? 0
     return { mark: String(last), names: mark === undefined ? undefined : this.#changedBetween(Number(mark), last) }
@@ -41,7 +43,7 @@ export class RecordTable {
     return [...names]
   }
 
-  /** Returns the new revision; undefined if the record has another one than expected. */
+  /** Replaces a record if it has the expected revision. Returns the new revision, or undefined on a conflict. */
   replace({ name, revision, bytes }: EngineRecord): number | undefined {
     const [, stored = 0] = this.#table.get(['record', name]) ?? []
     if (stored !== revision) return undefined

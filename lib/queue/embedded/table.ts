@@ -1,12 +1,12 @@
 /**
- * The sorted table of an embedded queue, and the entries that it has. A key is a list whose first part is the kind of
- * entry. The kinds and their rows are a stored format; `format` has its version.
+ * Defines the sorted table of an embedded queue and its entries. A key is an array whose first element is the kind of
+ * entry. The kinds and their rows are a storage format, whose version is stored in the `format` entry.
  */
 
 /** One part of an entry's key. */
 export type KeyPart = string | number
 
-/** The keys from `start` up to `end`, which is left out. With `reverse`, `start` is the higher one. */
+/** A range of keys from `start` (inclusive) to `end` (exclusive). With `reverse`, `start` is the higher key. */
 export interface TableRange {
   readonly start: KeyPart[]
   readonly end: KeyPart[]
@@ -23,46 +23,56 @@ export interface Table {
 }
 
 /**
- * Rank 0 is the highest priority; `../quarantine.ts` has the ranks behind the lowest. `due`: when its latest delay
- * ends; releases up to 1.1.0 store only the first.
+ * The row of an unfinished job. Rank 0 is the highest priority, and `../quarantine.ts` defines the ranks after the
+ * lowest priority. `due` is when the job's latest delay ends, although releases up to 1.1.0 store it only for the first
+ * delay.
  */
 export type JobRow = readonly [service: string, rank: number, seq: number, bytes: Uint8Array, due?: number]
 type OutcomeRow = readonly [outcome: Uint8Array]
-/** Releases up to 1.4.0 drop `losses` whenever they move a job, so the count is never too high. */
+/**
+ * The row of a ready or delayed job. Releases up to 1.4.0 drop `losses` whenever they move a job, so that count is
+ * never too high.
+ */
 export type WaitingRow = readonly [token: string, attempt: number, losses?: number]
 export type CountRow = [ready: number, later: number, held: number, dead: number]
 
-/** Each kind of entry: the other parts of its key, and its row. */
+/** Maps each kind of entry to the remaining parts of its key and the type of its row. */
 interface Schema {
   // job-store.ts
-  /** A job, until it is finished. Then its outcome, until that expires. */
+  /** An unfinished job, or the outcome of a finished job until it expires. */
   job: [[token: string], JobRow | OutcomeRow]
-  /** A job that waits for a consumer. */
+  /** A job that is waiting for a consumer. */
   ready: [[service: string, rank: number, seq: number], WaitingRow]
-  /** A job that waits for its delay to end. */
+  /** A delayed job. */
   later: [[due: number, seq: number], WaitingRow]
   /** A dead letter. */
   dead: [[service: string, seq: number], readonly [token: string, outcome: Uint8Array]]
   blob: [[id: string], Uint8Array]
-  /** A process that has the queue open. 2 if it removes its `lingers`, which releases up to 1.2.0 do not. */
+  /**
+   * A process that has the queue open. The value is 2 if the process cleans up its `lingers` entries, which releases up
+   * to 1.2.0 don't do.
+   */
   life: [[process: string], true | 2]
-  /** A cancelled job whose handler may still run, and which has a successor. */
+  /** A cancelled job whose handler may still be running, and the deduplicated job that is waiting for it. */
   lingers: [[token: string], readonly [process: string, successor: string]]
   /** The last sequence number. */
   seq: [[], number]
   /** The version of this format. */
   format: [[], number]
-  /** The first release that reads this version. */
+  /** The earliest release that can read this format version. */
   release: [[], string]
 
   // ../lmdb/transaction.ts
-  /** Counts the trial writes with which processes have checked lmdb-js. */
+  /** Counts the test writes that processes have made to check the behavior of lmdb-js. */
   trials: [[], number]
 
   // held-table.ts
-  /** Jobs that a process took together: token, attempt, token, attempt, … */
+  /** A batch of jobs that a process claimed together, as alternating tokens and attempt numbers. */
   held: [[process: string, batch: number], readonly (string | number)[]]
-  /** A held job after its first attempt. Batch 0 marks a process that writes these: releases up to 1.4.0 do not. */
+  /**
+   * The number of workers lost by a held job that is past its first attempt. An entry with batch 0 marks a process that
+   * writes these entries, which releases up to 1.4.0 don't.
+   */
   losses: [[process: string, batch: number, token: string], readonly [losses: number, isParked: boolean]]
 
   // count-table.ts
@@ -73,18 +83,18 @@ interface Schema {
   fade: [[expiresAt: number, seq: number], readonly [tokens: readonly string[], blobs: readonly string[]]]
 
   // wait-table.ts
-  /** A job with predecessors. */
+  /** A job with dependencies. */
   wait: [
     [token: string],
     readonly [version: number, seq: number, expiresAt: number, since: number, due: number, failed: string],
   ]
-  /** A predecessor without a final outcome. */
+  /** Links a job to a dependency that has no final outcome yet. */
   needs: [[token: string, dependency: string], true]
-  /** The reverse index of `needs`, for the step that stores the predecessor's outcome. */
+  /** The reverse index of `needs`, used to find dependent jobs when a dependency's outcome is stored. */
   frees: [[dependency: string, token: string], true]
 
   // dedupe-table.ts
-  /** The latest job of an id. Empty texts stand for none. */
+  /** The latest job for a `dedupe` ID. Empty strings represent absent values. */
   dedupe: [
     [id: string],
     readonly [version: number, token: string, earlier: string, attempts: number, expiresAt: number, blob: string],
@@ -93,35 +103,35 @@ interface Schema {
   // lock-table.ts
   /** A lock that is held. */
   lock: [[name: string], readonly [version: number, token: number, process: string, id: number]]
-  /** A request that waits for a lock. The lowest turn is next. */
+  /** A request that is waiting for a lock. The request with the lowest `turn` is granted next. */
   turn: [[name: string, turn: number], readonly [process: string, id: number]]
-  /** The last turn. */
+  /** The last `turn` number given to a lock request. */
   turns: [[], number]
-  /** The highest token of all locks that were given up. */
+  /** The highest fencing token of any released lock. */
   token: [[], number]
 
   // record-table.ts
   record: [[name: string], readonly [version: number, revision: number, bytes: Uint8Array]]
-  /** The last revision. */
+  /** The last revision number given to a record. */
   records: [[], number]
-  /** The latest changes, in a ring. Releases up to 1.1.0 do not write them. */
+  /** A ring buffer of the latest record changes. Releases up to 1.1.0 don't write it. */
   change: [[slot: number], readonly [revision: number, name: string]]
 
   // value-table.ts
-  /** Group and key are in base64url. */
+  /** A value. Its group and key are encoded in base64url. */
   value: [[group: string, key: string], readonly [version: number, revision: number, bytes: Uint8Array]]
-  /** The last revision. */
+  /** The last revision number given to a value. */
   values: [[], number]
 
   // item-table.ts
-  /** Store and key are in hex. */
+  /** An item in a key-value store. The store name and key are hex-encoded. */
   item: [
     [store: string, key: string],
     readonly [version: number, revision: number, expiresAt: number, bytes: Uint8Array],
   ]
-  /** An item that expires. */
+  /** An index of items by expiration time. The row is the item's size in bytes. */
   lapse: [[expiresAt: number, store: string, key: string], number]
-  /** The last revision. */
+  /** The last revision number given to an item. */
   items: [[], number]
 }
 
@@ -135,7 +145,7 @@ export interface TableEntry<K extends Kind> {
   readonly value: Row<K>
 }
 
-/** Sorts after every number, token, name and id. */
+/** A key part that sorts after every number, token, name and ID. */
 const maxKeyPart = '\u{10ffff}'
 
 /** A table with the types of {@link Schema}. This is the only place that asserts the type of a row. */
@@ -162,24 +172,26 @@ export class TypedTable {
     this.#table.remove(key)
   }
 
-  /** Removes an entry. Returns its row; undefined if there was none. */
+  /** Removes an entry and returns its row, or undefined if it didn't exist. */
   take<K extends Key>(key: K): Row<K[0]> | undefined {
     const row = this.get(key)
     if (row !== undefined) this.#table.remove(key)
     return row
   }
 
-  /** The entries below a prefix. They are read at once, so the caller may change them. */
+  /**
+   * Returns the entries with a key prefix. They are read eagerly, so the caller may modify the table while iterating.
+   */
   all<K extends Kind>(prefix: Prefix<K>, limit?: number): TableEntry<K>[] {
     return [...this.scan(prefix, prefix, limit)]
   }
 
-  /** The entries below a prefix in reverse order, from the one whose key ends with `highest`. */
+  /** Iterates in reverse over the entries with a key prefix, starting at the key that ends with `highest`. */
   scanReverse<K extends Kind>(prefix: Prefix<K>, highest: KeyPart = maxKeyPart): Iterable<TableEntry<K>> {
     return this.#table.getRange({ start: [...prefix, highest], end: prefix, reverse: true }) as Iterable<TableEntry<K>>
   }
 
-  /** The entries from one prefix to another, both included. They are read one by one. */
+  /** Iterates lazily over the entries from the prefix `start` to the prefix `last`, inclusive. */
   scan<K extends Kind>(start: Prefix<K>, last: Prefix<K>, limit = Infinity): Iterable<TableEntry<K>> {
     const end = [...last, maxKeyPart]
     const range = limit < Number.MAX_SAFE_INTEGER ? { start, end, limit } : { start, end }

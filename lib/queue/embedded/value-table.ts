@@ -1,4 +1,4 @@
-/** Values that processes change by compare-and-set, in the same table as the jobs of the embedded queue. */
+/** Stores values that are updated by compare-and-set, in the same table as the embedded queue's jobs. */
 import { TelepathineError } from '../../common/errors.js'
 import type { EngineValue } from '../engine.js'
 import { type Row, type Table, TypedTable } from './table.js'
@@ -12,7 +12,7 @@ export class ValueTable {
     this.#table = new TypedTable(table)
   }
 
-  /** @throws TelepathineError `ERR_QUEUE` if a later release stored it */
+  /** @throws TelepathineError `ERR_QUEUE` if a later release stored the value */
   get(group: string, key: string): EngineValue | undefined {
     const row = this.#table.get(['value', encode(group), encode(key)])
     return row && parseValueRow(row)
@@ -30,7 +30,10 @@ export class ValueTable {
     return keys.filter((key) => key !== after).slice(0, limit)
   }
 
-  /** Returns the new revision, which is 0 after a removal; undefined if the value has another revision. */
+  /**
+   * Replaces a value if it has the expected revision. Returns the new revision (0 after a removal), or undefined on a
+   * conflict.
+   */
   replace(group: string, key: string, revision: number, bytes: Uint8Array | undefined): number | undefined {
     const tableKey: ['value', string, string] = ['value', encode(group), encode(key)]
     const known = this.#table.get(tableKey)
@@ -52,8 +55,9 @@ function parseValueRow([rowVersion, revision, bytes]: Row<'value'>): EngineValue
 }
 
 /**
- * LMDB splits a long text at each NUL, and a range ends before U+10FFFF, so users' text cannot be a part of a key.
- * The longest group and key take 1,025 of the 1,978 bytes that a key may have.
+ * Encodes a user-supplied string for use in a table key. It can't be used directly, because LMDB splits a long string
+ * at each NUL, and a range ends before U+10FFFF. The longest group and key take 1,025 of the 1,978 bytes allowed for a
+ * table key.
  */
 function encode(text: string): string {
   return Buffer.from(text).toString('base64url')

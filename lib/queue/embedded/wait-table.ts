@@ -1,12 +1,12 @@
 /**
- * Jobs that wait for others, in the same table as the jobs of the embedded queue. Every method that writes is a part of
- * a transaction.
+ * Tracks jobs that depend on other jobs, in the same table as the embedded queue's jobs. Every method that writes must
+ * run inside a transaction.
  *
- * A predecessor's final outcome removes its links. A failure stays in `wait`, so it outlasts the outcome itself. A dead
- * letter is not final, as it may be revived: its links stay.
+ * When a dependency gets its final outcome, its links are removed. A failure is recorded in the dependent job's `wait`
+ * entry, so it outlasts the outcome itself. A dead letter keeps its links, because it can still be revived.
  *
- * Earlier releases ignore these entries. So a job that waits is also a delayed job, whose predecessors are looked at
- * whenever its delay ends.
+ * Earlier releases ignore these entries. A waiting job is therefore also stored as a delayed job, whose dependencies
+ * are checked each time its delay ends.
  */
 import type { JobDependencies, Readiness } from '../engine.js'
 import type { DependencyStatus } from '../dependencies.js'
@@ -14,22 +14,22 @@ import type { TypedTable } from './table.js'
 
 const version = 1
 
-/** A job with predecessors. Times are unix milliseconds. */
+/** The wait state of a job with dependencies. Times are Unix time in ms. */
 export interface DependencyWait {
   /** The job's sequence number, which distinguishes it from a later job with the same token. */
   readonly seq: number
   readonly expiresAt: number
   readonly since: number
-  /** The job's place among the delayed jobs while it waits for its predecessors. */
+  /** The due time under which the job is stored as a delayed job while it waits for its dependencies. */
   readonly due: number
-  /** The first predecessor that has failed for good; empty if none. */
+  /** The token of the first dependency that failed permanently, or an empty string if none has. */
   readonly failed: string
 }
 
 export class WaitTable {
   readonly #table: TypedTable
   readonly #dependencyStatus: (token: string) => DependencyStatus
-  /** Whether any job has predecessors, as far as this transaction has looked. */
+  /** Caches whether any job has dependencies. Undefined until the current transaction has checked. */
   #isUsed: boolean | undefined
 
   constructor(table: TypedTable, dependencyStatus: (token: string) => DependencyStatus) {
@@ -37,17 +37,16 @@ export class WaitTable {
     this.#dependencyStatus = dependencyStatus
   }
 
-  /** Begins a transaction. */
   beginTransaction(): void {
     this.#isUsed = undefined
   }
 
-  /** False if no job has predecessors, which saves a lookup for each job of the transaction. */
+  /** Whether any job has dependencies. If none does, the transaction saves a lookup for each job. */
   get isUsed(): boolean {
     return (this.#isUsed ??= this.#table.all(['wait'], 1).length > 0)
   }
 
-  /** Undefined if the job has no predecessors, or an earlier release stored it. */
+  /** Returns a job's wait state, or undefined if the job has no dependencies or was stored by an earlier release. */
   get(token: string, seq: number): DependencyWait | undefined {
     const wait = this.#get(token)
     return wait?.seq === seq ? wait : undefined
@@ -58,7 +57,7 @@ export class WaitTable {
     this.#isUsed = true
   }
 
-  /** Links a job to those of its predecessors that have no final outcome. */
+  /** Links a job to each of its dependencies that has no final outcome yet. */
   add(token: string, seq: number, { tokens, expiresAt }: JobDependencies, now: number): DependencyWait {
     this.remove(token)
     let failed = ''
@@ -74,19 +73,19 @@ export class WaitTable {
     return wait
   }
 
-  /** The job has its own outcome. */
+  /** Removes a job's wait state and the links to its dependencies. */
   remove(token: string): void {
     if (this.#get(token) === undefined) return
     for (const dependency of this.#pendingDependencies(token)) this.#unlink(token, dependency)
     this.#table.remove(['wait', token])
   }
 
-  /** Whether all predecessors of a job are known to have succeeded. */
+  /** Whether all of a job's dependencies are known to have succeeded. */
   hasDependenciesMet(token: string, { failed }: DependencyWait): boolean {
     return failed === '' && this.#pendingDependencies(token, 1).length === 0
   }
 
-  /** Looks at the predecessors of a job. Stores the outcomes that workers of earlier releases did not pass on. */
+  /** Checks a job's dependencies, and records any outcomes that workers on earlier releases didn't propagate. */
   check(token: string): Readiness {
     let readiness: Readiness = 'ready'
     for (const dependency of this.#pendingDependencies(token)) {
@@ -99,7 +98,10 @@ export class WaitTable {
     return failed ? { failed } : readiness
   }
 
-  /** Passes a job's final outcome to the jobs that wait for it. Returns the jobs whose wait has ended. */
+  /**
+   * Passes a job's final outcome to the jobs that depend on it. Returns the tokens of the jobs that no longer have to
+   * wait.
+   */
   propagateOutcome(dependency: string, succeeded: boolean): string[] {
     return this.getDependents(dependency).filter((token) => {
       this.#applyOutcome(token, dependency, succeeded)
@@ -129,7 +131,7 @@ export class WaitTable {
     return rowVersion === version ? { seq, expiresAt, since, due, failed } : undefined
   }
 
-  /** The predecessors of a job that have no final outcome. */
+  /** Returns the dependencies of a job that have no final outcome yet. */
   #pendingDependencies(token: string, limit?: number): string[] {
     return this.#table.all(['needs', token], limit).map(({ key: [, , dependency] }) => dependency)
   }

@@ -6,8 +6,9 @@ import type { EmbeddedJobStore } from './job-store.js'
 const log = createDebug('telepathine:queue')
 
 /**
- * One step of a transaction. It adds to `notices` what other processes need to know, except for jobs that it
- * queues: the writer reports those. A step may run again after a failed transaction, which had no effect.
+ * An operation that runs inside a transaction. It adds any notices for other processes to `notices`, except for jobs
+ * that it queues, which the writer announces itself. An operation may run again if its transaction fails, because a
+ * failed transaction has no effect.
  */
 export type WriteOperation<T> = (jobStore: EmbeddedJobStore, now: number, notices: Set<string>) => T
 
@@ -16,13 +17,13 @@ export interface Transactions {
   transaction(act: () => void): Promise<unknown>
   /** Unix time in milliseconds. */
   wall(): number
-  /** Calls `run` after the steps that are requested together with the current one. */
+  /** Defers `run` so that writes requested at about the same time can share a transaction. */
   soon(run: () => void): void
 }
 
 /**
- * MDB_NOTFOUND: under heavy load, LMDB rarely fails to commit, as it splits a record of its list of free pages while it
- * reads it. Nothing of the transaction is on disk then, and the next one reads the list anew.
+ * MDB_NOTFOUND. Under heavy load, an LMDB commit occasionally fails because LMDB splits a record of its free-page list
+ * while reading it. Nothing from that transaction reaches the disk, and the next one rereads the list.
  */
 const freeListErrorCode = -30_798
 
@@ -31,13 +32,14 @@ interface PendingWrite {
   readonly resolve: (result: unknown) => void
   readonly reject: (error: unknown) => void
   hasThrown: boolean
-  /** What its last run returned or threw. */
+  /** The value that the operation returned or threw the last time it ran. */
   result: unknown
 }
 
 /**
- * Writes to a job store in transactions. Steps requested in one turn of the event loop, or during a transaction,
- * share the next transaction: a sync to disk takes as long for one step as for a thousand.
+ * Batches writes to a job store into transactions (group commit). Operations that are requested in the same event loop
+ * iteration, or while a transaction is running, share the next transaction, because a disk sync takes as long for one
+ * operation as for a thousand.
  */
 export class Writer {
   readonly #transactions: Transactions
@@ -46,32 +48,32 @@ export class Writer {
   #writes: PendingWrite[] = []
   #finalWrites: PendingWrite[] = []
   #writing: Promise<void> | undefined
-  /** Set once the writer has ended. */
+  /** The error that rejects new operations. Set once the writer is closed. */
   #closedError: TelepathineError | undefined
 
-  /** @param notify called after each transaction with its notices, once its steps have resolved */
+  /** @param notify called with each transaction's notices, after its operations have resolved */
   constructor(transactions: Transactions, jobStore: EmbeddedJobStore, notify: (notices: ReadonlySet<string>) => void) {
     this.#transactions = transactions
     this.#jobStore = jobStore
     this.#notify = notify
   }
 
-  /** Rejects all further steps. Resolves when the current transaction has ended. */
+  /** Rejects all subsequent operations. Resolves when the current transaction has finished. */
   async close(): Promise<void> {
     this.#closedError ??= new TelepathineError('ERR_QUEUE', 'the queue was closed')
     await this.#writing
   }
 
   /**
-   * Runs a step in the next transaction.
+   * Runs an operation in the next transaction.
    *
-   * @throws TelepathineError `ERR_QUEUE` by rejection if the step had no effect
+   * @throws Rejects with a `TelepathineError` with code `ERR_QUEUE` if the operation had no effect.
    */
   write<T>(operation: WriteOperation<T>): Promise<T> {
     return this.#add(this.#writes, operation)
   }
 
-  /** Like {@link Writer.write}, after all other steps of that transaction. */
+  /** Like {@link Writer.write}, but runs the operation after all others in that transaction. */
   writeLast<T>(operation: WriteOperation<T>): Promise<T> {
     return this.#add(this.#finalWrites, operation)
   }
@@ -102,13 +104,13 @@ export class Writer {
         else resolve(result)
       }
       if (notices.size > 0) this.#notify(notices)
-      // callers that were waiting now request their next steps, which share the next transaction
+      // Yield so that the callers that were just resumed can add their next operations to the next transaction.
       await new Promise<void>((resolve) => this.#transactions.soon(resolve))
     }
     this.#writing = undefined
   }
 
-  /** Commits all steps together. If that fails, no step has an effect, and the error is returned. */
+  /** Commits all operations together. If that fails, none of them takes effect, and the error is returned. */
   async #transact(writes: readonly PendingWrite[], notices: Set<string>): Promise<TelepathineError | undefined> {
     if (this.#closedError !== undefined) return this.#closedError
     try {
@@ -129,7 +131,7 @@ export class Writer {
   }
 }
 
-/** Keeps the error of a step, so that the other steps of the transaction succeed. */
+/** Runs an operation and captures any error, so that the other operations in the transaction can still succeed. */
 function run(pending: PendingWrite, jobStore: EmbeddedJobStore, now: number, notices: Set<string>): void {
   try {
     pending.result = pending.operation(jobStore, now, notices)

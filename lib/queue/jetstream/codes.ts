@@ -1,7 +1,7 @@
 import { TelepathineError } from '../../common/errors.js'
 import { errorCodeOf } from '../../common/thrown.js'
 
-/** Error codes of the server. */
+/** JetStream error codes. */
 export const ServerCode = {
   noConsumer: 10_014,
   noMessage: 10_037,
@@ -11,18 +11,21 @@ export const ServerCode = {
   wrongSequence: 10_071,
   /** Nothing is subscribed to the subject of a request. */
   noResponders: 503,
-  /** Set by the client when an answer takes too long. */
+  /** Set by this client when a request times out. */
   timeout: 408,
 } as const
 
-/** Temporary errors: the cluster elects a leader, moves or starts, or another message is just being stored. */
+/**
+ * Codes for temporary errors, which occur while the cluster is starting, electing a leader or moving a stream, or while
+ * another message is being stored.
+ */
 const transientCodes: ReadonlySet<unknown> = new Set([
   10_004, // incomplete results
-  10_005, // no suitable peers: the cluster does not know all its servers yet
+  10_005, // no suitable peers: the cluster is still forming
   10_007, // cluster not assigned to this server
   10_008, // system temporarily unavailable
-  10_009, // cluster cannot handle the request: another server leads now
-  10_049, // no store for the stream: the files of a deleted one with the same name are still being removed
+  10_009, // cluster cannot handle the request: the leader has changed
+  10_049, // no store for the stream: a deleted stream of that name is still being removed
   10_076, // not enabled: the server is shutting down
   10_118, // stream is offline
   10_119, // consumer is offline
@@ -40,13 +43,13 @@ const missingStreamCodes: ReadonlySet<unknown> = new Set([
   ServerCode.timeout,
 ])
 
-/** Whether the error is permanent, so that a repeated request would fail as well. */
+/** Whether an error is permanent, so that a retry would fail too. */
 export function isPermanentError(error: unknown): boolean {
   const code = errorCodeOf(error)
   return error instanceof TelepathineError || (typeof code === 'number' && code >= 10_000 && !transientCodes.has(code))
 }
 
-/** Whether a stream may be missing. Older servers do not answer requests for a missing stream. */
+/** Whether an error may mean that a stream is missing. Older servers don't respond to requests for a missing stream. */
 export function mayBeMissingStream(error: unknown): boolean {
   return missingStreamCodes.has(errorCodeOf(error))
 }

@@ -13,7 +13,10 @@ const log = createDebug('telepathine:queue')
 /** The delay before retrying a request for a rate limit permit when the server didn't respond. */
 const retryDelayMs = 100
 
-/** `free`: the job may start. `paced`: it may start, and has a rate limit permit. `back`: it must be returned. */
+/**
+ * Whether a job may start. `free` means that it may, `paced` that it may and has a rate limit permit, and `back` that
+ * it must be requeued.
+ */
 export type AdmissionResult = 'free' | 'paced' | 'back'
 
 export interface StreamConsumerDeps {
@@ -21,38 +24,41 @@ export interface StreamConsumerDeps {
   readonly pull: Omit<PullerDeps, 'getLimit'>
   readonly rules: StreamJobControls
   readonly records: EngineRecords
-  /** Makes the server drop pull requests that have ended. */
+  /** Makes the server discard pull requests that have been cancelled. */
   readonly flush: () => Promise<void>
 }
 
 interface PermitWaiter {
   readonly queuedAt: number
-  /** Stores that the job has not begun. Undefined once it was called. */
+  /** Records that the job hasn't started. Set to undefined after it has been called. */
   park: (() => void) | undefined
   readonly admit: (admission: AdmissionResult) => void
 }
 
 /**
- * Pulls a service's jobs, subject to its pause state and rate limit. When rate limited, it pulls only the jobs that
- * can start soon. These wait in line for permits to start, which all processes take from one shared record.
+ * Pulls the jobs with one job name, subject to its pause state and rate limit. When rate limited, it pulls only the
+ * jobs that can start soon. These jobs queue for permits, which all processes take from one shared record.
  */
 export class StreamConsumer {
   readonly rechecks = new RecheckThrottle()
   readonly #deps: StreamConsumerDeps
   readonly #puller: Puller
   readonly #rateLimiter = new RateLimiter()
-  /** By the id of the delivery. */
+  /** The jobs that are waiting for a rate limit permit, by delivery ID. */
   readonly #permitQueue = new Map<number, PermitWaiter>()
-  /** Deliveries that were received, and neither passed on nor returned. */
+  /** The IDs of deliveries that have been received, but not yet passed to the dispatcher or requeued. */
   readonly #pending = new Set<number>()
-  /** Deliveries that were passed on, and wait for a slot. */
+  /** The IDs of deliveries that have been passed to the dispatcher and are waiting for a slot. */
   readonly #parked = new Set<number>()
   readonly #unwatch: () => void
   /** Jobs per second, or 0 while paused. */
   #perSecond: number
-  /** Consecutive jobs that needed no permit, such as delayed ones. That many extra jobs are pulled to get past them. */
+  /**
+   * The number of consecutive jobs that needed no permit, such as delayed ones. That many extra jobs are pulled to get
+   * past them.
+   */
   #skipped = 0
-  /** Resolves once no pull request sent under a looser rule is still in flight. */
+  /** Resolves once no pull request that was sent before the latest pause or lower rate limit is still in flight. */
   #pullsCancelled: Promise<void> = Promise.resolve()
   #wake: (() => void) | undefined
   #isProcessing = false
@@ -65,7 +71,7 @@ export class StreamConsumer {
     this.#unwatch = deps.rules.watch((latest) => this.#applyControls(latest))
   }
 
-  /** Whether jobs may begin without {@link StreamConsumer.pass}. */
+  /** Whether jobs may start without calling {@link StreamConsumer.admit}, because there is no pause or rate limit. */
   get isUnrestricted(): boolean {
     return this.#perSecond === Infinity && this.#deps.rules.cached !== undefined
   }
@@ -78,7 +84,7 @@ export class StreamConsumer {
     this.#pending.add(id)
   }
 
-  /** Resolves when a job may begin, or has to be returned. `park` is called if it has to wait. */
+  /** Resolves when a job may start or must be requeued. Calls `park` if the job has to wait. */
   async admit(id: number, park: () => void): Promise<AdmissionResult> {
     await this.#deps.rules.current()
     this.#skipped = 0
@@ -91,30 +97,36 @@ export class StreamConsumer {
     })
   }
 
-  /** A job is passed on to the dispatcher. */
+  /** Called when a job is passed to the dispatcher. */
   onDelivered(id: number): void {
     this.#pending.delete(id)
     if (this.#perSecond !== Infinity) this.#puller.refill()
   }
 
-  /** A rate-limited consumer stops pulling while a job is parked, or the jobs would burst when slots free up. */
+  /**
+   * Called when a job is parked. A rate-limited consumer then stops pulling, or its jobs would start in a burst when
+   * slots free up.
+   */
   onParked(id: number): void {
     this.#parked.add(id)
   }
 
-  /** A parked job begins. */
+  /** Called when a parked job starts. */
   onStarted(id: number): void {
     if (this.#parked.delete(id)) this.#puller.refill()
   }
 
-  /** Whether the rules still allow a parked job to begin. */
+  /** Whether the current pause state and rate limit still allow a parked job to start. */
   async mayStartParked(isPaced: boolean): Promise<boolean> {
     const perSecond = this.#getRate(await this.#deps.rules.current())
     await this.#pullsCancelled
     return perSecond === Infinity || (perSecond > 0 && isPaced)
   }
 
-  /** A job is acknowledged or returned. `hadTurn`: whether it had come as far as {@link StreamConsumer.pass}. */
+  /**
+   * Called when a job is acknowledged or requeued. `reachedAdmission` is whether the job got as far as
+   * {@link StreamConsumer.admit}.
+   */
   onReleased(id: number, reachedAdmission: boolean): void {
     if (this.#pending.delete(id) && !reachedAdmission) this.#skipped++
     this.#parked.delete(id)
@@ -162,14 +174,15 @@ export class StreamConsumer {
   }
 
   #pullLimit(): number {
-    // a job that had to be returned would count as running
+    // Don't pull until the pause state and limit are known, because a job that had to be requeued would be counted as
+    // running.
     if (this.#deps.rules.cached === undefined) return 0
     if (this.#perSecond === Infinity) return Infinity
     if (this.#perSecond === 0 || this.#parked.size > 0) return 0
     return this.#maxPermitWaiters() + (this.#permitQueue.size > 0 ? 0 : this.#skipped) - this.#pending.size
   }
 
-  // ---- the line
+  // ---- waiting for rate limit permits
 
   async #processPermitQueue(): Promise<void> {
     if (this.#isProcessing) return
@@ -222,7 +235,7 @@ export class StreamConsumer {
     }
   }
 
-  /** Ends early when the rule changes or the consumer stops. */
+  /** Parks the waiting jobs and sleeps. Wakes early if the pause state or rate limit changes, or the consumer stops. */
   #sleep(ms: number): Promise<void> {
     this.#parkAll()
     const { promise, resolve } = deferred()

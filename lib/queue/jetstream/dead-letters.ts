@@ -1,10 +1,10 @@
-/** Lists the dead letters of a service, in the order in which they were buried or in reverse. */
+/** Lists the dead letters for a job name, either oldest or newest first. */
 import type { StoredMsg } from '@nats-io/jetstream'
 import { decodeDeadLetter } from '../dead-letter.js'
 import type { DeadLetter, PageOptions } from '../engine.js'
 import type { StreamClient } from './messages.js'
 
-/** @param subject matches the dead letters of the service */
+/** @param subject a subject filter that matches the dead letters for the job name */
 export async function readDeadLetters(
   messages: StreamClient,
   subject: string,
@@ -29,7 +29,10 @@ async function* scanForward(next: NextMessage): AsyncGenerator<StoredMsg> {
   for (let message = await next(1); message !== undefined; message = await next(message.seq + 1)) yield message
 }
 
-/** The server searches only forwards. Halving the range costs about two requests for each message. */
+/**
+ * Yields messages in reverse order. The server can only search forward, so this bisects the range, which costs about
+ * two requests per message.
+ */
 async function* scanBackward(next: NextMessage, low: number, high: number): AsyncGenerator<StoredMsg> {
   const first = low > high ? undefined : await next(low)
   if (first === undefined || first.seq > high) return

@@ -27,43 +27,46 @@ import type { StreamWaits } from './waits.js'
 
 const log = createDebug('telepathine:queue')
 
-/** How often a delivery is extended within `ackWaitMs`. */
+/** How many times per `ackWaitMs` the acknowledgment deadline of a held job is extended. */
 const extensionsPerAckWait = 4
-/** Pause before a job is examined again when the server did not answer. */
+/** Delay before checking a received job again after the server failed to respond. */
 const retryDelayMs = 100
-/** Cancellations that are remembered, as their jobs may be on the way to this process. */
+/** How many recent cancellations to remember, because their jobs may still be in transit to this process. */
 const maxRememberedCancellations = 1_000
-/** Encoded once, as each job needs it. */
+/** The acknowledgment message, encoded once because every job needs it. */
 const ackPayload = Buffer.from('+ACK')
 
 interface StreamDelivery extends Delivery {
-  /** The subject for acknowledgements. */
+  /** The subject to which acknowledgments are sent. */
   readonly reply: string
   readonly sequence: number
-  /** How often the server has delivered the job. */
+  /** How many times the server has delivered the job. */
   readonly deliveryCount: number
-  /** When it was stored, by the server's clock. */
+  /** When the job was stored, on the server's clock. */
   readonly storedAt: number
-  /** When it arrived here, by `performance.now()`. */
+  /** When the job arrived in this process, as a `performance.now()` time. */
   readonly receivedAt: number
   consumer: StreamConsumer
-  /** `examined` until the rules are checked, then `passing` until it is handed to the dispatcher. */
+  /**
+   * `examined` during the initial checks, `passing` while waiting for the pause state and rate limit to allow a start,
+   * and `delivered` once the dispatcher has the job.
+   */
   stage: 'examined' | 'passing' | 'delivered'
-  /** Whether it is being returned to the queue, so that it can no longer begin. */
+  /** Whether the job is being requeued, in which case it can no longer start. */
   isRequeuing: boolean
   attempt: number
   isPossibleRedelivery: boolean
   hasPermit: boolean
   isCancelled: boolean
-  /** The result of checking its predecessors before it was handed to the dispatcher. */
+  /** The result of checking the job's dependencies before it was handed to the dispatcher. */
   readiness: Readiness | undefined
-  /** Whether the stored hops include this delivery. */
+  /** Whether the saved requeue count includes this delivery, so that it uses no attempt if this process dies. */
   isParked: boolean
-  /** Resolves after the last change of the stored hops; undefined if none are stored. */
+  /** Resolves when the latest save of the job's requeue counts has completed. Undefined if none have been saved. */
   countsSaved: Promise<unknown> | undefined
-  /** How often the job was returned without an attempt. */
+  /** How many times the job was requeued without using an attempt. */
   uncountedRequeues: number
-  /** The last failed attempt. */
+  /** The number of the last attempt that failed, or 0 if none has. */
   lastFailedAttempt: number
 }
 
@@ -77,18 +80,21 @@ export interface StreamDeliveriesDeps {
   readonly rules: StreamJobControls
   readonly records: EngineRecords
   readonly waits: StreamWaits
-  /** The outcome of a finished job or a dead letter. */
+  /** Looks up the outcome of a finished job or a dead letter. */
   readonly outcome: (token: string) => Promise<Uint8Array | undefined>
 }
 
-/** The jobs that this process holds, and their consumers. `Engine` and `EngineControl` describe the methods. */
+/**
+ * Manages this process's consumers and the jobs that they hold. The methods are documented in `Engine` and
+ * `EngineControl`.
+ */
 export class StreamDeliveries {
   readonly possibleRedeliveries = new PossibleRedeliveries()
   readonly cancelListeners = new Set<CancelListener>()
   readonly #deps: StreamDeliveriesDeps
   readonly #messages: StreamClient
   readonly #consumers = new Set<StreamConsumer>()
-  /** The latest cancelled jobs, each as its token and sequence number. */
+  /** The most recently cancelled jobs, keyed by token and sequence number. */
   readonly #cancelled = new Map<string, true>()
   readonly #held = new Map<number, StreamDelivery>()
   readonly #stopExtending = every(refSystemTimers, ackWaitMs / extensionsPerAckWait, () => this.#extendAckDeadlines())
@@ -123,8 +129,8 @@ export class StreamDeliveries {
             return this.#deps.streams.consumer(service)
           },
         },
-        // An old server miscounts the deliveries of a returned job if it finds only ended requests. A request for the
-        // consumer's state makes it drop them.
+        // Older servers miscount the deliveries of a requeued job if they find only cancelled pull requests. Requesting
+        // the consumer's info makes the server discard those requests.
         flush: async () => {
           if (!this.#messages.isClosed)
             await settledWithin(refSystemTimers, requestTimeoutMs, [
@@ -168,10 +174,11 @@ export class StreamDeliveries {
     if (delivery.isCancelled) return this.#settle(delivery)
     delivery.isRequeuing = true
     if (counting === 'counted') delivery.lastFailedAttempt = delivery.attempt
-    // the server counts every delivery as an attempt, and a killed server may forget its count
+    // Save separate counts, because the server counts every delivery as an attempt, and may lose its count if it is
+    // killed.
     await this.#saveRequeueCounts(delivery, { isParked: counting === 'uncounted' })
     this.#acknowledge(delivery, `-NAK {"delay":${msToNanos(delayMs)}}`)
-    // if the message is lost, the server delivers the job again after `ackWaitMs`
+    // If the NAK is lost, the server redelivers the job after `ackWaitMs`.
     await settledWithin(refSystemTimers, requestTimeoutMs, [this.#deps.nc.flush()])
   }
 
@@ -185,7 +192,7 @@ export class StreamDeliveries {
       const subject = ['dead', encodeName(delivery.service), delivery.token]
       const headers = { Job: String(delivery.sequence) }
       const sequence = await this.#messages.publish(subject, encodeDeadLetter(outcome, delivery.bytes), headers)
-      // it was cancelled meanwhile
+      // The job may have been cancelled in the meantime.
       if (await isFinal()) await this.#messages.remove('dead', sequence)
     }
     this.#settle(delivery)
@@ -193,7 +200,7 @@ export class StreamDeliveries {
 
   /** Called when the connection is lost. The server may redeliver this process's jobs to other processes. */
   onDisconnect(): void {
-    // jobs that arrive before the server says where it started have to wait for that
+    // Jobs that arrive from now on must wait until it is known which jobs predate the server's last start.
     this.possibleRedeliveries.onDisconnect()
     // The dispatcher doesn't know about undelivered jobs, so it wouldn't report holding them.
     for (const delivery of this.#held.values()) delivery.isPossibleRedelivery ||= delivery.stage !== 'delivered'
@@ -204,7 +211,7 @@ export class StreamDeliveries {
     this.#extendAckDeadlines()
   }
 
-  /** Returns all jobs to the queue. */
+  /** Stops all consumers and requeues all held jobs. */
   async close(): Promise<void> {
     this.#stopExtending()
     await Promise.all([...this.#consumers].map((consumer) => consumer.stop()))
@@ -216,7 +223,7 @@ export class StreamDeliveries {
 
   // ---- one delivery
 
-  /** Holds a job and examines it, retrying until the server responds. Never rejects. */
+  /** Holds a received job and runs its checks, retrying until the server responds. Never rejects. */
   async #onMessage(
     message: Msg,
     service: string,
@@ -265,7 +272,7 @@ export class StreamDeliveries {
     })
   }
 
-  /** Passes a job to its consumer, unless it is delayed, done, or held back by a rule or by other jobs. */
+  /** Passes a job to its consumer, unless it is delayed, finished, paused, rate limited or waiting for other jobs. */
   async #deliverIfReady(
     delivery: StreamDelivery,
     headers: JobHeaders,
@@ -273,12 +280,12 @@ export class StreamDeliveries {
   ): Promise<void> {
     const { id, token, service, bytes, sequence, consumer } = delivery
     delivery.isPossibleRedelivery ||= sequence <= (await this.possibleRedeliveries.lastSequence)
-    // Don't reread the hops on a retry, because by then they may include this delivery.
+    // Don't reload the requeue counts on a retry, because by then they may include this delivery.
     if (delivery.isPossibleRedelivery && delivery.countsSaved === undefined) await this.#loadRequeueCounts(delivery)
     const dueAt = Number(headers.Due ?? 0)
     if (dueAt > Date.now()) return this.requeue(delivery, dueAt - Date.now(), 'uncounted')
     if (headers.Revived !== undefined) await this.#completeRevival(token, Number(headers.Revived))
-    // `add` may have looked for an outcome just before the first job with this key was done
+    // Check for an outcome again, because `add` may have checked just before the first job with this key finished.
     const mayBeDone = headers.Keyed === '1' || headers.Revived !== undefined
     if (mayBeDone && (await this.#deps.outcome(token)) !== undefined) {
       await this.#deps.waits.propagateFailure(delivery)
@@ -302,11 +309,12 @@ export class StreamDeliveries {
     })
   }
 
-  /** Requeues a job if it must wait for its predecessors. Resolves to whether it was requeued. */
+  /** Requeues a job if it must wait for its dependencies. Resolves to whether it was requeued. */
   async #requeueIfBlocked(delivery: StreamDelivery, expiresAt: number): Promise<boolean> {
     const { readiness, wasWaiting } = await this.#deps.waits.check(delivery)
     const uncountedRequeues = delivery.uncountedRequeues
-    // no earlier delivery was an attempt, even if its process was lost while it looked at the predecessors
+    // The job was still waiting, so no earlier delivery used an attempt, even if its process died while checking the
+    // dependencies.
     if (wasWaiting) delivery.uncountedRequeues = delivery.deliveryCount - 1
     const remainingMs = expiresAt - Date.now()
     if (readiness === 'waits' && remainingMs > 0) {
@@ -322,14 +330,18 @@ export class StreamDeliveries {
     return false
   }
 
-  /** Waits until the rules allow a job to start, or requeues it if they don't. Resolves to whether it may start. */
+  /**
+   * Waits until the pause state and rate limit allow a job to start, or requeues it if they don't. Resolves to whether
+   * it may start.
+   */
   async #awaitAdmission(delivery: StreamDelivery): Promise<boolean> {
     const park = (): void =>
       void this.#saveRequeueCounts(delivery, { isParked: true }).catch((error: unknown) => log('%O', error))
     delivery.stage = 'passing'
     const since = performance.now()
     const admission = await delivery.consumer.admit(delivery.id, park)
-    // its extensions may not have reached the server, and no peer would say that it holds the job
+    // After a long wait, the job may have been redelivered: its deadline extensions may not have reached the server,
+    // and no peer would report holding it.
     delivery.isPossibleRedelivery ||= performance.now() - since > ackWaitMs / 2
     delivery.hasPermit = admission === 'paced'
     if (admission === 'back') await this.requeue(delivery, 0, 'uncounted')
@@ -365,7 +377,7 @@ export class StreamDeliveries {
     const delivery = this.#held.get(id)
     if (delivery === undefined) return 'waits'
     const since = performance.now()
-    // an earlier release has stored it, or it was revived
+    // The dependencies haven't been linked yet if the job was revived or was stored by an earlier release.
     if (delivery.readiness === undefined) await this.#deps.waits.link(delivery, tokens)
     const readiness = delivery.readiness ?? (await this.#deps.waits.check(delivery)).readiness
     if (readiness !== 'waits' && !delivery.isCancelled) return readiness
@@ -374,7 +386,7 @@ export class StreamDeliveries {
     return 'waits'
   }
 
-  /** @param notice the token and the sequence number of the job */
+  /** @param notice the job's token and sequence number, separated by a space */
   #onCancelled(notice: string): void {
     dropOldest(this.#cancelled.set(notice, true), maxRememberedCancellations)
     const [token, sequence] = notice.split(' ')
@@ -387,7 +399,10 @@ export class StreamDeliveries {
     }
   }
 
-  /** Removes the dead letter of a revived job if `revive` was interrupted. It would count as the job's outcome. */
+  /**
+   * Removes the dead letter of a revived job in case `revive` was interrupted. Otherwise, it would be treated as the
+   * job's outcome.
+   */
   async #completeRevival(token: string, letterSequence: number): Promise<void> {
     const letter = await this.#messages.last('dead', 'dead', '*', token)
     if (letter?.seq === letterSequence) await this.#messages.remove('dead', letterSequence)
@@ -400,8 +415,9 @@ export class StreamDeliveries {
   }
 
   /**
-   * Whether a doubtful job already has an outcome, or is stale. A second outcome must not be stored: if stored
-   * alongside a dead letter, it would remain after the job is revived, and the job would be treated as done.
+   * Whether a job was cancelled, or is a possible redelivery that is stale or already has an outcome. A second outcome
+   * must not be stored: if stored alongside a dead letter, it would remain after the job is revived, and the job would
+   * be treated as done.
    */
   async #isSettled(delivery: StreamDelivery): Promise<boolean> {
     if (delivery.isCancelled || !delivery.isPossibleRedelivery) return delivery.isCancelled
@@ -421,7 +437,10 @@ export class StreamDeliveries {
     consumer.onReleased(id, stage !== 'examined')
   }
 
-  /** Stores the hops of a job, after earlier changes. `isParked`: whether this delivery is one of them. */
+  /**
+   * Saves how many times the job was requeued without using an attempt, and its last failed attempt. Waits for the
+   * previous save, to keep them in order. With `isParked`, the count includes the current delivery.
+   */
   async #saveRequeueCounts(delivery: StreamDelivery, { isParked }: { readonly isParked: boolean }): Promise<void> {
     const { sequence, uncountedRequeues, lastFailedAttempt, countsSaved } = delivery
     const bytes = Buffer.from(`${uncountedRequeues + (isParked ? 1 : 0)} ${lastFailedAttempt}`)
@@ -451,7 +470,7 @@ export class StreamDeliveries {
   }
 }
 
-/** Reads the headers in one pass, as the client copies all their names for each look-up. */
+/** Reads the job headers in one pass, because the client copies all header names on every lookup. */
 function parseJobHeaders(headers: MsgHdrs | undefined): JobHeaders {
   const found: JobHeaders = {}
   for (const [name, [value = '']] of headers ?? []) {
@@ -465,10 +484,10 @@ function nextRecheckDelayMs({ consumer, storedAt }: StreamDelivery, since: numbe
   return Math.max(recheckDelayMs(Date.now() - storedAt), consumer.rechecks.reserve(since, performance.now()))
 }
 
-/** What the server puts into the reply subject. */
+/** Extracts the delivery metadata that the server encodes in the reply subject. */
 export function parseAckSubject(reply: string): { deliveryCount: number; sequence: number; storedAt: number } {
   const tokens = reply.split('.')
-  // newer servers add a domain and an account
+  // Newer servers insert a domain and an account into the subject.
   const at = tokens.length === 9 ? 4 : 6
   return { deliveryCount: Number(tokens[at]), sequence: Number(tokens[at + 1]), storedAt: Number(tokens[at + 3]) / 1e6 }
 }

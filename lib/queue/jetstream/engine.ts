@@ -1,46 +1,47 @@
 /**
- * The engine for NATS JetStream. Jobs are messages in a work queue stream, each with a subject of its own. One pull
- * consumer per service delivers them. Further streams hold the state that the server does not keep, as the last message
- * of a subject:
+ * The NATS JetStream engine. Jobs are messages in a work queue stream, each with its own subject, and are delivered by
+ * one pull consumer per job name. Additional streams hold the state that the server doesn't track, as the last message
+ * on a subject:
  *
  * ```
  * <name>.job.<service>.<token>     a job, until it is acknowledged
- * <name>.dead.<service>.<token>    a dead letter: outcome and job
- * <name>.outcome.<token>           an outcome, for a limited time
- * <name>.fading.<id>.<n>           pieces of a large result, for as long
- * <name>.fading.=<stream>.<seq>    tombstone of a removed message, for as long; see `jetstream/messages.ts`
+ * <name>.dead.<service>.<token>    a dead letter, consisting of the outcome and the job
+ * <name>.outcome.<token>           an outcome, kept for a limited time
+ * <name>.fading.<id>.<n>           chunks of a large result, kept as long as outcomes
+ * <name>.fading.=<stream>.<seq>    the tombstone of a removed message, kept as long as outcomes; see `messages.ts`
  * <name>.told.<token>.…            republished outcomes and dead letters; not stored
- * <name>.blob.<id>.<n>             pieces of a large input
- * <name>.hops.<seq>                for the job with that sequence number: how often it was returned without an attempt,
- *                                  and its last failed attempt
- * <name>.lease.<peer>.<id>.<n>     what a process holds, in pieces, in memory
- * <name>.started                   sequence number of the last job when the server started, in memory
- * <name>.life.<id>                 answered by the engine's thread as long as the process lives
- * <name>.lock.<lock>               who holds a lock; see `locks.ts`
- * <name>.locked.<lock>             republished changes of locks; not stored
- * <name>.lock.=time                messages whose timestamps show the server's time
- * <name>.holder.<holder>           answered while that request holds its lock
+ * <name>.blob.<id>.<n>             chunks of a large input
+ * <name>.hops.<seq>                how many times the job with this sequence number was requeued without using an
+ *                                  attempt, and its last failed attempt
+ * <name>.lease.<peer>.<id>.<n>     the deliveries that a process holds, in chunks; stored in memory
+ * <name>.started                   the sequence number of the last job when the server started; stored in memory
+ * <name>.life.<id>                 a liveness check, to which the engine's thread responds while the process is alive
+ * <name>.lock.<lock>               the holder of a lock; see `locks.ts`
+ * <name>.locked.<lock>             republished lock changes; not stored
+ * <name>.lock.=time                messages whose timestamps reveal the server's time
+ * <name>.holder.<holder>           a liveness check, to which a lock request responds while it holds its lock
  * <name>.schedule.<name>           a schedule; see `records.ts`
  * <name>.value.<group>.<key>       a value; see `values.ts`
- * <name>.after.…                   jobs that wait for others; see `waits.ts`
- * <name>.rules                     a pause or a limit has changed; not stored; see `job-controls.ts`
- * <name>.cancelled                 a job was cancelled; not stored
+ * <name>.after.…                   job dependencies; see `waits.ts`
+ * <name>.rules                     announces a changed pause state or rate limit; not stored; see `job-controls.ts`
+ * <name>.cancelled                 announces a cancelled job; not stored
  * ```
  *
- * **Who holds a job.** The engine's thread extends all its deliveries every quarter of `ackWaitMs`, so a blocked peer
- * keeps its jobs. JetStream does not report broken connections, so each process also publishes what it holds. When
- * membership reports a peer as dead, the others ask for its thread; see `leases.ts`.
+ * **Job ownership.** The engine's thread extends the acknowledgment deadline of all its deliveries every quarter of
+ * `ackWaitMs`, so a peer with a blocked event loop keeps its jobs. JetStream doesn't report broken connections, so each
+ * process also publishes which jobs it holds. When cluster membership reports a peer as dead, the others check whether
+ * its thread still responds; see `leases.ts`.
  *
- * **Doubtful deliveries.** The server cannot tell a lost process from a lost connection, so every repeated delivery is
- * doubtful. A killed server forgets the deliveries and acknowledgements of its last moments, and delivers those jobs as
- * if for the first time. So all jobs that existed when the server started are doubtful as well. It can also bring back
- * finished jobs that it never delivers; see `stale-jobs.ts`.
+ * **Possible redeliveries.** The server can't distinguish a dead process from a lost connection, so any redelivered job
+ * may still be running elsewhere. A killed server also loses its most recent deliveries and acknowledgments, and
+ * delivers those jobs as if for the first time. All jobs that existed when the server started are therefore treated as
+ * possible redeliveries. A killed server can also restore finished jobs that it never delivers; see `stale-jobs.ts`.
  *
- * **One outcome.** The server stores an outcome only if the token has none. Of a cancellation and a result, the first
- * one counts.
+ * **One outcome per job.** The server stores an outcome only if the token doesn't have one yet. If a cancellation races
+ * with a result, the first one wins.
  *
- * **Messages per job.** The job is published and confirmed, then delivered. Its outcome is published and confirmed,
- * then the job is acknowledged. Nothing waits for the acknowledgement: if it is lost, the next consumer finds the
+ * **Messages per job.** The job is published, confirmed and delivered. Its outcome is then published and confirmed, and
+ * the job is acknowledged. Nothing waits for the acknowledgment, because if it is lost, the next consumer finds the
  * outcome.
  */
 import type { JetStreamManager } from '@nats-io/jetstream'
@@ -90,7 +91,9 @@ import { parseUrl, withoutCredentials } from './url.js'
 import { StreamValues } from './values.js'
 import { StreamWaits } from './waits.js'
 
-/** Reconnects without end, even if the server refuses the login: its operator may still be configuring it. */
+/**
+ * Reconnect indefinitely, even if the server rejects the credentials, because an operator may still be configuring it.
+ */
 const reconnectOptions = {
   maxReconnectAttempts: -1,
   reconnectTimeWait: 250,
@@ -98,16 +101,16 @@ const reconnectOptions = {
   timeout: retryTimeoutMs,
   pingInterval: 5_000,
 }
-/** How often a keyed job is published while the job in its place keeps changing. */
+/** Maximum attempts to publish a job with a key while the job stored under that key keeps changing. */
 const maxPublishAttempts = 100
 const chunkBytes = 256 << 10
 /** The headers on the outcome of a job that was cancelled or discarded. */
 const finalHeaders = { Final: '1' }
 
 /**
- * Opens a queue: `nats://[user:password@]host:port[,host:port]…[?replicas=3]`.
+ * Opens a queue at `nats://[user:password@]host:port[,host:port]…[?replicas=3]`.
  *
- * @param lost called when the client has given up the connection for good, so that the engine is of no use any more
+ * @param onLost called when the client has permanently given up on the connection, which makes the engine unusable
  */
 export async function open(
   url: string,
@@ -132,7 +135,10 @@ export async function open(
   }
 }
 
-/** Waits for a cluster that is still electing its leader, but not for a server without JetStream. */
+/**
+ * Connects to the JetStream API. Retries while a cluster is still electing its leader, but fails immediately if
+ * JetStream isn't enabled.
+ */
 async function getJetStreamManager(nc: NatsConnection): Promise<JetStreamManager> {
   const { jetstreamManager } = await import('@nats-io/jetstream')
   return withRetry(async () => {
@@ -201,13 +207,13 @@ export class JetStreamEngine implements Engine {
     void this.#watchConnection()
   }
 
-  /** Creates the streams that are missing. */
+  /** Creates any missing streams. */
   async prepare(replicas: number): Promise<void> {
     await this.#streams.prepare(replicas)
     await this.#onConnect()
   }
 
-  /** Calls `lost` if the client gives up the connection, unless the engine is closed. */
+  /** Calls `lost` if the client permanently gives up on the connection, unless the engine has been closed. */
   onLost(lost: (why: Error) => void): void {
     void this.#nc.closed().then((cause) => {
       if (!this.#isClosed) lost(new Error('gave up on the connection to JetStream', { cause }))
@@ -239,7 +245,7 @@ export class JetStreamEngine implements Engine {
       return 'stored'
     }
     let staleJob: StoredMessage | undefined
-    // the stream refuses a second job with the same key, but only until the first one is done
+    // The stream rejects a second job with the same key only until the first one finishes, so check for an outcome too.
     for (let tries = 0; (await this.outcome(token)) === undefined; tries++) {
       if (tries === maxPublishAttempts)
         throw new TelepathineError('ERR_QUEUE', `JetStream keeps rejecting the job ${token}`)
@@ -287,11 +293,11 @@ export class JetStreamEngine implements Engine {
   }
 
   watch(token: string, listener: OutcomeListener): Promise<() => void> {
-    // The server may pass a message to its subscribers before the message is stored. Streams republish outcomes once
-    // they are stored, so an outcome that the lookup below does not find arrives here later.
+    // The server may deliver a message to subscribers before storing it. Streams republish outcomes only after storing
+    // them, so any outcome that the lookup below misses arrives on this subscription later.
     const subscription = this.#nc.subscribe(this.#messages.subject('told', token, '*'), {
       callback: (_, { data, subject }) => {
-        // A dead letter's subject ends with its service, whose encoded name is never `done`.
+        // A dead letter's subject ends with its encoded job name, which is never `done`.
         if (subject.endsWith('.done')) return listener(data)
         // A final outcome takes precedence over the dead letter, because a cancellation may have come first.
         this.#finalOutcome(token).then(
@@ -311,7 +317,7 @@ export class JetStreamEngine implements Engine {
   }
 
   async find(token: string): Promise<FoundJob | undefined> {
-    // A job's next state is stored before its last one is removed, so this order cannot miss it.
+    // A job's new state is stored before its previous one is removed, so reading in this order can't miss it.
     const job = await this.#findUnfinished(token)
     const buried = await this.#messages.last('dead', 'dead', '*', token)
     const final = await this.#finalOutcome(token)
@@ -336,15 +342,15 @@ export class JetStreamEngine implements Engine {
     const service = message.subject.split('.').at(-2) as string
     const subject = ['job', service, token]
     const [copy, known] = await Promise.all([this.#messages.last('jobs', ...subject), this.#finalOutcome(token)])
-    // The job was cancelled or discarded by a process that ended before it removed the dead letter.
+    // The job was cancelled or discarded by a process that exited before removing the dead letter.
     if (known?.headers.has('Final')) return this.#messages.remove('dead', message.seq).then(() => false)
-    // After a lost acknowledgement the buried job is still in the stream. It has no attempts left, so it is removed.
+    // If its acknowledgment was lost, the failed job is still in the stream. It has no attempts left, so remove it.
     const isBuried = copy !== undefined && copy.seq <= Number(message.headers.get('Job'))
     if (isBuried) await this.#messages.remove('jobs', copy.seq)
-    // The old outcome is removed, or a doubtful delivery of the revived job would count as done.
+    // Remove the old outcome, or a possible redelivery of the revived job would be treated as finished.
     if (known !== undefined) await this.#messages.remove('outcomes', known.seq)
     await this.#messages.publish(subject, letter.job, { Revived: String(message.seq) }, { lastSubjectSequence: 0 })
-    // This removes nothing if the job was buried again meanwhile, because that replaced the dead letter.
+    // This removes nothing if the job has failed again in the meantime, because that replaced the dead letter.
     await this.#messages.remove('dead', message.seq)
     return true
   }
@@ -362,7 +368,7 @@ export class JetStreamEngine implements Engine {
     if (job === undefined) return undefined
     const isUnfinished = (await this.outcome(token)) === undefined
     if (isUnfinished) await this.#messages.publish(['outcome', token], outcome, finalHeaders, onlyIfFirst)
-    // The first outcome counts. It may come from an earlier try of this call, which failed before the steps below.
+    // The first outcome wins. It may come from an earlier attempt of this call that failed before the steps below.
     const known = await this.#finalOutcome(token)
     if (known?.headers.has('Final') !== true) return undefined
     this.#messages.send(this.#messages.subject('cancelled'), `${token} ${job.seq}`)
@@ -381,7 +387,7 @@ export class JetStreamEngine implements Engine {
       this.#streams.listConsumers('dead'),
     ])
     const counted = new Map(counters.map((counter) => [counter.name, counter]))
-    // a server that was killed may still count jobs as running that are done and no longer in the stream
+    // A server that was killed may still count finished jobs as running, even though they are no longer in the stream.
     const maxHeld = (await this.#messages.count('jobs')) - jobs.reduce((sum, { num_pending: count }) => sum + count, 0)
     return Promise.all(
       jobs.map(async ({ name, config, num_pending: waiting, num_ack_pending: held }) => {
@@ -395,7 +401,7 @@ export class JetStreamEngine implements Engine {
 
   async putBlob(id: string, bytes: Uint8Array, expires: boolean): Promise<void> {
     const count = Math.max(1, Math.ceil(bytes.length / chunkBytes))
-    // the first piece is written last: if it exists, all others do
+    // Write the first chunk last, so that its existence proves that all of the others exist.
     for (let at = count - 1; at >= 0; at--) {
       const chunk = bytes.subarray(at * chunkBytes, (at + 1) * chunkBytes)
       await this.#messages.publish([expires ? 'fading' : 'blob', id, String(at)], chunk, { Count: String(count) })
@@ -444,13 +450,13 @@ export class JetStreamEngine implements Engine {
     return this.#messages.last('outcomes', 'outcome', token)
   }
 
-  /** A job that waits or runs. */
+  /** Looks up a job that is waiting or running. */
   async #findUnfinished(token: string): Promise<StoredMessage | undefined> {
     const job = await this.#messages.last('jobs', 'job', '*', token)
     return job === undefined || (await this.#staleJobs.isAcknowledged(job)) ? undefined : job
   }
 
-  /** Finds the jobs from before the server's start. Resolves when the stream for leases exists again. */
+  /** Determines which jobs predate the server's last start. Resolves once the stream for leases exists again. */
   async #onConnect(): Promise<void> {
     const lastBeforeStart = this.#streams.lastBeforeStart()
     this.#deliveries.possibleRedeliveries.onConnect(lastBeforeStart)
@@ -458,7 +464,9 @@ export class JetStreamEngine implements Engine {
     await lastBeforeStart
   }
 
-  /** Follows reconnects, after which the connection may lead to another server, or to a server that lost its state. */
+  /**
+   * Handles disconnects and reconnects. A new connection may lead to another server, or to one that has lost its state.
+   */
   async #watchConnection(): Promise<void> {
     for await (const { type } of this.#nc.status()) {
       if (type === 'disconnect') this.#deliveries.onDisconnect()
@@ -467,7 +475,7 @@ export class JetStreamEngine implements Engine {
       this.#streams.clearConsumerCache()
       void this.#onConnect().then(() => this.#leases.republish())
       this.#deliveries.onReconnect()
-      // outcomes may have been published while the connection was down
+      // Outcomes may have been published while the connection was down.
       for (const listener of this.#watches) listener()
     }
   }

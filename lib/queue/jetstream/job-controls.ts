@@ -15,14 +15,14 @@ import { type StreamClient, requestTimeoutMs } from './messages.js'
 const log = createDebug('telepathine:queue')
 
 /**
- * The pauses and limits as the consumers of this process know them.
+ * Caches the pause states and rate limits for this process's consumers.
  *
- * The server cannot apply them when it delivers a job. A process that has changed one sends a notice, which the server
- * passes on before any job that it delivers later. From a notice or a lost connection until the rules have been read
- * again, no job begins.
+ * The server can't enforce them when it delivers a job. Instead, a process that changes one publishes a notice, which
+ * the server forwards ahead of any job that it delivers later. After a notice or a lost connection, no job starts until
+ * they have been read again.
  */
 export class StreamJobControls {
-  /** Undefined while they may be outdated. */
+  /** The cached pause states and rate limits, or undefined while they may be outdated. */
   cached: JobControls | undefined
   readonly #nc: NatsConnection
   readonly #messages: StreamClient
@@ -31,7 +31,7 @@ export class StreamJobControls {
   readonly #listeners = new Set<(rules: JobControls) => void>()
   readonly #stopPolling: () => void
   #reading: Promise<JobControls> | undefined
-  /** How often the rules have become outdated. */
+  /** How many times the cache has been invalidated. */
   #invalidations = 0
 
   constructor(nc: NatsConnection, messages: StreamClient, records: EngineRecords) {
@@ -42,7 +42,7 @@ export class StreamJobControls {
     this.#stopPolling = every(refSystemTimers, controlsPollMs, () => this.#poll())
   }
 
-  /** The rules as they are stored now. */
+  /** Reads the pause states and rate limits from the server, bypassing the cache. */
   async read(): Promise<JobControls> {
     const [pauses, limits] = await Promise.all([
       this.#records.get(pausesRecordName),
@@ -51,7 +51,7 @@ export class StreamJobControls {
     return this.#reader.read(pauses, limits)
   }
 
-  /** Rules that are later than the last notice. */
+  /** Resolves to pause states and rate limits that were read after the last invalidation. */
   async current(): Promise<JobControls> {
     return this.cached ?? this.#update()
   }
@@ -63,13 +63,13 @@ export class StreamJobControls {
     await settledWithin(refSystemTimers, requestTimeoutMs, [this.#nc.flush()])
   }
 
-  /** Calls the listener whenever the rules have been read. Returns a function that ends that. */
+  /** Calls the listener whenever the cache has been refreshed. Returns a function that removes the listener. */
   watch(listener: (rules: JobControls) => void): () => void {
     this.#listeners.add(listener)
     return () => void this.#listeners.delete(listener)
   }
 
-  /** The rules have changed, or a notice may be missed. */
+  /** Invalidates the cache, because a pause state or rate limit has changed or a notice may have been missed. */
   invalidate(): void {
     this.cached = undefined
     this.#invalidations++

@@ -9,36 +9,41 @@ import { encodeName } from './streams.js'
 const log = createDebug('telepathine:queue')
 
 /**
- * Longest delay before a change is published. If a process is killed before that, its newest jobs are delivered again
- * after `ackWaitMs`.
+ * Maximum delay before a lease change is published. If a process is killed before then, its newest jobs are redelivered
+ * only after `ackWaitMs`.
  */
 const maxPublishDelayMs = 50
-/** The delay grows by a millisecond for this many held deliveries, as larger leases take longer to publish. */
+/**
+ * The publish delay grows by 1 ms for every this many held deliveries, because larger leases take longer to publish.
+ */
 const deliveriesPerDelayMs = 8
-/** Interval at which the thread of a suspect process is asked again. */
+/** How often to check whether the engine thread of a suspect process still responds. */
 const recheckIntervalMs = 3_000
-/** Deliveries in one piece of a lease. Each takes some hundred bytes, and a server accepts a megabyte by default. */
+/**
+ * Maximum deliveries in one chunk of a lease. Each takes a few hundred bytes, and the server's default message limit is
+ * 1 MB.
+ */
 const deliveriesPerChunk = 1_000
 
 /**
- * Publishes which deliveries this process holds, so that other processes can return them to the queue when this one is
- * gone.
+ * Publishes which deliveries this process holds, so that other processes can requeue them if it dies.
  *
- * When membership reports a peer as dead, the others send a request to the peer's engine thread. The server knows at
- * once if there is no subscriber. One of the others then returns the deliveries, and a conditional write ensures that
- * it is only one. So a blocked peer keeps its jobs, and those of a killed peer need not wait for `ackWaitMs`.
+ * When cluster membership reports a peer as dead, the others send a request to that peer's engine thread. The server
+ * reports immediately if there is no subscriber. One of the other processes then requeues the deliveries, and a
+ * conditional write ensures that only one does. As a result, a blocked peer keeps its jobs, and a killed peer's jobs
+ * don't have to wait for `ackWaitMs`.
  */
 export class Leases {
   readonly #nc: NatsConnection
   readonly #messages: StreamClient
-  /** The id of this process. */
+  /** The ID of this process. */
   readonly #incarnation = randomBytes(9).toString('base64url')
   readonly #lease = new ChunkedLease()
-  /** Subjects of leases whose processes may be gone, with the timer of the next request. */
+  /** The subjects of leases whose processes may be gone, each with the timer for its next check. */
   readonly #suspects = new Map<string, NodeJS.Timeout | undefined>()
   #peer = ''
   #publishTimer: NodeJS.Timeout | undefined
-  /** When the next change is published. */
+  /** When the pending changes will be published. */
   #nextPublishAt = Infinity
   #isClosed = false
 
@@ -49,7 +54,7 @@ export class Leases {
     nc.subscribe(subject, { callback: (_, { reply }) => messages.send(reply ?? '', '') })
   }
 
-  /** Publishes in the name of this peer from now on, and checks all leases for processes that are gone. */
+  /** Starts publishing this process's lease under this peer name, and checks all leases for processes that are gone. */
   async join(peer: string): Promise<void> {
     if (this.#peer === peer) return
     this.#peer = peer
@@ -57,7 +62,11 @@ export class Leases {
     await this.#checkLeases(this.#messages.subject('lease', '>'))
   }
 
-  /** Adds a delivery. @param held how many deliveries this process holds now */
+  /**
+   * Adds a delivery to the lease.
+   *
+   * @param held the number of deliveries that this process now holds
+   */
   add(id: number, reply: string, held: number): void {
     this.#lease.add(id, reply)
     this.#schedulePublish(Math.min(held / deliveriesPerDelayMs, maxPublishDelayMs))
@@ -68,19 +77,19 @@ export class Leases {
     this.#schedulePublish()
   }
 
-  /** Publishes everything again, as the server may have forgotten it. */
+  /** Republishes the whole lease, because the server may have lost it. */
   republish(): void {
     this.#lease.republish()
     this.#schedulePublish()
   }
 
-  /** Membership reports a peer as dead. */
+  /** Checks the leases of a peer that cluster membership has reported as dead. */
   onPeerLost(peer: string): void {
     const subjects = this.#messages.subject('lease', encodeName(peer), '>')
     this.#checkLeases(subjects).catch((error: unknown) => log('%s: %O', peer, error))
   }
 
-  /** Publishes the last changes. */
+  /** Stops the timers, and publishes any pending changes. */
   close(): void {
     this.#isClosed = true
     clearTimeout(this.#publishTimer)
@@ -103,7 +112,7 @@ export class Leases {
     for (const [chunk, text] of this.#lease.changes()) this.#messages.send(`${subject}.${chunk}`, text)
   }
 
-  /** Checks whether the processes are alive whose leases match these subjects. */
+  /** Checks whether the owners of the leases that match this subject filter are alive. */
   async #checkLeases(subjects: string): Promise<void> {
     for (const subject of await this.#messages.subjects('leases', subjects)) {
       const incarnation = subject.split('.').at(-2) as string
@@ -113,7 +122,7 @@ export class Leases {
     }
   }
 
-  /** Asks a process until it is gone or holds nothing. */
+  /** Polls a process until it is gone, in which case its jobs are requeued, or until it holds no jobs. */
   async #checkLease(subject: string, incarnation: string): Promise<void> {
     try {
       const lease = await this.#messages.lastOnSubject('leases', subject)
@@ -141,10 +150,10 @@ export class Leases {
     }
   }
 
-  /** Returns the jobs of a dead process to the queue, unless another process does. */
+  /** Requeues the jobs of a dead process, unless another process does so first. */
   async #reclaim(subject: string, { seq, data }: StoredMessage): Promise<void> {
     try {
-      // only one process can replace the message with this sequence number
+      // Only one process can replace the message with this sequence number.
       await this.#messages.store(subject, emptyBytes, {}, seq)
     } catch (error) {
       if (errorCodeOf(error) === ServerCode.wrongSequence) return
@@ -157,14 +166,14 @@ export class Leases {
 }
 
 interface LeaseChunk {
-  /** Subjects for acknowledgements, by the id of the delivery. */
+  /** The acknowledgment subjects, by delivery ID. */
   readonly replies: Map<number, string>
   isChanged: boolean
 }
 
 /**
- * The deliveries that a process holds, in pieces that each fit into a message. Only changed pieces are published again.
- * Bounded by the concurrency of its consumers.
+ * The deliveries that a process holds, split into chunks that each fit in a message. Only changed chunks are
+ * republished. Its size is bounded by the concurrency of the process's consumers.
  */
 export class ChunkedLease {
   readonly #chunks: LeaseChunk[] = []
@@ -186,12 +195,12 @@ export class ChunkedLease {
     chunk.isChanged = true
   }
 
-  /** Marks all pieces as changed. */
+  /** Marks all chunks as changed, so that they are published again. */
   republish(): void {
     for (const chunk of this.#chunks) chunk.isChanged = true
   }
 
-  /** The pieces that have changed since the last call, with one reply subject per line. */
+  /** Yields the chunks that have changed since the last call, each with one reply subject per line. */
   *changes(): Generator<[at: number, text: string]> {
     for (const [at, chunk] of this.#chunks.entries()) {
       if (!chunk.isChanged) continue

@@ -13,36 +13,42 @@ const log = createDebug('telepathine:queue')
 const version = 1
 /** Another process can acquire a lock if its holder hasn't renewed it for this long. */
 const leaseMs = 10_000
-/** The holder gives up before that, so that its function has some time to end. */
+/**
+ * A holder that can't renew gives up its lock after this long. It is shorter than the lease, so that its function has
+ * time to finish.
+ */
 const holderTimeoutMs = 8_000
 const renewIntervalMs = 2_500
 /** Delay before retrying a request that got no response. */
 const retryDelayMs = 250
 /** Maximum polling interval for a waiting request, in case it misses a change notification. */
 const pollIntervalMs = 5_000
-/** How long a reading of the server's clock is used. */
+/** How long to cache a reading of the server's clock. */
 const serverTimeCacheMs = 1_000
-/** How long a holder has to answer when the server's clock says that its lease has ended. */
+/** How long a holder has to respond when its lease has expired according to the server's clock. */
 const holderResponseMs = 1_000
 
-/** The last message of a lock. */
+/** The state of a lock, as stored in the last message on its subject. */
 interface LockRecord {
   readonly version: number
   readonly token: number
-  /** Identifies the request that holds the lock; empty if it is free. */
+  /** Identifies the request that holds the lock. Empty if the lock is free. */
   readonly holder: string
   readonly leaseMs: number
 }
 
 interface LockSnapshot {
-  /** Sequence number of the message; 0 without a message. */
+  /** Sequence number of the message that contains the record, or 0 if there is none. */
   readonly seq: number
   /** Sequence number of the lock's last message, even if that message isn't valid. */
   readonly last: number
   readonly record: LockRecord | undefined
-  /** When this process first saw it, on its monotonic clock. */
+  /** When this process first saw the record, on its monotonic clock. */
   readonly seenAt: number
-  /** When it was stored, converted from server time to the monotonic clock. Never too early by the server's clock. */
+  /**
+   * When the record was stored, converted from server time to the monotonic clock. The conversion may be slightly late,
+   * but is never early.
+   */
   readonly storedAt: number
 }
 
@@ -59,9 +65,12 @@ export class StreamLocks {
   readonly #nc: NatsConnection
   readonly #messages: StreamClient
   readonly #streams: Streams
-  /** Resolves when all earlier local requests for a lock have finished, so only one at a time contacts the server. */
+  /**
+   * For each lock, a promise that resolves when all earlier local requests have finished, so that only one at a time
+   * contacts the server.
+   */
   readonly #localQueues = new Map<string, Promise<unknown>>()
-  /** The server's clock minus this process's monotonic one, and when that was read. */
+  /** The offset of the server's clock from this process's monotonic clock, and when it was measured. */
   #serverTime = { offsetMs: 0, readAt: -Infinity }
 
   constructor(nc: NatsConnection, messages: StreamClient, streams: Streams) {
@@ -93,7 +102,7 @@ export class StreamLocks {
     await this.#streams.ensureOptional('locks')
     const subject = this.#messages.subject('lock', encodeName(name))
     const holder = randomBytes(12).toString('base64url')
-    // the lock may change while it is looked up
+    // Tracks changes that happen while the lock is being read.
     let hasChanged = false
     let wake = (): void => undefined
     const callback = (): void => {
@@ -141,10 +150,13 @@ export class StreamLocks {
     return { seq, last, record, seenAt, storedAt: storedAt < seenAt ? storedAt : seenAt }
   }
 
-  /** A server of version 2.9 shows its time only in the messages that it stores. NaN if it stores none. */
+  /**
+   * Resolves to the offset of the server's clock, or NaN if it can't be measured. This stores a message, because NATS
+   * 2.9 reveals its time only in message timestamps.
+   */
   async #serverOffsetMs(): Promise<number> {
     if (performance.now() - this.#serverTime.readAt < serverTimeCacheMs) return this.#serverTime.offsetMs
-    // no encoded name contains this character
+    // No encoded lock name contains `=`, so this subject can't collide with a lock.
     const subject = this.#messages.subject('lock', '=time')
     try {
       await this.#messages.store(subject, emptyBytes, {})
@@ -168,9 +180,13 @@ export class StreamLocks {
   }
 }
 
-/** Time until another request's lease expires, unless it is renewed. @param since when the lease started */
+/**
+ * Returns the time until another request's lease expires, unless it is renewed.
+ *
+ * @param since when the lease started
+ */
 function msUntilFree({ record }: LockSnapshot, holder: string, since: number): number {
-  // an earlier try of this request may have been stored late
+  // This request may already be the holder, if an earlier attempt was stored late.
   if (record === undefined || record.holder === '' || record.holder === holder) return 0
   return since + record.leaseMs - performance.now()
 }
@@ -188,14 +204,17 @@ class HeldLock implements EngineLock {
   readonly #deps: LockDeps
   readonly #pingSubscription: { unsubscribe(): void }
   #seq: number
-  /** Reports the lock as lost. */
+  /** The timer that reports the lock as lost unless it is renewed in time. */
   #expiryTimer: NodeJS.Timeout
   #renewalTimer: NodeJS.Timeout
   /** The in-flight renewal. */
   #renewing: Promise<void> = Promise.resolve()
   #isEnded = false
 
-  /** Resolves to undefined if another process was faster, or if the server did not answer in time. */
+  /**
+   * Tries to acquire a lock. Resolves to undefined if another process was faster, or if the server didn't respond in
+   * time.
+   */
   static async tryAcquire(messages: StreamClient, deps: LockDeps, seen: LockSnapshot): Promise<HeldLock | undefined> {
     const token = Math.max(Date.now(), (seen.record?.token ?? 0) + 1)
     const sentAt = performance.now()
@@ -204,7 +223,7 @@ class HeldLock implements EngineLock {
       seq = await messages.storeAfter('locks', deps.subject, encodeRecord(token, deps.holder), seen.last)
     } catch (error) {
       log('%s: %O', deps.subject, error)
-      // the answer may be lost although the message is stored
+      // The message may have been stored even though the response was lost.
       const { data, last } = await messages.current('locks', deps.subject)
       if (data !== undefined && decodeRecord(data).holder === deps.holder) seq = last
       else await sleep(refSystemTimers, retryDelayMs)

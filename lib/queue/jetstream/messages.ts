@@ -14,19 +14,22 @@ const log = createDebug('telepathine:queue')
 
 /** Timeout of a single request. */
 export const requestTimeoutMs = 3_000
-/** How long a request is repeated. */
+/** How long to keep retrying a request. */
 export const retryTimeoutMs = 10_000
-/** The same with replicas. Their election takes up to 9 s, and as long again after each split vote. */
+/**
+ * How long to keep retrying a request if the streams have replicas. A leader election takes up to 9 s, plus as much
+ * again for each split vote.
+ */
 const replicatedRetryTimeoutMs = 30_000
 const retryDelayMs = 100
-/** Answers of the server if a message to be removed does not exist. */
+/** The error codes that the server returns when a message to be removed doesn't exist. */
 const notFoundCodes: ReadonlySet<unknown> = new Set([
   ServerCode.noMessage,
   ServerCode.noSequence,
   ServerCode.notDeleted,
 ])
 export const emptyBytes = new Uint8Array(0)
-/** Sequence number of the message that this one follows. */
+/** The header that contains the sequence number of the message that a message is meant to follow. */
 const afterHeader = 'After'
 const expectedHeader = 'Nats-Expected-Last-Subject-Sequence'
 
@@ -44,7 +47,7 @@ const streamKinds = [
   'values',
 ] as const
 export type StreamKind = (typeof streamKinds)[number]
-/** The streams from which single messages are removed. */
+/** The streams from which individual messages are removed. */
 const removalKinds = ['jobs', 'dead', 'outcomes'] as const
 type RemovalKind = (typeof removalKinds)[number]
 
@@ -53,30 +56,33 @@ export interface StoredMessage {
   readonly headers: MsgHdrs
   readonly subject: string
   readonly seq: number
-  /** When it was stored, by the server's clock; for `Date.parse`. */
+  /** When the message was stored, on the server's clock, in a format that `Date.parse` accepts. */
   readonly timestamp: string
 }
 
-/** The last message of a subject that counts. */
+/** The last valid message on a subject; see {@link StreamClient.storeAfter}. */
 export interface CurrentMessage {
-  /** 0 without a message. */
+  /** The message's sequence number, or 0 if there is no message. */
   readonly seq: number
   readonly data: Uint8Array | undefined
   /** See {@link StoredMessage.timestamp}. */
   readonly timestamp?: string
-  /** Sequence number of the last message of the subject, whether it counts or not. The next one has to follow it. */
+  /**
+   * Sequence number of the last message on the subject, whether or not it is valid. The next write must follow this
+   * message.
+   */
   readonly last: number
 }
 
 /** Conditions under which the server stores a message. */
 export interface StoreCondition {
-  /** The last message of the subject must have this sequence number; 0: there must be none. */
+  /** The last message on the subject must have this sequence number. 0 means that the subject must be empty. */
   readonly lastSubjectSequence?: number
-  /** The stream must not have received a message with this id within the last minutes. */
+  /** The stream must not have received a message with this ID in the last few minutes. */
   readonly id?: string
 }
 
-/** For the first message of a subject. */
+/** Stores a message only if it is the first on its subject. */
 export const onlyIfFirst: StoreCondition = { lastSubjectSequence: 0 }
 
 interface PublishResponse {
@@ -84,12 +90,12 @@ interface PublishResponse {
   readonly error?: { readonly err_code: number; readonly description: string }
 }
 
-/** Reads and writes messages in the streams of a queue. Requests are repeated while the server is away. */
+/** Reads and writes messages in the streams of a queue, and retries requests while the server is unavailable. */
 export class StreamClient {
   /** Whether the streams have replicas, or are about to get them. */
   isReplicated = false
   isClosed = false
-  /** Creates missing streams. Set by the owner of the streams. */
+  /** Recreates missing streams. `Streams` assigns this function. */
   restore: () => Promise<void> = async () => undefined
   readonly #nc: NatsConnection
   readonly #jsm: JetStreamManager
@@ -97,7 +103,9 @@ export class StreamClient {
   readonly #newHeaders: () => MsgHdrs
   readonly #name: string
   readonly #reconnectFailure: () => string | undefined
-  /** The headers that every outcome has. The client checks each character of new ones. */
+  /**
+   * The headers shared by all outcomes. They are cached because the client validates every character of new headers.
+   */
   #onlyIfFirstHeaders: MsgHdrs | undefined
 
   constructor(nc: NatsConnection, jsm: JetStreamManager, newHeaders: () => MsgHdrs, name: string) {
@@ -126,16 +134,19 @@ export class StreamClient {
     return [this.#name, ...parts].join('.')
   }
 
-  /** Sends a message that is not confirmed, and is not needed once the connection is closed. Never throws. */
+  /** Publishes a fire-and-forget message, which is dropped if the connection is closed. Never throws. */
   send(subject: string, payload: string | Uint8Array): void {
     try {
       this.#nc.publish(subject, payload)
     } catch {
-      // the connection is closed, or is being closed
+      // The connection is closed or closing.
     }
   }
 
-  /** Resolves to the sequence number of the stored message; to 0 if the last one of its subject is not as expected. */
+  /**
+   * Stores a message, with retries. Resolves to its sequence number, or to 0 if the last message on its subject isn't
+   * the expected one.
+   */
   publish(
     parts: readonly string[],
     bytes: Uint8Array,
@@ -147,14 +158,14 @@ export class StreamClient {
     const allHeaders = { ...headers, ...(id !== undefined && { 'Nats-Msg-Id': id }) }
     return this.withRetry(() =>
       this.store(subject, bytes, allHeaders, lastSubjectSequence).catch((error: unknown) => {
-        // the message exists already; perhaps an earlier try succeeded although its answer was lost
+        // The message may already exist because an earlier attempt succeeded but its response was lost.
         if (lastSubjectSequence === undefined || errorCodeOf(error) !== ServerCode.wrongSequence) throw error
         return 0
       }),
     )
   }
 
-  /** Tries once to store a message. Resolves to its sequence number. */
+  /** Makes one attempt to store a message. Resolves to its sequence number. */
   async store(
     subject: string,
     bytes: Uint8Array,
@@ -181,16 +192,16 @@ export class StreamClient {
     return natsHeaders
   }
 
-  /** The last message of a subject, which may have wildcards. */
+  /** Resolves to the last message on a subject, which may contain wildcards. */
   last(kind: StreamKind, ...parts: readonly string[]): Promise<StoredMessage | undefined> {
     return this.lastOnSubject(kind, this.subject(...parts))
   }
 
-  /** Like {@link Messages.last}, for a whole subject. */
+  /** Like {@link StreamClient.last}, but takes the full subject instead of its parts. */
   lastOnSubject(kind: StreamKind, subject: string): Promise<StoredMessage | undefined> {
     const name = this.stream(kind)
     return this.withRetry(async () => {
-      // replicas answer direct requests, too, but receive new messages a little later than their leader
+      // Read from the leader, because a direct request may be served by a replica that lags slightly behind.
       if (this.isReplicated) return this.#getFromLeader(name, { last_by_subj: subject })
       const { data, headers } = await this.#requests.request(`$JS.API.DIRECT.GET.${name}.${subject}`, emptyBytes)
       if (headers === undefined) throw new Error('the server does not support direct requests')
@@ -211,10 +222,10 @@ export class StreamClient {
     return { data, headers: header, subject: found.subject, seq, timestamp }
   }
 
-  /** The first message of a subject with at least this sequence number. */
+  /** Resolves to the first message on a subject whose sequence number is at least `seq`. */
   next(kind: StreamKind, subject: string, seq: number): Promise<StoredMsg | undefined> {
     return this.withRetry(async () => {
-      // as in `last`: a replica may lack the message
+      // Read from the leader, because a replica may not have the message yet.
       const api = this.isReplicated ? this.#jsm.streams : this.#jsm.direct
       const query = { seq, next_by_subj: subject }
       try {
@@ -227,14 +238,14 @@ export class StreamClient {
   }
 
   /**
-   * Stores a message right after another one of its subject. Resolves to its sequence number; to undefined if a third
-   * message came in between.
+   * Stores a message directly after another one on its subject, as a compare-and-set. Resolves to its sequence number,
+   * or to undefined if a third message came in between.
    *
-   * A server without replicas checks that itself. The leader of a cluster checks it before it replicates the message.
-   * So it may accept several messages after the same one (nats-server#4320, #8469). Then the order of the log decides:
-   * the first one counts, and readers ignore the others.
+   * A server without replicas enforces this itself. A cluster's leader checks the condition before it replicates the
+   * message, so it may accept several messages after the same one (nats-server#4320, #8469). The stream's order then
+   * decides: only the first of them is *valid*, and readers ignore the others.
    *
-   * @param after sequence number of the other message; 0: this one is the first
+   * @param after the sequence number of the message to follow, or 0 if this must be the first message
    */
   async storeAfter(kind: StreamKind, subject: string, bytes: Uint8Array, after: number): Promise<number | undefined> {
     let seq: number
@@ -251,13 +262,15 @@ export class StreamClient {
     return first.seq === seq ? seq : undefined
   }
 
-  /** The request of {@link Messages.storeAfter}, without its check of whether the message counts. */
+  /**
+   * Sends the same request as {@link StreamClient.storeAfter}, but doesn't check whether the stored message is valid.
+   */
   storeAfterUnverified(subject: string, bytes: Uint8Array, after: number): Promise<number> {
     const isChecked = after > 0 || !this.isReplicated
     return this.store(subject, bytes, { [afterHeader]: String(after) }, isChecked ? after : undefined)
   }
 
-  /** The last message of a subject that counts; see {@link Messages.storeAfter}. */
+  /** Resolves to the last valid message on a subject; see {@link StreamClient.storeAfter}. */
   async current(kind: StreamKind, subject: string): Promise<CurrentMessage> {
     const last = await this.lastOnSubject(kind, subject)
     if (last === undefined) return { seq: 0, data: undefined, last: 0 }
@@ -279,7 +292,7 @@ export class StreamClient {
       }
       if (found !== undefined) return toCurrent(found)
       const earlier = after === 0 ? undefined : await this.next(kind, subject, after)
-      // the stream has forgotten what came before
+      // The stream no longer has the earlier messages, so assume that the last one is valid.
       if (earlier?.seq !== after) return toCurrent(last)
       end = after
       after = getAfterSequence(earlier.header)
@@ -287,17 +300,18 @@ export class StreamClient {
   }
 
   /**
-   * Removes a message. Resolves to false if it does not exist.
+   * Removes a message. Resolves to false if it doesn't exist.
    *
-   * A killed server of 2.9 forgets its last removals, so a tombstone is stored first; see {@link Messages.removeAgain}.
-   * Erasing the message would last, but that server then miscounts the stream and drops other messages.
+   * NATS 2.9 loses its most recent removals when it is killed, so a tombstone is stored first; see
+   * {@link StreamClient.replayRemovals}. Securely erasing the message would be durable, but that version then miscounts
+   * the stream and drops other messages.
    */
   async remove(kind: RemovalKind, seq: number): Promise<boolean> {
     await this.publish(tombstoneSubjectParts(kind, String(seq)), emptyBytes)
     return this.#delete(kind, seq)
   }
 
-  /** Removes the messages that a killed server has brought back, as far as their tombstones have not expired. */
+  /** Removes messages that reappeared after the server was killed, provided that their tombstones haven't expired. */
   async replayRemovals(): Promise<void> {
     for (const kind of removalKinds) {
       await forEachInBatches(
@@ -307,7 +321,7 @@ export class StreamClient {
           const message = await this.withRetry(() => this.#getFromLeader(this.stream(kind), { seq }))
           const tombstone = message && (await this.lastOnSubject('outcomes', subject))
           if (message === undefined || tombstone === undefined) return
-          // a stream that was created again uses the same sequence numbers for later messages
+          // Compare timestamps, because a recreated stream reuses sequence numbers for newer messages.
           if (Date.parse(message.timestamp) <= Date.parse(tombstone.timestamp)) await this.#delete(kind, seq)
         },
       )
@@ -325,12 +339,12 @@ export class StreamClient {
     })
   }
 
-  /** Removes all messages of a subject, which may have wildcards. */
+  /** Removes all messages on a subject, which may contain wildcards. */
   async purge(kind: StreamKind, filter: string): Promise<void> {
     await this.withRetry(() => this.#jsm.streams.purge(this.stream(kind), { filter }))
   }
 
-  /** The subjects with messages that match a filter; none if the stream does not exist. */
+  /** Resolves to the non-empty subjects that match a filter, or to an empty array if the stream doesn't exist. */
   async subjects(kind: StreamKind, filter: string): Promise<string[]> {
     const info = await this.withRetry(async () => {
       try {
@@ -348,13 +362,13 @@ export class StreamClient {
     return state.messages
   }
 
-  /** The sequence number of the newest message, even if that has been removed. */
+  /** Resolves to the sequence number of the newest message, even if it has been removed. */
   async lastSequence(kind: StreamKind): Promise<number> {
     const { state } = await this.withRetry(() => this.#jsm.streams.info(this.stream(kind)))
     return state.last_seq
   }
 
-  /** Undefined if the stream does not exist. */
+  /** Resolves to a stream's info, or to undefined if the stream doesn't exist. */
   getStreamInfo(kind: StreamKind): Promise<StreamInfo | undefined> {
     return this.withRetry(async () => {
       try {
@@ -366,28 +380,30 @@ export class StreamClient {
     })
   }
 
-  /** Repeats a request while the server is away, and creates missing streams. */
+  /** Runs a request, retrying while the server is unavailable and recreating missing streams. */
   withRetry<T>(request: () => Promise<T>, { restores = true } = {}): Promise<T> {
     const ms = this.isReplicated ? replicatedRetryTimeoutMs : retryTimeoutMs
     return withRetry(request, () => this.isClosed, restores ? this.restore : undefined, ms, this.#reconnectFailure)
   }
 }
 
-/** The parts of a tombstone's subject. It is in the stream of outcomes, and expires like them. */
+/** Returns the subject parts of a tombstone. Tombstones are stored in the outcomes stream, and expire like outcomes. */
 function tombstoneSubjectParts(kind: RemovalKind, seq: string): string[] {
   return ['fading', `=${kind}`, seq]
 }
 
-/** The message that this one was meant to follow; see {@link Messages.storeAfter}. */
+/**
+ * Returns the sequence number of the message that this one was meant to follow; see {@link StreamClient.storeAfter}.
+ */
 export function getAfterSequence(headers: MsgHdrs | undefined): number {
   return Number(headers?.get(afterHeader) || 0)
 }
 
 /**
- * Repeats a request while the server is away.
+ * Runs a request, and retries it while the server is unavailable.
  *
- * @param restore creates missing streams
- * @throws TelepathineError `ERR_QUEUE` by rejection after a permanent error, or after `ms`
+ * @param restore recreates missing streams
+ * @throws Rejects with a `TelepathineError` with code `ERR_QUEUE` after a permanent error, or once `ms` has elapsed.
  */
 export async function withRetry<T>(
   request: () => Promise<T>,
@@ -409,8 +425,8 @@ export async function withRetry<T>(
       }
       log('%s', errorMessage(cause))
     }
-    // Before a repair as well: a server up to 2.9 removes the files of a deleted stream in the background. Those of a
-    // new stream with the same name would be gone too.
+    // Wait before recreating streams too. NATS 2.9 and earlier remove a deleted stream's files in the background, and
+    // would also remove those of a new stream with the same name.
     await sleep(refSystemTimers, retryDelayMs)
     await repair?.()
   }

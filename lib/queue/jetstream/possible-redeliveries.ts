@@ -1,18 +1,24 @@
 /**
- * The range of doubtful jobs: those that were stored before the server's latest start, as it may have forgotten who
- * received them.
+ * Tracks which jobs were stored before the server last started. Any delivery of such a job may be a redelivery, because
+ * the server may have forgotten who received it.
  */
 export class PossibleRedeliveries {
   #lastSequence: Promise<number> = Promise.resolve(Infinity)
-  /** Set while the connection is down. */
+  /** Resolves the pending `lastSequence` promise. Set only while the connection is down. */
   #resolve: ((lastSequence: Promise<number>) => void) | undefined
 
-  /** The last sequence number of the range. While the connection is down, it is pending. */
+  /**
+   * The sequence number of the last job stored before the server started. The promise is pending while the connection
+   * is down.
+   */
   get lastSequence(): Promise<number> {
     return this.#lastSequence
   }
 
-  /** The client may report this several times before it is connected again. All jobs wait for the same promise. */
+  /**
+   * The client may report several disconnects before it reconnects, so this keeps the same promise for all waiting
+   * jobs.
+   */
   onDisconnect(): void {
     if (this.#resolve !== undefined) return
     this.#lastSequence = new Promise((resolve) => (this.#resolve = resolve))

@@ -7,32 +7,35 @@ import { createDebug } from '../../common/debug.js'
 
 const log = createDebug('telepathine:queue')
 
-/** How late the server may report the end of a request, as a fraction of the request's duration. */
+/** How late the server may report that a request has expired, as a fraction of the request's duration. */
 const expiryMargin = 0.15
-/** How long an inbox waits for the server to confirm that it is closed. Later messages to it are lost. */
+/** How long to wait for the server to confirm that an inbox is closed. Messages that arrive later are lost. */
 const drainTimeoutMs = 1_000
-/** Heartbeats of the server during one request, and how many may be missing before the request is repeated. */
+/**
+ * The server sends `heartbeatsPerRequest` heartbeats during a pull request. The request is resent after
+ * `maxMissedHeartbeats` intervals without one.
+ */
 const heartbeatsPerRequest = 8
 const maxMissedHeartbeats = 2.5
 /** Delay before retrying a rejected request. */
 const retryDelayMs = 100
-/** In the report of an ended request: how many of its messages were not sent. */
+/** The header with which the server reports how many messages an expired request didn't receive. */
 const pendingMessagesHeader = 'Nats-Pending-Messages'
 
-/** The subject where the messages of some pull requests arrive. */
+/** A subscription that receives the messages for one or more pull requests. */
 interface PullInbox {
   readonly subject: string
   readonly subscription: Subscription
   readonly createdAt: number
   /** How many requested messages may still arrive. */
   outstanding: number
-  /** Closes the inbox when the last of its requests must have ended. */
+  /** The timer that closes the inbox once its last request must have expired. */
   readonly expiryTimer: NodeJS.Timeout
 }
 
 export interface PullerDeps {
   readonly nc: NatsConnection
-  /** Where the consumer accepts requests. */
+  /** The subject to which pull requests are sent. */
   readonly subject: string
   readonly receive: (message: Msg) => void
   /** Creates the consumer if it is missing. */
@@ -42,25 +45,25 @@ export interface PullerDeps {
 }
 
 /**
- * Pulls messages from a JetStream consumer, as many as there are free slots.
+ * Pulls messages from a JetStream consumer, up to the number of free slots.
  *
- * The client's own consumers do not fit. `consume()` refills a buffer of a fixed size as messages are read, so jobs
- * would wait in this process while other workers are idle. Here a slot is free only once its job is settled, and a
- * pause or a rate limit changes the room at any time. `fetch()` and `next()` ask for an exact number, but an open
- * request cannot grow: each freed slot would need a subscription of its own.
+ * The client's own consumer APIs aren't suitable. `consume()` refills a fixed-size buffer as messages are read, so jobs
+ * would wait in this process while other workers are idle. Here, a slot is free only once its job is settled, and a
+ * pause or rate limit can change the capacity at any time. `fetch()` and `next()` request an exact number, but an open
+ * request can't grow, so each freed slot would need its own subscription.
  *
- * The server serves open requests in turn, and a message does not say which request it answers. So requests are not
- * distinguished: an inbox counts the messages that may still arrive. When a request ends early, the server reports how
- * many of its messages are left. If the report lacks that number, the count is unknown, and a new inbox replaces the
- * old one. An inbox ends with the last of its requests, so a lost report does not block slots for long.
+ * The server serves open requests round-robin, and a message doesn't identify its request. Requests are therefore not
+ * tracked individually. Instead, each inbox counts the messages that may still arrive. When a request ends early, the
+ * server reports how many of its messages weren't sent. If the report lacks that number, the count is unknown, and the
+ * inbox is replaced. An inbox expires with its last request, so a lost report doesn't block slots for long.
  *
- * The server silently loses open requests when another node takes over the consumer. Therefore it sends heartbeats
- * while a request is open, and the request is repeated when they are missing.
+ * The server silently drops open requests when another node takes over the consumer. It therefore sends heartbeats
+ * while a request is open, and the request is resent if they stop.
  */
 export class Puller {
   readonly #deps: PullerDeps
   readonly #pullMs: number
-  /** New requests use the last one. */
+  /** The open inboxes. New requests use the last one. */
   #inboxes: readonly PullInbox[] = []
   /** Free slots, including those for which messages have been requested. */
   #freeSlots: number
@@ -70,7 +73,7 @@ export class Puller {
   #pendingCancellations = 0
   #isStopped = false
 
-  /** @param pullMs how long the server keeps a request open, milliseconds */
+  /** @param pullMs how long the server keeps a request open, in ms */
   constructor(deps: PullerDeps, slots: number, pullMs = 20_000) {
     this.#deps = deps
     this.#freeSlots = slots
@@ -88,12 +91,15 @@ export class Puller {
     this.#requestSoon()
   }
 
-  /** Called when `room` may have increased. */
+  /** Requests more messages if possible. Call it when the result of `getLimit` may have increased. */
   refill(): void {
     this.#requestSoon()
   }
 
-  /** Called when `room` has decreased. Cancels the open requests, and sends new ones after `between`. */
+  /**
+   * Cancels the open requests, awaits `between`, and then sends new ones. Call it when the result of `getLimit` has
+   * decreased.
+   */
   async cancelRequests(between: () => Promise<void>): Promise<void> {
     this.#pendingCancellations++
     await this.#close(this.#inboxes)
@@ -102,25 +108,25 @@ export class Puller {
     this.#requestSoon()
   }
 
-  /** Replaces all open requests, as the server may have lost them or the consumer. */
+  /** Replaces all open requests, because the server may have lost them or the consumer. */
   async renew(): Promise<void> {
     if (this.#isRenewing || this.#isStopped) return
     this.#isRenewing = true
     await this.#restoreConsumer()
-    // messages that arrive until then still take slots
+    // Messages that arrive while the inboxes are closing still use slots.
     await this.#close(this.#inboxes)
     this.#isRenewing = false
     this.#requestSoon()
   }
 
-  /** Ends all requests. Messages that the server has sent already are still received. */
+  /** Cancels all requests. Messages that the server has already sent are still received. */
   async stop(): Promise<void> {
     this.#isStopped = true
     clearTimeout(this.#heartbeatTimer)
     await this.#close(this.#inboxes)
   }
 
-  /** One request for all slots that are freed in this turn of the event loop. */
+  /** Schedules a single request for all slots that are freed in this event loop iteration. */
   #requestSoon(): void {
     if (this.#isRequestDue) return
     this.#isRequestDue = true
@@ -144,7 +150,7 @@ export class Puller {
     this.#deps.nc.publish(this.#deps.subject, request, { reply: inbox.subject })
   }
 
-  /** The inbox for a new request. */
+  /** Returns the inbox for a new request, creating one if the latest is too old. */
   #getInbox(): PullInbox {
     const last = this.#inboxes.at(-1)
     const now = performance.now()
@@ -180,7 +186,10 @@ export class Puller {
     }
   }
 
-  /** All requests of an inbox must have ended. If the server did not report that, it may have lost the consumer. */
+  /**
+   * Called once all of an inbox's requests must have expired. If the server didn't report that, it may have lost the
+   * consumer.
+   */
   async #onInboxExpired(inbox: PullInbox): Promise<void> {
     if (inbox.outstanding > 0) await this.renew()
     else await this.#close([inbox])
@@ -198,7 +207,7 @@ export class Puller {
     })
   }
 
-  /** Unsubscribes, and receives what the server has sent until then. */
+  /** Unsubscribes the inboxes, after receiving the messages that the server has already sent. */
   async #close(inboxes: readonly PullInbox[]): Promise<void> {
     await Promise.all(
       inboxes.map(async ({ subscription, expiryTimer }) => {
@@ -212,7 +221,7 @@ export class Puller {
   }
 }
 
-/** Converts milliseconds to nanoseconds, the unit of the server. */
+/** Converts milliseconds to nanoseconds, the unit that the server uses. */
 export function msToNanos(ms: number): number {
   return Math.round(ms) * 1_000_000
 }

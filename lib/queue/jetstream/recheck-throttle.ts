@@ -1,19 +1,25 @@
-/** The looks at waiting jobs take one part in this many of a consumer's time. */
+/** Dependency checks are spaced this many times their duration apart, which limits their share of a consumer's time. */
 const spacingFactor = 4
-/** Most time that one look counts for. A longer one has waited for an absent server or a blocked event loop. */
+/**
+ * The cap on the measured duration of one check. A longer check was waiting for an unavailable server or a blocked
+ * event loop.
+ */
 const maxCheckDurationMs = 250
 
 /**
- * Spreads a consumer's looks at jobs that wait for others. The server delivers returned jobs before new ones, so looks
- * without a pause would starve the jobs that are ready. Times are milliseconds of a monotonic clock.
+ * Throttles a consumer's dependency checks for waiting jobs. The server delivers requeued jobs before new ones, so
+ * back-to-back checks would starve the jobs that are ready. Times are in ms on a monotonic clock.
  */
 export class RecheckThrottle {
   #lastCheckEndedAt = -Infinity
   #reservedUntil = -Infinity
 
-  /** Books the next look at a job, after one from `since` to `now`. Returns the least delay until then. */
+  /**
+   * Reserves a time for a job's next check, after a check that ran from `since` to `now`. Returns the minimum delay
+   * until then.
+   */
   reserve(since: number, now: number): number {
-    // looks that overlap count once
+    // Time during which several checks overlap is counted only once.
     const tookMs = Math.min(now - Math.max(since, this.#lastCheckEndedAt), maxCheckDurationMs)
     this.#lastCheckEndedAt = now
     this.#reservedUntil = Math.max(this.#reservedUntil, now) + tookMs * spacingFactor

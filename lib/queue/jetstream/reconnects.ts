@@ -2,7 +2,7 @@ import type { NatsConnection } from '@nats-io/transport-node'
 import { dropOldest } from '../../common/pure/bounded.js'
 import { describeConnectionError } from '../unreachable.js'
 
-/** The most servers whose failures are remembered. A cluster can announce any number of addresses. */
+/** Maximum number of servers whose failures are remembered. A cluster can announce any number of addresses. */
 const maxServers = 16
 
 /** The client's internal method that resolves a server's name, connects and logs in. */

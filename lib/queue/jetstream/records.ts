@@ -8,17 +8,20 @@ import { encodeName, decodeLastToken, type Streams } from './streams.js'
 const log = createDebug('telepathine:queue')
 
 const version = 1
-/** A process that has changed a record adds its jobs at once. Others do that if they find them after this time. */
+/**
+ * A process that changes a record adds the record's jobs immediately. If they are still pending after this time, other
+ * processes add them.
+ */
 const abandonedAfterMs = 2_000
-/** Most records that are requested at a time. */
+/** Maximum number of records to request concurrently. */
 const maxConcurrentReads = 100
 
-/** The last message of a record. */
+/** The state of a record, as stored in the last message on its subject. */
 interface RecordMessage {
   readonly version: number
-  /** Identifies the message, in case the answer of the server is lost. */
+  /** Identifies the message, so that its writer can recognize it if the server's response is lost. */
   readonly id: string
-  /** In base64; null if the record was removed. */
+  /** The record's content in base64, or null if the record was removed. */
   readonly bytes: string | null
   /** Jobs that may not have been added yet. */
   readonly jobs: readonly StoredJob[]
@@ -28,21 +31,21 @@ type StoredJob = Omit<NewJob, 'bytes'> & { readonly bytes: string }
 
 interface CachedRecord {
   readonly name: string
-  /** Sequence number of the last message of the record, which may not count. */
+  /** Sequence number of the record's last message, even if that message isn't valid. */
   readonly seq: number
   readonly message: RecordMessage
   readonly seenAt: number
 }
 
 /**
- * Records as the last messages of subjects. A message counts only if it follows the one that its process has seen; see
- * `storeAfter` in `messages.ts`.
+ * Stores each record as the last message on a subject. A message is valid only if it directly follows the last one that
+ * its writer saw; see `storeAfter` in `messages.ts`.
  *
- * The server cannot change a record and add jobs in one step. So the record first contains the jobs, then they are
- * added, then it is stored without them. If a process dies in between, another one adds them. All jobs have keys, so
- * the queue has each of them once as long as it knows the key. A process checks that the record still has the jobs
- * right before it adds them. So it can add an old job again only if it stands still at that moment, for longer than
- * outcomes are kept.
+ * The server can't change a record and add jobs atomically. The record is therefore first stored with the jobs embedded
+ * in it, then the jobs are added, and then it is stored without them. If a process dies in between, another one adds
+ * them. All of these jobs have keys, so the queue drops duplicates for as long as it remembers the key. A process
+ * checks that the record still contains the jobs just before adding them, so it can add an old job again only if it
+ * stalls at that moment for longer than outcomes are retained.
  */
 export class StreamRecords {
   readonly #messages: StreamClient
@@ -53,11 +56,11 @@ export class StreamRecords {
   readonly #withJobs = new Set<string>()
   /** The sequence number up to which the stream has been read. */
   #seq = 0
-  /** When the stream that was read had been created. Undefined if it has to be read again. */
+  /** The creation time of the stream that the cache was read from. Undefined if the stream must be read again. */
   #created: string | undefined
-  /** Rises whenever the stream is read from its beginning. */
+  /** Incremented whenever the cache is rebuilt from scratch. */
   #generation = 0
-  /** The read under way or the last one, and the one that follows it. */
+  /** `#reading` is the in-flight or latest read, and `#nextReading` is the read queued behind it. */
   #reading: Promise<unknown> = Promise.resolve()
   #nextReading: Promise<void> | undefined
 
@@ -87,7 +90,7 @@ export class StreamRecords {
     return { mark: next, names: changed.map(({ name }) => name) }
   }
 
-  /** Resolves to the new revision; to undefined if the record has another one than expected. */
+  /** Replaces a record if it has the expected revision. Resolves to the new revision, or to undefined on a conflict. */
   async replace({ name, revision, bytes }: EngineRecord, jobs: readonly NewJob[]): Promise<number | undefined> {
     await this.#streams.ensureOptional('schedules')
     const known = this.#cache.get(name)
@@ -96,7 +99,8 @@ export class StreamRecords {
       return this.#store(name, text, jobs.map(encodeJob), revision)
     }
     if (jobs.length === 0) return this.#store(name, text, known.message.jobs, revision)
-    // the caller has decided on its jobs while the queue lacked the earlier ones, so it has to decide again
+    // The caller chose its jobs before the record's pending jobs were in the queue, so add those and report a conflict
+    // to make it decide again.
     await this.#store(name, known.message.bytes, known.message.jobs, revision)
     return undefined
   }
@@ -122,7 +126,7 @@ export class StreamRecords {
       state: { last_seq: last },
     } = info
     this.#messages.isReplicated ||= config.num_replicas > 1
-    // the server may have lost the stream, or its end
+    // Rebuild the cache if the server has lost the stream or its latest messages.
     if (created !== this.#created || last < this.#seq) this.#resetCache(created, last, await this.#readLatestRecords())
     await this.#readUpTo(last)
     await Promise.all([...this.#withJobs].map((name) => this.#addAbandonedJobs(this.#cache.get(name) as CachedRecord)))
@@ -137,7 +141,7 @@ export class StreamRecords {
     for (const record of records) this.#addToCache(record)
   }
 
-  /** Reads the records without their histories, which have many times as many messages. */
+  /** Reads only the current message of each record, because their histories contain many times as many messages. */
   async #readLatestRecords(): Promise<CachedRecord[]> {
     const subjects = await this.#messages.subjects('schedules', this.#messages.subject('schedule', '*'))
     const records: CachedRecord[] = []
@@ -180,7 +184,7 @@ export class StreamRecords {
     else this.#withJobs.delete(name)
   }
 
-  /** Stores a record with jobs, adds them, and stores the record without them. */
+  /** Stores a record with its jobs embedded, adds the jobs to the queue, and then stores the record without them. */
   async #store(
     name: string,
     bytes: string | null,
@@ -196,11 +200,14 @@ export class StreamRecords {
   async #addAbandonedJobs({ name, seq, message, seenAt }: CachedRecord): Promise<void> {
     if (performance.now() - seenAt < abandonedAfterMs) return
     log('%s: a process left %d jobs behind', name, message.jobs.length)
-    // the records stay readable while the server refuses jobs
+    // Only log errors, so that records stay readable while the server rejects jobs.
     await this.#store(name, message.bytes, message.jobs, seq).catch((error: unknown) => log('%s: %O', name, error))
   }
 
-  /** Resolves to undefined if the last message has another sequence number than expected. */
+  /**
+   * Stores a record's message. Resolves to its sequence number, or to undefined if the previous message isn't the
+   * expected one.
+   */
   async #publish(name: string, message: RecordMessage, revision: number): Promise<number | undefined> {
     const subject = this.#messages.subject('schedule', encodeName(name))
     const body = Buffer.from(JSON.stringify(message))
@@ -214,9 +221,9 @@ export class StreamRecords {
         if (found?.version !== undefined && found.version !== version) {
           throw new TelepathineError('ERR_QUEUE', `a later release of telepathine stored ${JSON.stringify(name)}`)
         }
-        // an earlier try was stored, although its answer was lost
+        // An earlier attempt was stored, but its response was lost.
         if (found?.id === message.id) return last
-        // a removed record counts as none
+        // A removed record is treated as nonexistent.
         const isRemoved = revision === 0 && found?.bytes === null && last !== expected
         if (!isRemoved) {
           this.#invalidateIfInconsistent(name, revision, last)
@@ -228,8 +235,8 @@ export class StreamRecords {
   }
 
   /**
-   * After a refused change: has the stream read again if no message still to be read explains the refusal. The server
-   * has then lost messages, and the change would be refused for ever.
+   * Called after a rejected write. Invalidates the cache if no unread message can explain the rejection, because the
+   * server must then have lost messages, and the write would be rejected forever.
    */
   #invalidateIfInconsistent(name: string, revision: number, last: number): void {
     const known = this.#cache.get(name)
@@ -238,10 +245,10 @@ export class StreamRecords {
   }
 }
 
-/** Undefined if it was removed, or a later release stored it. */
+/** Returns undefined if the record was removed or was stored by a later release. */
 function toEngineRecord({ name, seq, message }: CachedRecord): EngineRecord | undefined {
   if (message.version !== version || message.bytes === null) return undefined
-  // not `Buffer.from`, whose pool would be copied to the peer's thread
+  // Copy the bytes out of the shared buffer pool, or the whole pool would be sent to the peer's thread.
   return { name, revision: seq, bytes: new Uint8Array(Buffer.from(message.bytes, 'base64')) }
 }
 

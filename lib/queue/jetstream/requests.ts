@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto'
 import type { Msg, MsgHdrs, NatsConnection } from '@nats-io/transport-node'
 import { ServerCode } from './codes.js'
 
-/** Most requests that one operation sends at a time. */
+/** Maximum number of requests that one operation sends concurrently. */
 export const maxConcurrentRequests = 64
 
 interface PendingResponse {
@@ -12,14 +12,17 @@ interface PendingResponse {
 }
 
 /**
- * Sends requests to the server. All of them share one subscription and one timer. The client's own requests create two
- * errors with stack traces and a timer each, which takes longer than everything else about them.
+ * Sends requests to the server, using one subscription and one timer for all of them. The client's own `request`
+ * creates a timer and two errors with stack traces each time, which costs more than the rest of the request.
  */
 export class NatsRequests {
   readonly #nc: NatsConnection
   readonly #timeoutMs: number
   readonly #inbox = `_INBOX.${randomBytes(12).toString('hex')}`
-  /** By serial, the oldest first. Bounded by how many requests callers send at a time. */
+  /**
+   * The pending requests by serial number, oldest first. Bounded by the number of concurrent requests that callers
+   * make.
+   */
   readonly #pending = new Map<string, PendingResponse>()
   #lastSerial = 0
   #timer: NodeJS.Timeout | undefined
@@ -30,7 +33,7 @@ export class NatsRequests {
     nc.subscribe(`${this.#inbox}.*`, { callback: (_, message) => this.#receive(message) })
   }
 
-  /** Resolves to the server's answer, even if it reports an error. Rejects if there is no answer in time. */
+  /** Resolves to the server's response, even if it reports an error. Rejects on a timeout. */
   request(subject: string, bytes: Uint8Array, headers?: MsgHdrs): Promise<Msg> {
     return new Promise((resolve, reject) => {
       const serial = (++this.#lastSerial).toString(36)

@@ -5,16 +5,19 @@ import { decodeName, type Streams } from './streams.js'
 
 const log = createDebug('telepathine:queue')
 
-/** On the message `started`, once a process has removed the leftovers of that start. */
+/**
+ * The header that is set on the `started` message once a process has removed the stale jobs left by that server
+ * restart.
+ */
 const sweptHeader = 'Swept'
 
 type StoredJob = Pick<StoredMessage, 'subject' | 'seq'>
 
 /**
- * Finished jobs that a killed server has brought back.
+ * Removes stale jobs: finished jobs that reappear after the server was killed.
  *
- * The server stores an acknowledgement and the removal of its job separately. If only the acknowledgement survives, the
- * job stays in the stream and is never delivered. It would count as running, and block its key for ever.
+ * The server stores an acknowledgment and the removal of its job separately. If only the acknowledgment survives, the
+ * job stays in the stream but is never delivered. It would be counted as running, and would block its key forever.
  */
 export class StaleJobCleaner {
   readonly #messages: StreamClient
@@ -27,13 +30,16 @@ export class StaleJobCleaner {
     this.#streams = streams
   }
 
-  /** Removes leftovers in the background. If that fails, the next connection of any process tries again. */
+  /** Removes stale jobs in the background. If that fails, it is retried the next time any process connects. */
   onConnect(lastBeforeStart: Promise<number>): void {
     this.#lastSequenceBeforeStart = lastBeforeStart
     this.#sweep(lastBeforeStart).catch((error: unknown) => log('leftovers: %O', error))
   }
 
-  /** Whether a job is certain to be acknowledged. Finds leftovers whose outcome had expired before the sweep. */
+  /**
+   * Whether a job has certainly been acknowledged. This detects stale jobs that the sweep missed because their outcomes
+   * had expired.
+   */
   async isAcknowledged({ subject, seq }: StoredJob): Promise<boolean> {
     if (seq > (await this.#lastSequenceBeforeStart)) return false
     return seq <= acknowledgedUpTo(await this.#streams.consumerInfo(decodeName(subject.split('.').at(-2) as string)))
@@ -48,7 +54,7 @@ export class StaleJobCleaner {
     for (const consumer of await this.#streams.listConsumers('jobs')) {
       for await (const job of this.#deliveredJobs(consumer, upTo)) {
         const isFinished = job.seq <= acknowledgedUpTo(consumer) || (await this.#isFinished(job))
-        // after a reconnect, the same sequence number may belong to another job
+        // After a reconnect, the same sequence number may belong to another job.
         if (this.#lastSequenceBeforeStart !== lastBeforeStart) return
         if (isFinished) await messages.remove('jobs', job.seq)
       }
@@ -57,10 +63,10 @@ export class StaleJobCleaner {
     await messages.store(started.subject, started.data, { [sweptHeader]: '1' }, started.seq)
   }
 
-  /** The jobs in the stream that a consumer has delivered, up to a sequence number. */
+  /** Yields the jobs still in the stream that a consumer has delivered, up to a sequence number. */
   async *#deliveredJobs({ config, delivered }: ConsumerInfo, upTo: number): AsyncGenerator<StoredJob> {
     const subject = this.#messages.subject('job', config.description ?? '', '*')
-    // the consumer of another program
+    // Skip consumers that belong to other applications.
     if (config.filter_subject !== subject) return
     const end = Math.min(upTo, delivered.stream_seq)
     for (let seq = 1; seq <= end;) {
@@ -80,12 +86,15 @@ export class StaleJobCleaner {
       messages.last('outcomes', 'outcome', token),
       messages.last('dead', 'dead', service, token),
     ])
-    // a job that is being revived is later than its dead letter
+    // A job that is being revived is newer than its dead letter, so that dead letter doesn't replace it.
     return outcome !== undefined || (latest?.seq ?? 0) > seq || Number(letter?.headers.get('Job')) >= seq
   }
 }
 
-/** `ack_floor` is no proof: after a restart of 2.9, a late acknowledgement can move it past a job that still runs. */
+/**
+ * Returns the sequence number up to which all jobs are certainly acknowledged. `ack_floor` isn't reliable for this,
+ * because after NATS 2.9 restarts, a late acknowledgment can move it past a job that is still running.
+ */
 function acknowledgedUpTo({ num_ack_pending: unacknowledged, delivered }: ConsumerInfo): number {
   return unacknowledged === 0 ? delivered.stream_seq : 0
 }

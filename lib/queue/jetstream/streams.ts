@@ -12,42 +12,55 @@ import { Semaphore } from '../../common/async/semaphore.js'
 const log = createDebug('telepathine:queue')
 
 /**
- * The server delivers a job again if it was not extended for this long. A shorter time would make more deliveries
- * doubtful whenever the network pauses, and each of them costs an attempt and requests to all peers.
+ * The server redelivers a job if its acknowledgment deadline isn't extended for this long. A shorter time would cause
+ * more possible redeliveries whenever the network stalls, and each of those costs an attempt and a request to every
+ * peer.
  */
 export const ackWaitMs = 10_000
-/** Longer than any delay. Most counts are removed with their job, except if the consumer is lost just then. */
+/**
+ * How long requeue counts are retained, which is longer than any job delay. They are normally removed with their job,
+ * unless the consumer dies at that moment.
+ */
 const requeueCountRetentionMs = 400 * 86_400_000
-/** Shortest time that outcomes are kept, so that a job whose acknowledgement was lost is known to be done. */
+/**
+ * Minimum retention for outcomes, so that a job whose acknowledgment was lost is recognized as finished when it is
+ * redelivered.
+ */
 const minOutcomeRetentionMs = 6 * ackWaitMs
 const leaseRetentionMs = 86_400_000
-/** Locks that are held are renewed all the time. When a free one is forgotten, the clock alone makes its token rise. */
+/**
+ * How long the state of an unused lock is retained. Held locks are renewed continually. Once a free lock's state
+ * expires, only the clock keeps its fencing token increasing.
+ */
 const lockRetentionMs = 86_400_000
 /**
- * Messages that are kept of a lock, schedule or value: more than processes that want to change it at the same moment.
- * See `storeAfter` in `messages.ts`.
+ * How many messages are kept for each lock, schedule or value. This must exceed the number of processes that try to
+ * change it concurrently; see `storeAfter` in `messages.ts`.
  */
 const maxHistoryPerSubject = 64
-/** Consumers that are created at a time. The server reads all jobs for each, so many requests at once time out. */
+/**
+ * Maximum number of consumers to create concurrently. The server reads all jobs for each one, so too many concurrent
+ * requests would time out.
+ */
 const maxConcurrentCreations = 2
 
 /** Streams that are created on first use. */
 type OptionalStream = 'locks' | 'schedules' | 'after' | 'values'
 type NewStream = Partial<StreamConfig> & { name: string; subjects: string[] }
 
-/** The streams and consumers of a queue, which are created when they are missing. */
+/** Manages the streams and consumers of a queue, and creates them when they are missing. */
 export class Streams {
   readonly #nc: NatsConnection
   readonly #jsm: JetStreamManager
   readonly #messages: StreamClient
   readonly #keepMs: number
-  /** Names of consumers that exist, by service. */
+  /** The names of the consumers that are known to exist, by job name. */
   readonly #consumers = new Map<string, Promise<string>>()
   readonly #creations = new Semaphore({ maxHolders: maxConcurrentCreations })
   /** The stream for leases. It is in memory, so a server without replicas loses it when it stops. */
   #leaseStream: NewStream | undefined
   #optionalStreams: readonly NewStream[] = []
-  /** Those that this process uses. */
+  /** The optional streams that this process uses. */
   readonly #usedStreams = new Map<OptionalStream, Promise<void>>()
   #replicas = 1
   #restoring: Promise<void> | undefined
@@ -58,7 +71,7 @@ export class Streams {
     this.#messages = messages
     this.#keepMs = keepMs
     messages.restore = () => (this.#restoring ??= this.#restore())
-    // another process, or an operator, may add replicas at any time
+    // Watch for stream updates, because another process or an operator may add replicas at any time.
     nc.subscribe('$JS.EVENT.ADVISORY.STREAM.UPDATED.*', {
       callback: (_, { subject }) => {
         const name = subject.split('.').at(-1) as string
@@ -68,17 +81,17 @@ export class Streams {
   }
 
   /**
-   * Creates missing streams. Existing ones keep the settings of their operator, but get at least this many replicas and
-   * keep outcomes at least as long as this queue promises its users.
+   * Creates missing streams. Existing streams keep their operator's settings, but are updated to have at least this
+   * many replicas and to retain outcomes for at least the queue's `keep` time.
    */
   async prepare(replicas: number): Promise<void> {
     this.#replicas = replicas
-    // the cluster may be electing a leader just now
+    // Set this first to get the longer retry timeout, because the cluster may be electing a leader right now.
     this.#messages.isReplicated ||= replicas > 1
     for (const stream of await this.#buildStreamConfigs()) await this.#withRetry(() => this.#ensure(stream))
   }
 
-  /** Creates a stream that not every queue has. */
+  /** Creates an optional stream if it doesn't exist yet. */
   ensureOptional(kind: OptionalStream): Promise<void> {
     let used = this.#usedStreams.get(kind)
     if (used === undefined) {
@@ -91,11 +104,12 @@ export class Streams {
   }
 
   /**
-   * The sequence number of the last job that existed when the server started. Resolves to Infinity if the server does
-   * not answer, so that all jobs are doubtful.
+   * Resolves to the sequence number of the last job that existed when the server started. If the server doesn't
+   * respond, it resolves to Infinity, so that all jobs are treated as possible redeliveries.
    *
-   * A killed server forgets what it had not yet written: deliveries and acknowledgements. The stream for leases is lost
-   * as well, so the first process that finds it empty repeats the last removals, and then stores the number in it.
+   * A killed server loses the deliveries and acknowledgments that it hadn't written yet. It also loses the in-memory
+   * stream for leases, so the first process that finds that stream empty replays the recent removals, and then stores
+   * the sequence number in it.
    */
   async lastBeforeStart(): Promise<number> {
     try {
@@ -113,7 +127,7 @@ export class Streams {
     }
   }
 
-  /** The server has lost streams, and their consumers with them. */
+  /** Recreates the streams after the server has lost them, along with their consumers. */
   async #restore(): Promise<void> {
     try {
       this.clearConsumerCache()
@@ -132,7 +146,7 @@ export class Streams {
     const messages = this.#messages
     const common = { num_replicas: this.#replicas, allow_direct: true, discard: DiscardPolicy.New }
     const last = { ...common, max_msgs_per_subject: 1, discard: DiscardPolicy.Old }
-    // see the engine's `watch`
+    // Outcomes and dead letters are republished for the engine's `watch` method.
     const republished = (src: string, ...dest: string[]) => ({
       republish: { src, dest: messages.subject('told', ...dest) },
     })
@@ -191,7 +205,7 @@ export class Streams {
         max_age: msToNanos(requeueCountRetentionMs),
       },
       {
-        // values are many and large, and only replicas need their history
+        // Values can be numerous and large, so keep their history only if the stream may be replicated.
         ...(this.#replicas > 1 || this.#nc.info?.cluster ? history : last),
         name: messages.stream('values'),
         subjects: [messages.subject('value', '*', '*')],
@@ -209,7 +223,7 @@ export class Streams {
     return this.#messages.withRetry(act, { restores: false })
   }
 
-  /** Creates a stream if it is missing, and updates one that does not satisfy this queue. */
+  /** Creates a stream if it is missing, or updates it if its settings are insufficient for this queue. */
   async #ensure(stream: NewStream): Promise<void> {
     const { name, republish } = stream
     const info = await this.#inspect(name).catch((error: unknown) => {
@@ -231,7 +245,7 @@ export class Streams {
   async #create(stream: NewStream): Promise<StreamInfo> {
     const messages = this.#messages
     if (stream.name === messages.stream('jobs')) {
-      // sequence numbers start again, so what is stored under the old ones is invalid
+      // Sequence numbers restart in a new stream, so purge the data that refers to the old ones.
       for (const [kind, subject] of [
         ['hops', 'hops.*'],
         ['leases', 'started'],
@@ -245,12 +259,12 @@ export class Streams {
     return this.#inspect(stream.name)
   }
 
-  /** Makes {@link Streams.consumer} look for each consumer again, as the server may have lost them. */
+  /** Makes {@link Streams.consumer} look up each consumer again, because the server may have lost them. */
   clearConsumerCache(): void {
     this.#consumers.clear()
   }
 
-  /** Resolves to the name of a service's consumer, which is created if it is missing. */
+  /** Creates the consumer for a job name if it is missing, and resolves to the consumer's name. */
   consumer(service: string): Promise<string> {
     let ensured = this.#consumers.get(service)
     if (ensured === undefined) {
@@ -277,7 +291,8 @@ export class Streams {
             deliver_policy: DeliverPolicy.All,
             ack_wait: msToNanos(ackWaitMs),
             max_deliver: -1,
-            // without a limit: jobs that were returned with a delay count as unacknowledged, and would block all others
+            // No limit, because jobs that were requeued with a delay are treated as unacknowledged, and would block all
+            // others.
             max_ack_pending: -1,
             max_waiting: 8_192,
           }),
@@ -301,8 +316,8 @@ export class Streams {
   }
 
   /**
-   * Creates a consumer for the dead letters of a service that never requests any. The server counts what is pending for
-   * it, which is much faster than a list of their subjects.
+   * Creates a consumer for a job name's dead letters that never pulls any. The server counts its pending messages,
+   * which is much faster than listing their subjects.
    */
   async createDeadLetterCounter(name: string, service: string): Promise<ConsumerInfo> {
     const { AckPolicy, DeliverPolicy } = await import('@nats-io/jetstream')
@@ -318,18 +333,19 @@ export class Streams {
 }
 
 /**
- * The settings in which a stream offers less than wanted, or undefined.
+ * Returns the update that a stream needs to meet the wanted settings, or undefined if it already meets them.
  *
- * @throws TelepathineError `ERR_QUEUE` for replicas without a cluster: a single server accepts any number, and has none
+ * @throws TelepathineError `ERR_QUEUE` if replicas are requested without a cluster, because a single server would
+ *   accept the setting but not replicate
  */
 function getRequiredUpdate(wanted: NewStream, { config, cluster }: StreamInfo): Partial<StreamConfig> | undefined {
   const { num_replicas: replicas = 1, max_age: maxAge = 0, max_msgs_per_subject: history = 1 } = wanted
   if (replicas > 1 && !cluster?.name) {
     throw new TelepathineError('ERR_QUEUE', `replicas must be 1 on a server without a cluster, got ${replicas}`)
   }
-  // 0 keeps messages without a time limit
+  // A `max_age` of 0 retains messages forever.
   const isShort = config.max_age > 0 && config.max_age < maxAge
-  // the stream was created before its server joined a cluster
+  // This happens if the stream was created before its server joined a cluster.
   const lacksHistory = config.max_msgs_per_subject === 1 && history > 1
   if (!isShort && !lacksHistory && config.num_replicas >= replicas) return undefined
   return {
@@ -343,12 +359,12 @@ function ignoreMissingStream(error: unknown): void {
   if (errorCodeOf(error) !== ServerCode.noStream) throw error
 }
 
-/** Encodes any text as one token of a subject. */
+/** Encodes any string as a single subject token. */
 export function encodeName(name: string): string {
   return Buffer.from(name).toString('base64url')
 }
 
-/** The name that a subject ends with. */
+/** Decodes the name in the last token of a subject. */
 export function decodeLastToken(subject: string): string {
   return decodeName(subject.split('.').at(-1) as string)
 }

@@ -7,9 +7,9 @@ export interface JetStreamUrl {
   readonly replicas: number
 }
 
-/** @throws TelepathineError `ERR_OPTION` for any other URL */
+/** @throws TelepathineError `ERR_OPTION` if the URL is malformed */
 export function parseUrl(url: string): JetStreamUrl {
-  // not `new URL`, as passwords may contain characters that are not encoded
+  // `new URL` isn't used, because passwords may contain unencoded characters.
   const pattern = /^nats:\/\/(?:([^:/?]+)(?::([^/?]*))?@)?([^/?@]+)\/?(?:\?(.*))?$/
   const [, user, pass, hosts = '', query] = pattern.exec(url) ?? []
   const replicas = Number(new URLSearchParams(query).get('replicas') ?? 1)
@@ -21,12 +21,11 @@ export function parseUrl(url: string): JetStreamUrl {
   return { options: { servers: hosts.split(','), ...credentials }, replicas }
 }
 
-/** The URL without its login. */
 export function withoutCredentials(url: string): string {
   return url.replace(/\/\/[^/?]*@/, '//')
 }
 
-/** Undefined if the login has an invalid escape sequence. */
+/** Decodes a token or a user and password. Returns undefined if they contain an invalid escape sequence. */
 function parseCredentials(
   user: string,
   pass: string | undefined,

@@ -8,18 +8,21 @@ import { Semaphore } from '../../common/async/semaphore.js'
 import { forEachInBatches, maxConcurrentRequests } from './requests.js'
 import { encodeName, decodeLastToken, type Streams } from './streams.js'
 
-/** A message has one byte for the version, one that is 1 for a removal, a random id, and then the value. */
+/**
+ * The message format version. A message consists of a version byte, a byte that is 1 for a removal, a random ID and the
+ * value.
+ */
 const version = 1
 const headerBytes = 14
-/** Most calls that use the server at a time. More would only wait there, until their requests time out. */
+/** Maximum number of concurrent calls. Any more would only wait at the server until their requests timed out. */
 const maxConcurrentCalls = 256
-/** How often a change is published while messages that leave the revision unchanged come first. */
+/** Maximum attempts to publish a write that keeps losing to messages that don't change the value's revision. */
 const maxPublishAttempts = 100
 
 /**
- * Values as the last messages of subjects; the revision is the sequence number. A message counts only if it follows the
- * one that its process has seen; see `storeAfter` in `messages.ts`. A removal is a message too, so that it is
- * conditional. With replicas, only the stream's leader answers reads.
+ * Stores each value as the last message on a subject, with the sequence number as its revision. A message is valid only
+ * if it directly follows the last one that its writer saw; see `storeAfter` in `messages.ts`. A removal is also a
+ * message, so that it can be conditional. With replicas, all reads go to the stream's leader.
  */
 export class StreamValues implements EngineValues {
   readonly #messages: StreamClient
@@ -70,7 +73,8 @@ export class StreamValues implements EngineValues {
   }
 
   async #replace(subject: string, revision: number, bytes: Uint8Array | undefined): Promise<number | undefined> {
-    // a cluster stores any first message, so blind tries would push the value out of the subject's history
+    // Read before creating a value, because a cluster accepts any first message, so blind attempts would push the
+    // current value out of the subject's history.
     const readsFirst = revision === 0 && (bytes === undefined || this.#messages.isReplicated)
     for (let tries = 0; tries < maxPublishAttempts; tries++) {
       let after = revision
@@ -86,7 +90,7 @@ export class StreamValues implements EngineValues {
     throw new TelepathineError('ERR_QUEUE', `JetStream rejected a value ${maxPublishAttempts} times`)
   }
 
-  /** Resolves to the sequence number; to undefined if it is certain that the message does not count. */
+  /** Publishes a write. Resolves to its sequence number, or to undefined if it certainly didn't take effect. */
   async #publish(subject: string, message: Buffer, after: number): Promise<number | undefined> {
     const messages = this.#messages
     let tries = 0
@@ -98,7 +102,7 @@ export class StreamValues implements EngineValues {
       })
     })
     if (seq === undefined ? tries === 1 : !messages.isReplicated) return seq
-    // the answer to an earlier try was lost, or a cluster has accepted several messages: the first one counts
+    // The response to an earlier attempt was lost, or a cluster may have accepted several messages. The first one wins.
     const first = await messages.next('values', subject, after + 1)
     if (first === undefined || getAfterSequence(first.header) !== after) {
       throw new TelepathineError('ERR_QUEUE', 'JetStream no longer shows whether a value was stored')
@@ -127,7 +131,7 @@ function encodeMessage(bytes: Uint8Array | undefined): Buffer {
   return Buffer.concat(bytes === undefined ? head : [...head, bytes])
 }
 
-/** @throws TelepathineError `ERR_QUEUE` if a later release stored it */
+/** @throws TelepathineError `ERR_QUEUE` if a later release stored the value */
 function decodeMessage({ seq, data }: CurrentMessage): EngineValue | undefined {
   if (data === undefined) return undefined
   if (data[0] !== version) {

@@ -5,7 +5,7 @@ import { type StreamClient, emptyBytes } from './messages.js'
 import { forEachInBatches, maxConcurrentRequests } from './requests.js'
 import type { Streams } from './streams.js'
 
-/** A job, whose token may have been used before. */
+/** A job that waits for other jobs. Its bytes distinguish it from any earlier job with the same token. */
 export interface DependentJob {
   readonly token: string
   readonly bytes: Uint8Array
@@ -14,16 +14,16 @@ export interface DependentJob {
 export interface StreamWaitsDeps {
   readonly messages: StreamClient
   readonly streams: Streams
-  /** Whether the job waits or runs. */
+  /** Whether a job is waiting or running. */
   readonly isUnfinished: (token: string) => Promise<boolean>
 }
 
 /**
- * Jobs that wait for others, in a stream that exists only if there have been any.
+ * Tracks job dependencies, in a stream that is created on first use.
  *
  * ```
- * <name>.after.<predecessor>.<waiter>   a predecessor that is not known to be done
- * <name>.after.failed.<waiter>          the token of a predecessor that has failed permanently
+ * <name>.after.<dependency>.<waiter>   a link to a dependency that isn't known to have succeeded
+ * <name>.after.failed.<waiter>         the token of a dependency that has failed permanently
  * ```
  *
  * A failure is stored first and then propagated along the links, while a waiter is linked first and then checks for
@@ -37,8 +37,8 @@ export class StreamWaits {
   }
 
   /**
-   * Links a job to its open predecessors, and records a predecessor that has already failed. Resolves to the token of
-   * an unknown predecessor, if there is one.
+   * Links a job to its unfinished dependencies, and records any dependency that has already failed. Resolves to the
+   * token of an unknown dependency, if there is one.
    */
   async link(waiter: DependentJob, tokens: readonly string[]): Promise<string | undefined> {
     const id = getWaiterId(waiter)
@@ -59,8 +59,8 @@ export class StreamWaits {
   }
 
   /**
-   * Looks at the predecessors of a linked job. `wasWaiting`: whether the job still had links, and so cannot have begun
-   * before.
+   * Checks the dependencies of a linked job. `wasWaiting` is true if the job still had links, which means that it can't
+   * have started before.
    */
   async check(waiter: DependentJob): Promise<{ readonly readiness: Readiness; readonly wasWaiting: boolean }> {
     const id = getWaiterId(waiter)
@@ -94,14 +94,15 @@ export class StreamWaits {
       const found = await Promise.all(
         tokens.slice(at, at + maxConcurrentRequests).map((token) => this.#checkDependency(token, id)),
       )
-      // The check may stop at an open predecessor: other failures are passed on anyway, and dead letters stay stored.
+      // It is safe to stop at an unfinished dependency, because other failures are propagated anyway and dead letters
+      // don't expire.
       const first = found.find((each) => typeof each === 'object') ?? found.find((each) => each === 'waits')
       if (first !== undefined) return first
     }
     return 'ready'
   }
 
-  /** Looks at one predecessor, and stores its final outcome with the waiter. */
+  /** Checks one dependency. If it has a final outcome, this records the failure for the waiter or removes the link. */
   async #checkDependency(token: string, id: string): Promise<Readiness> {
     const { messages } = this.#deps
     const status = await this.#dependencyStatus(token)
@@ -113,8 +114,8 @@ export class StreamWaits {
   }
 
   /**
-   * Reads the streams in the order in which a job moves, so that a moving job is not missed. A revived job moves back,
-   * so the open jobs are read again at the end.
+   * Looks up the status of a job. The streams are read in the order in which a job moves through them, so that a
+   * concurrent move can't hide it. A revived job moves backward, so the unfinished jobs are read again at the end.
    */
   async #dependencyStatus(token: string): Promise<DependencyStatus> {
     const { messages, isUnfinished } = this.#deps
@@ -132,7 +133,7 @@ export class StreamWaits {
     return outcome && (isSuccess(outcome.data) ? 'done' : 'failed')
   }
 
-  /** Returns the second-to-last segment of each of a waiter's subjects: a predecessor's token, or `failed`. */
+  /** Returns the second-to-last segment of each of a waiter's subjects: a dependency's token, or `failed`. */
   async #listLinks(id: string): Promise<string[]> {
     const { messages } = this.#deps
     const subjects = await messages.subjects('after', messages.subject('after', '*', id))
@@ -146,7 +147,10 @@ export class StreamWaits {
   }
 }
 
-/** Differs between two jobs with one key, as their bytes contain the time of `enqueue`. */
+/**
+ * Returns an ID that differs even between two jobs with the same key, because their bytes include the time of
+ * `enqueue`.
+ */
 function getWaiterId({ token, bytes }: DependentJob): string {
   return createHash('sha256').update(token).update(bytes).digest('base64url').slice(0, 24)
 }

@@ -1,10 +1,12 @@
 /**
- * A queue in a folder on this machine, stored by LMDB; `lib/queue/embedded/engine.ts` is its engine. Every process that
- * uses the queue opens the folder itself. LMDB's writers take turns by a lock that survives their death.
+ * A queue in a local directory, stored with LMDB and driven by the engine in `lib/queue/embedded/engine.ts`. Every
+ * process that uses the queue opens the directory itself. LMDB serializes writers with a lock that is recovered if its
+ * holder dies.
  *
- * - `environment.ts` is the LMDB folder that this process has open; `open-coordinator.ts` prevents commits while one opens it
- * - `sibling-processes.ts` connects the processes with each other, by the sockets in `socket-directory.ts`
- * - `transaction.ts` writes without making other processes wait for this one's event loop
+ * - `environment.ts` wraps the LMDB environment that this process has open, and `open-coordinator.ts` prevents commits
+ *   while a process opens it.
+ * - `sibling-processes.ts` connects the processes to each other, using the sockets in `socket-directory.ts`.
+ * - `transaction.ts` writes without making other processes wait for this process's event loop.
  */
 import { unlink } from 'node:fs/promises'
 import { errorCodeOf } from '../../common/thrown.js'
@@ -21,10 +23,17 @@ import { batchOptions, type Database } from './transaction.js'
 
 const log = createDebug('telepathine:queue')
 
-/** Most processes that have a queue open. Each takes 64 bytes in the lock file, which is allocated at once. */
+/**
+ * Maximum number of processes that can have a queue open. Each takes 64 bytes in the lock file, which is allocated up
+ * front.
+ */
 const maxProcesses = 4_096
 
-/** Opens a queue in a folder. @throws TelepathineError `ERR_QUEUE` by rejection if it cannot be opened */
+/**
+ * Opens a queue in a directory.
+ *
+ * @throws Rejects with a `TelepathineError` with code `ERR_QUEUE` if the queue can't be opened.
+ */
 export async function open(path: string, { keepMs }: EngineSettings): Promise<Engine> {
   const gate = new TransactionGate()
   let siblings: SiblingProcesses | undefined
@@ -40,8 +49,9 @@ export async function open(path: string, { keepMs }: EngineSettings): Promise<En
       noSubdir: false,
       encoding: 'msgpack',
       maxReaders: maxProcesses,
-      // A commit must be on disk before anyone sees it. With overlapping syncs, other processes could report an outcome
-      // that a power failure then takes back. Without any sync, the meta page could reach the disk before its pages.
+      // A commit must be on disk before it becomes visible. With overlapping syncs, other processes could report an
+      // outcome that a power failure then undoes. Without any sync, the meta page could reach the disk before the pages
+      // that it refers to.
       overlappingSync: false,
       ...batchOptions,
     } as const
@@ -76,11 +86,11 @@ class LMDBEngine extends EmbeddedEngine {
   }
 }
 
-/** A folder as this process has it open. */
+/** Connects the embedded engine to a queue directory that this process has open. */
 class DirectoryHost implements EmbeddedHost {
   readonly table: Environment
   readonly process: string
-  /** Its times are compared with those of other processes. */
+  /** Always the system clock, because its times are compared with those of other processes. */
   readonly clock = systemClock
   readonly #handle: EnvironmentHandle
   readonly #siblings: SiblingProcesses
@@ -124,12 +134,13 @@ class DirectoryHost implements EmbeddedHost {
   }
 
   async close(): Promise<void> {
-    // only now: without the socket, an opening process could not ask this one to hold its commits
+    // Close the socket only after the last transaction, because a process that is opening the queue needs it to pause
+    // this one's commits.
     this.#siblings.close()
     await this.#handle.close()
   }
 
-  /** Opens the folder again if LMDB has failed. If that fails, the next read or write tries it again. */
+  /** Reopens the environment if LMDB has failed. If that fails too, the next read or write retries it. */
   async #reopen(): Promise<void> {
     try {
       await this.table.reopen((act) => this.#siblings.openCoordinator.runExclusive(act))

@@ -8,34 +8,37 @@ import { canJoinBatches, type Database, transact } from './transaction.js'
 
 const log = createDebug('telepathine:queue')
 
-/** Numbers the temporary folders of backups, of which several may have the same target. */
+/** Counts backups to give each a unique temporary directory, because several may have the same destination. */
 let backupCount = 0
 
-/** Runs a function while no other process opens the folder or commits; see `open-coordinator.ts`. */
+/** Runs a function while no other process opens the directory or commits; see `open-coordinator.ts`. */
 type RunExclusive = <T>(act: () => T) => Promise<T>
 
 /**
- * An LMDB environment: a folder that this process has open.
+ * An LMDB environment, which is a database directory that this process has open.
  *
- * A process must not open a folder twice. The second opening opens and closes the lock file, and the operating system
- * then releases *all* locks that the process has on it. The next process to open the folder takes itself for the first
- * one, and creates the writers' lock anew.
+ * A process must not open the same directory twice. The second open would open and close the lock file, which makes the
+ * operating system release *all* of the process's locks on that file. The next process to open the directory would then
+ * assume that it is the first, and reinitialize the write lock.
  *
- * LMDB fails for good (MDB_PANIC) when it cannot write the meta page, which names the last transaction. That happens on
- * a full disk whose file system copies on write. The folder has to be opened again then.
+ * LMDB fails permanently (MDB_PANIC) if it can't write the meta page, which identifies the last transaction. That
+ * happens when a copy-on-write file system is full. The environment must then be reopened.
  */
 export class Environment implements Table {
   readonly #open: () => Database
   #database: Database
   /** The current transaction, or the last one. */
   #lastTransaction: Promise<unknown> = Promise.resolve()
-  /** Why LMDB failed; undefined while it works. */
+  /** The error that made LMDB unusable, or undefined while it works. */
   #fatalError: TelepathineError | undefined
   #reopening: Promise<void> | undefined
-  /** Copies under way. LMDB crashes the process if the database is closed during one. */
+  /** The in-flight backups. LMDB crashes the process if the database is closed during one. */
   readonly #backups = new Set<Promise<void>>()
   #isClosed = false
-  /** Undefined until a trial has decided it, normally before the transaction of `openQueue`. */
+  /**
+   * Whether writes can join lmdb-js batches. Undefined until a test write has determined this, normally during
+   * `openQueue`.
+   */
   #canJoinBatches: boolean | undefined
 
   constructor(open: () => Database) {
@@ -43,14 +46,14 @@ export class Environment implements Table {
     this.#database = open()
   }
 
-  /** Makes later reads see what other processes have written by now. */
+  /** Makes subsequent reads see everything that other processes have written so far. */
   refresh(): void {
     this.#getDatabase().resetReadTxn()
   }
 
   /**
-   * Ends the snapshot of the last reads. No process can reuse a page while a snapshot lasts, and lmdb-js ends it only
-   * by a timer, which a blocked event loop does not run.
+   * Releases the snapshot used by the latest reads. No process can reuse a page while a snapshot is open, and lmdb-js
+   * only releases it from a timer, which doesn't fire while the event loop is blocked.
    */
   releaseSnapshot(): void {
     if (this.#fatalError === undefined) this.#database.resetReadTxn()
@@ -72,7 +75,7 @@ export class Environment implements Table {
     return this.#getDatabase().getRange(range)
   }
 
-  /** Runs transactions one at a time: one that begins after LMDB has failed would never end. */
+  /** Runs transactions one at a time, because one that starts after LMDB has failed would never finish. */
   async transaction(act: () => void): Promise<void> {
     const before = this.#lastTransaction
     const transaction = before.then(() => this.#transact(act))
@@ -81,9 +84,10 @@ export class Environment implements Table {
   }
 
   /**
-   * Copies the database to a folder, which appears complete or not at all.
+   * Copies the database to a directory, which appears atomically once the copy is complete.
    *
-   * @throws TelepathineError by rejection: `ERR_OPTION` if the folder has files in it. System errors are passed on.
+   * @throws Rejects with a `TelepathineError` with code `ERR_OPTION` if the directory isn't empty. System errors are
+   *   propagated.
    */
   async backup(path: string): Promise<void> {
     const dir = resolve(path)
@@ -105,13 +109,13 @@ export class Environment implements Table {
     }
   }
 
-  /** Opens the folder again if LMDB has failed. */
+  /** Reopens the environment if LMDB has failed. */
   reopen(runExclusive: RunExclusive): Promise<void> {
     if (this.#fatalError === undefined) return Promise.resolve()
     return (this.#reopening ??= this.#reopen(runExclusive).finally(() => (this.#reopening = undefined)))
   }
 
-  /** Waits for the backups that have begun to copy. */
+  /** Closes the environment, after waiting for any backups that have started copying. */
   async close(): Promise<void> {
     this.#isClosed = true
     await this.#reopening?.catch(() => undefined)
@@ -138,7 +142,7 @@ export class Environment implements Table {
       else database.transactionSync(act)
     } catch (error) {
       const cause = await getCommitError(error)
-      // the code does not say whether LMDB still works: ENOSPC and EIO occur in both cases
+      // The error code doesn't show whether LMDB is still usable, because ENOSPC and EIO occur in both cases.
       if (!isUsable(database)) {
         this.#fatalError = new TelepathineError('ERR_QUEUE', `the queue is being reopened: ${String(cause)}`, { cause })
       }
@@ -158,13 +162,16 @@ export class Environment implements Table {
   }
 }
 
-/** lmdb-js reports why a commit failed in a second promise. Its rejection ends the process unless it is handled. */
+/**
+ * Resolves to the cause of a failed commit. lmdb-js reports it in a second promise, whose rejection would crash the
+ * process if it weren't handled.
+ */
 async function getCommitError(error: unknown): Promise<unknown> {
   const { commitError } = error as { commitError?: Promise<never> }
   return commitError === undefined ? error : commitError.catch((cause: unknown) => cause)
 }
 
-/** Once LMDB has failed, reads fail as well. */
+/** Tests whether LMDB still works by reading a key, because reads also fail after a fatal error. */
 function isUsable(database: Database): boolean {
   try {
     database.resetReadTxn()
@@ -177,10 +184,10 @@ function isUsable(database: Database): boolean {
   }
 }
 
-/** One of several uses of an environment in this process. */
+/** A reference-counted handle to an environment that is shared within this process. */
 export interface EnvironmentHandle {
   readonly environment: Environment
-  /** The last share to close closes the environment. */
+  /** Releases this handle. Releasing the last one closes the environment. */
   close(): Promise<void>
 }
 
@@ -189,18 +196,18 @@ interface SharedEnvironment {
   refCount: number
 }
 
-/** Open environments by folder. */
+/** The open environments, by directory. */
 const openEnvironments = new Map<string, SharedEnvironment>()
 /** Environments that are being closed. */
 const closingEnvironments = new Map<string, Promise<void>>()
 
-/** Creates the folder if it is missing. Resolves to its real path, which is the same for all processes. */
+/** Creates a directory if it is missing. Resolves to its real path, which is the same for all processes. */
 export async function ensureDirectory(path: string): Promise<string> {
   await mkdir(path, { recursive: true, mode: 0o700 })
   return realpath(path)
 }
 
-/** Opens a folder, or shares the environment if this process has it open. */
+/** Opens the environment in a directory, or shares it if this process already has it open. */
 export async function openEnvironment(
   dir: string,
   open: () => Database,
@@ -227,7 +234,8 @@ export async function openEnvironment(
     await closed
   }
   try {
-    // a new user waits as well: a process that is opening the folder now did not ask it to hold its commits
+    // An additional user must wait too, because a process that is opening the directory right now hasn't asked it to
+    // pause its commits.
     if (!isFirst) await runExclusive(() => undefined)
     return { environment: await current.environment, close: leave }
   } catch (error) {

@@ -1,9 +1,9 @@
-/** The processes of a queue talk to each other in lines of text. */
+/** The processes of a queue communicate with a line-based text protocol. */
 import type { Socket } from 'node:net'
 
 const maxLineBytes = 4_096
 
-/** Calls `take` with each line that arrives. Destroys the socket if a line is too long, and ignores its errors. */
+/** Calls `onLine` with each line received. Destroys the socket if a line is too long, and ignores socket errors. */
 export function readLines(socket: Socket, onLine: (line: string) => void): void {
   let rest = ''
   socket.setEncoding('utf8')

@@ -2,26 +2,29 @@ import { closeSync, constants, openSync, rmSync } from 'node:fs'
 import { errorCodeOf } from '../../common/thrown.js'
 
 /**
- * A second proof that a process is dead. macOS and the BSDs also refuse a connection if the backlog of a live socket is
- * full; Linux reports EAGAIN then. So each process locks a file beside its socket, and the system releases the lock
- * when the process ends.
+ * File locks that confirm that a process is dead. A refused connection isn't proof on macOS and the BSDs, which also
+ * refuse a connection when a live socket's backlog is full (Linux reports EAGAIN instead). Each process therefore locks
+ * a file next to its socket, and the operating system releases that lock when the process exits.
  */
 export interface LivenessLocks {
-  /** Locks the file of a socket. Returns a function that releases and removes it. */
+  /** Locks the file that belongs to a socket. Returns a function that releases the lock and removes the file. */
   hold(socket: string): () => void
-  /** Whether the process of a socket may be alive. Removes the file of a dead one. */
+  /** Whether the process that owns a socket may be alive. If it is dead, its lock file is removed. */
   isHeld(socket: string): boolean
 }
 
-/** Flags of open(2) that take a lock as flock(2) does. All these systems have the same values; Node.js has no names. */
+/**
+ * The open(2) flags O_SHLOCK and O_EXLOCK, which take a lock like flock(2). They have the same values on all of these
+ * platforms, but Node.js doesn't define them.
+ */
 const sharedLock = 0x10
 const exclusiveLock = 0x20
 const bsdPlatforms: readonly string[] = ['darwin', 'freebsd', 'netbsd', 'openbsd']
 
-/** Errors of a file system without locks. */
+/** The error codes from a file system that doesn't support locks. */
 const locksUnsupportedCodes: readonly unknown[] = ['ENOTSUP', 'EOPNOTSUPP']
 
-/** Undefined on systems where a refusal is proof enough. */
+/** Returns undefined on platforms where a refused connection is sufficient proof that a process is dead. */
 export function createLivenessLocks(
   platform: string = process.platform,
   open: (path: string, flags: number) => number = openSync,
@@ -45,7 +48,7 @@ export function createLivenessLocks(
       try {
         closeSync(open(`${socket}.lock`, O_RDONLY | O_NONBLOCK | sharedLock))
       } catch (error) {
-        // processes of earlier releases have no file; any other error, such as EMFILE, proves nothing
+        // Processes on earlier releases have no lock file. Any other error, such as EMFILE, proves nothing.
         const { code } = error as NodeJS.ErrnoException
         if (code !== 'ENOENT' && !locksUnsupportedCodes.includes(code)) return true
       }
@@ -59,6 +62,6 @@ function removeLockFile(socket: string): void {
   try {
     rmSync(`${socket}.lock`)
   } catch {
-    // a file that stays is not locked, and does no harm
+    // A leftover file is harmless, because it isn't locked.
   }
 }

@@ -7,41 +7,44 @@ import { TelepathineError } from '../../common/errors.js'
 import { readLines } from './lines.js'
 import type { SocketDirectory } from './socket-directory.js'
 
-/** A process that opens the folder stops waiting for another one that has been silent for this long. */
+/** A process that is opening the directory stops waiting for another process that hasn't responded for this long. */
 const responseTimeoutMs = 2_000
-/** Interval at which a process that is still committing answers `wait`. */
+/** How often a process that is still committing responds with `wait`. */
 const waitHeartbeatMs = 500
-/** The others resume commits after this time, even if the opening process has not closed its connection. */
+/** The other processes resume commits after this time, even if the opening process hasn't closed its connection. */
 const maxCommitPauseMs = 5_000
-/** Refuses a process that LMDB would take for this one. */
+/** The response that rejects a process with the same PID, which LMDB would mistake for this process. */
 const pidConflictLine = 'twin'
 
 /**
- * Prevents commits while a process opens the folder.
+ * Prevents commits while a process opens the queue's directory.
  *
- * LMDB has a bug, ITS#9496: fixed in LMDB, but in no release of lmdb-js so far. A process that opens the folder reads
- * the number of the last transaction, and writes it back a moment later. If another process commits in between, the
- * next transaction overwrites that commit, although it was reported as stored. This takes some 10,000 openings beside
- * a busy writer.
+ * This works around the LMDB bug ITS#9496, which is fixed upstream but not yet in any release of lmdb-js. A process
+ * that opens the directory reads the number of the last transaction, and writes it back a moment later. If another
+ * process commits in between, the next transaction overwrites that commit, even though it was reported as stored. With
+ * a busy writer, this happens about once in 10,000 opens.
  *
- * The opening process therefore asks all others, which hold their {@link Gate} until its connection ends, a few
- * milliseconds later. If two open at once, the lower id goes first. The one that waited then asks again, as new
- * processes may have come. A process that does not answer is blocked or stopped, and cannot begin a transaction, so
- * the opening process does not wait for it.
+ * The opening process therefore asks all of the others to pause. They hold their {@link TransactionGate} until its
+ * connection closes, a few milliseconds later. If two processes open concurrently, the one with the lower ID goes
+ * first. The other then asks again, because new processes may have arrived. A process that doesn't respond is blocked
+ * or suspended and can't start a transaction, so the opening process doesn't wait for it.
  *
- * Other programs that open the folder, such as `mdb_stat`, do not ask, and may cause the fault.
+ * Other programs that open the directory, such as `mdb_stat`, don't ask first, and can trigger the bug.
  *
- * Each process also reports its process id and pid namespace. LMDB distinguishes processes by their ids alone: of two
- * with the same id, the second would block its event loop until the first closes the folder.
+ * Each process also reports its PID and PID namespace. LMDB distinguishes processes only by PID, so if two had the same
+ * one, the second would block its event loop until the first closed the directory.
  */
 export class OpenCoordinator {
   readonly #sockets: SocketDirectory
   readonly #id: string
   readonly #gate: TransactionGate
-  /** Answers to processes that open after this one; undefined while this process does not open the folder. */
+  /**
+   * Deferred responses to processes that must wait until this one has opened the directory. Undefined unless this
+   * process is opening it.
+   */
   #deferredGrants: (() => void)[] | undefined
 
-  /** @param id the id of this process's socket */
+  /** @param id the ID of this process's socket */
   constructor(sockets: SocketDirectory, id: string, gate: TransactionGate) {
     this.#sockets = sockets
     this.#id = id
@@ -49,10 +52,10 @@ export class OpenCoordinator {
   }
 
   /**
-   * Calls `open` while no other process opens the folder or commits.
+   * Calls `open` while no other process opens the directory or commits.
    *
-   * @throws TelepathineError `ERR_QUEUE` by rejection if a process with the same id, in another pid namespace, has the
-   * folder open
+   * @throws Rejects with a `TelepathineError` with code `ERR_QUEUE` if a process with the same PID in another PID
+   *   namespace has the directory open.
    */
   async runExclusive<T>(open: () => T): Promise<T> {
     this.#deferredGrants = []
@@ -61,7 +64,8 @@ export class OpenCoordinator {
         const { holdCount } = this.#gate
         const asked = await this.#pauseAllCommits()
         try {
-          // a process that came meanwhile was not asked, and one that closed its connection may commit again
+          // Start over if a process has arrived since the others were asked, or if one has closed its connection and
+          // may be committing again.
           const isExclusive = this.#gate.holdCount === holdCount && !this.#gate.isHeld
           if (isExclusive && asked.every(({ destroyed }) => !destroyed)) return open()
         } finally {
@@ -77,10 +81,11 @@ export class OpenCoordinator {
   }
 
   /**
-   * Answers a process that asks to open the folder. Holds the gate from the answer until the connection ends.
+   * Responds to a process that asks to open the directory, and pauses this process's commits until that connection
+   * closes.
    *
-   * @param pid the other's process id, if it reports one
-   * @param namespace the pid namespace in which it has that id
+   * @param pid the other process's PID, if it reports one
+   * @param namespace the PID namespace in which it has that PID
    */
   handleOpenRequest(id: string, socket: Socket, pid?: string, namespace?: string): void {
     if (isPidConflict(pid, namespace)) return void socket.end(`${pidConflictLine}\n`)
@@ -93,7 +98,7 @@ export class OpenCoordinator {
       stopHeartbeat()
       if (!socket.destroyed) {
         socket.write('go\n')
-        // keeps the process alive meanwhile: a transaction may be waiting at the gate
+        // The timer keeps this process alive, because a transaction may be waiting at the gate.
         await raceTimeout(refSystemTimers, maxCommitPauseMs, closed)
         socket.destroy()
       }
@@ -103,7 +108,10 @@ export class OpenCoordinator {
     else void go()
   }
 
-  /** Asks all other processes not to commit. Returns the connections; a process may commit again when its own ends. */
+  /**
+   * Asks all other processes to pause their commits, and resolves to the connections. Each process resumes when its
+   * connection closes.
+   */
   async #pauseAllCommits(): Promise<Socket[]> {
     const others = (await this.#sockets.listIds()).filter((id) => id !== this.#id)
     let hasPidConflict = false
@@ -122,7 +130,10 @@ export class OpenCoordinator {
     )
   }
 
-  /** Undefined if the other process is gone, silent or refuses. */
+  /**
+   * Asks one process to pause its commits. Resolves to the connection, or to undefined if the process is gone, doesn't
+   * respond or rejects the request.
+   */
   #requestPause(address: string, onPidConflict: () => void): Promise<Socket | undefined> {
     return new Promise((resolve) => {
       const socket = createConnection(address, () => socket.write(`open ${this.#id} ${process.pid} ${ownNamespace}\n`))
@@ -142,7 +153,7 @@ export class OpenCoordinator {
   }
 }
 
-/** The pid namespace of this process; empty on systems without them. */
+/** The PID namespace of this process, or an empty string on systems without namespaces. */
 const ownNamespace = readNamespace()
 
 function readNamespace(): string {
@@ -153,18 +164,21 @@ function readNamespace(): string {
   }
 }
 
-/** Whether another process has the same process id as this one, in another pid namespace. */
+/** Whether another process has the same PID as this one in a different PID namespace. */
 function isPidConflict(pid = '', namespace = ''): boolean {
   return pid === String(process.pid) && namespace !== '' && ownNamespace !== '' && namespace !== ownNamespace
 }
 
-/** Blocks transactions while other processes hold it. Bounded by the number of processes. */
+/**
+ * Blocks this process's transactions while other processes are opening the directory. The number of holds is bounded by
+ * the number of processes.
+ */
 export class TransactionGate {
   readonly #holds = new Set<Promise<void>>()
   #currentTransaction: Promise<unknown> | undefined
   #holdCount = 0
 
-  /** How often the gate has been held so far. */
+  /** How many times the gate has been held so far. */
   get holdCount(): number {
     return this.#holdCount
   }
@@ -173,12 +187,12 @@ export class TransactionGate {
     return this.#holds.size > 0
   }
 
-  /** Resolves when the present holds have ended. */
+  /** Resolves when the current holds have been released. */
   async waitForRelease(): Promise<void> {
     for (const hold of this.#holds) await hold
   }
 
-  /** Runs a transaction once the gate is not held. Callers MUST run one at a time. */
+  /** Runs a transaction once the gate isn't held. Callers MUST run only one at a time. */
   async run<T>(act: () => Promise<T>): Promise<T> {
     while (this.isHeld) await this.waitForRelease()
     const transaction = act()
@@ -186,7 +200,9 @@ export class TransactionGate {
     return transaction
   }
 
-  /** Blocks new transactions. Resolves when the current one has ended, to a function that releases the gate. */
+  /**
+   * Blocks new transactions, and waits for the current one to finish. Resolves to a function that releases the hold.
+   */
   async hold(): Promise<() => void> {
     const { promise: hold, resolve } = deferred()
     this.#holds.add(hold)

@@ -9,39 +9,40 @@ import { type SocketDirectory, openSocketDirectory } from './socket-directory.js
 
 const log = createDebug('telepathine:queue')
 
-/** A neighbour gets no more notices while this many bytes wait for it to read. */
+/** Notices to a sibling process are dropped while more than this many bytes are buffered for it. */
 const maxBufferedBytes = 1 << 20
-/** Pause before a connection is tried again that neither succeeded nor proved the neighbour dead. */
+/** Delay before retrying a connection that failed without proving that the sibling process is dead. */
 const retryDelayMs = 1_000
 
 /**
- * The other processes on this machine that have the same queue open. Each listens on a socket and is connected to all
- * others. This serves two purposes:
+ * Connects to the other processes on this machine that have the same queue open (its *siblings*). Each process listens
+ * on a socket and is connected to all of the others. This serves two purposes:
  *
  * - A process that changes the queue notifies the others.
- * - A failed connection proves that a process is dead. The operating system accepts connections for a process that is
- *   busy, blocked or stopped, and refuses them as soon as the process is gone. So a live process never loses its jobs,
- *   and those of a dead one are free at once, without heartbeats or timeouts. macOS needs {@link LifeLocks} too.
+ * - A refused connection proves that a process is dead. The operating system accepts connections for a process that is
+ *   busy, blocked or suspended, and refuses them as soon as it is gone. A live process therefore never loses its jobs,
+ *   and a dead one's jobs are released immediately, without heartbeats or timeouts. macOS also needs
+ *   {@link LivenessLocks}.
  */
 export class SiblingProcesses {
-  /** The id of this process: 12 letters, digits, `_` and `.`. */
+  /** The ID of this process: 12 characters, which are letters, digits, `_` or `.`. */
   readonly id = randomBytes(9).toString('base64url').replaceAll('-', '.')
   readonly sockets: SocketDirectory
   readonly openCoordinator: OpenCoordinator
   #listener: SiblingListener | undefined
   readonly #server: Server
-  /** Connections by neighbour. */
+  /** The open connections, by sibling process ID. */
   readonly #connections = new Map<string, Set<Socket>>()
-  /** Connections on which the other side has not yet sent its id. */
+  /** Connections on which the other process hasn't sent its ID yet. */
   readonly #unidentified = new Set<Socket>()
-  /** Connections on which notices were left out, as the neighbour did not read. */
+  /** Connections on which notices were dropped because the other process wasn't reading. */
   readonly #missedNotices = new Set<Socket>()
   readonly #timers = new Set<NodeJS.Timeout>()
   readonly #locks: LivenessLocks | undefined
   #unlock: (() => void) | undefined
   #isClosed = false
 
-  /** @param folder the folder of the queue, by the same path in all processes */
+  /** @param dir the queue's directory, whose path must be the same in all processes */
   constructor(dir: string, gate: TransactionGate, locks = createLivenessLocks()) {
     this.#locks = locks
     this.sockets = openSocketDirectory(dir, this.id)
@@ -59,13 +60,16 @@ export class SiblingProcesses {
     this.#server.unref()
   }
 
-  /** Connects to these processes, and reports events from now on. Processes that are gone are reported as dead. */
+  /**
+   * Connects to these processes, and starts reporting events to the listener. Processes that are gone are reported as
+   * dead.
+   */
   connectTo(ids: readonly string[], listener: SiblingListener): void {
     this.#listener = listener
     for (const id of ids) if (id !== this.id && !this.#connections.has(id)) this.#connect(id)
   }
 
-  /** Sends lines to all neighbours. */
+  /** Sends lines to all sibling processes. */
   notify(text: string): void {
     for (const [socket] of this.#connections.values()) {
       if (socket === undefined) continue
@@ -81,7 +85,7 @@ export class SiblingProcesses {
     for (const socket of this.#unidentified) socket.destroy()
     this.#unlock?.()
     this.#unlock = undefined
-    // closing the server removes its socket, for which it needs the address
+    // Closing the server removes its socket file, so the socket addresses must stay valid until then.
     this.#server.close(() => this.sockets.close())
   }
 
@@ -102,7 +106,7 @@ export class SiblingProcesses {
       siblingId = id
       this.#unidentified.delete(socket)
       this.#onConnect(siblingId, socket)
-      // either may have sent notices before the two were connected
+      // Both processes must recheck the queue, because either may have sent notices before they were connected.
       socket.write(`${recheckNotice}\n`)
       this.#listener?.onNotice(recheckNotice)
     })
@@ -120,7 +124,7 @@ export class SiblingProcesses {
     socket.on('close', () => isConnected && this.#onDisconnect(id, socket))
     socket.on('error', ({ code }: NodeJS.ErrnoException) => {
       if (isConnected || this.#isClosed) return
-      // only that process ever listened on this socket, so it is gone
+      // No other process ever listens on this socket, so a refused connection means that its owner is gone.
       const isRefused = code === 'ECONNREFUSED' || code === 'ENOENT'
       if (isRefused && !this.#locks?.isHeld(this.sockets.addressOf(id))) return this.#listener?.onProcessDied(id)
       log('neighbour %s: %s', id, code)
@@ -146,11 +150,12 @@ export class SiblingProcesses {
     const sockets = this.#connections.get(id)
     this.#missedNotices.delete(socket)
     sockets?.delete(socket)
-    // there is another connection: the neighbour may not have read the last notices on this one
+    // If another connection remains, request a recheck on it, because the sibling may have missed the last notices on
+    // this one.
     for (const other of sockets ?? []) return void other.write(`${recheckNotice}\n`)
     if (sockets === undefined) return
     this.#connections.delete(id)
-    // a refusal proves that the neighbour is dead
+    // Reconnect to find out whether the sibling is dead, in which case the connection is refused.
     if (!this.#isClosed) this.#connect(id)
   }
 }

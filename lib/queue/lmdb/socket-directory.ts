@@ -1,31 +1,31 @@
-/** Where the processes of a queue find each other's sockets. */
+/** Determines where the processes of a queue find each other's sockets. */
 import { createHash } from 'node:crypto'
 import { closeSync, constants, openSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
-/** Longest socket path that all systems accept, in bytes. */
+/** Maximum socket path length that all platforms accept, in bytes. */
 const maxPathBytes = 100
 const suffix = '.sock'
 
 /**
- * The sockets of the processes that have a queue open, one each, named by the id of the process. They are in the
- * queue's folder where possible. So every process with access to the folder finds them, also from a container or with
- * a temporary folder of its own.
+ * The sockets of the processes that have a queue open. Each process has one socket, named after its ID. The sockets are
+ * in the queue's directory where possible, so that any process with access to that directory can find them, even from a
+ * container or with a private temporary directory.
  */
 export interface SocketDirectory {
-  /** The address of a process, valid in this process only. */
+  /** Returns the socket address of a process. The address is valid only within this process. */
   addressOf(id: string): string
-  /** The ids of all sockets, including those that dead processes left behind. */
+  /** Resolves to the IDs of all sockets, including any left behind by dead processes. */
   listIds(): Promise<string[]>
-  /** Makes all addresses invalid. */
+  /** Releases the directory, which invalidates all addresses. */
   close(): void
 }
 
 /**
- * @param folder the folder of the queue, by the same path in all processes
- * @param id the id of any process; all ids have the same length
+ * @param dir the queue's directory, whose path must be the same in all processes
+ * @param id the ID of any process. Only its length matters, and all IDs have the same length.
  */
 export function openSocketDirectory(dir: string, id: string): SocketDirectory {
   const pathHash = createHash('sha256').update(dir).digest('base64url').slice(0, 16)
@@ -33,7 +33,7 @@ export function openSocketDirectory(dir: string, id: string): SocketDirectory {
   if (process.platform === 'win32') return createSocketDirectory('\\\\.\\pipe\\', prefix, '')
   if (Buffer.byteLength(join(dir, id + suffix)) <= maxPathBytes) return createSocketDirectory(dir, '', suffix)
   if (process.platform !== 'linux') return createSocketDirectory(tmpdir(), prefix, suffix)
-  // the path is too long for a socket, but a path through an open file descriptor is short
+  // The path is too long for a socket, but a path through an open file descriptor is short enough.
   const file = openSync(dir, constants.O_RDONLY | constants.O_DIRECTORY)
   return { ...createSocketDirectory(`/proc/self/fd/${file}`, '', suffix), close: () => closeSync(file) }
 }

@@ -1,15 +1,16 @@
 /**
- * Write transactions of LMDB that never hold the writers' lock while they wait for the event loop.
+ * LMDB write transactions that never hold the write lock while waiting for the event loop.
  *
- * The two kinds that lmdb-js offers do not fit. An asynchronous one takes the lock in a thread, and then waits for the
- * event loop: a blocked loop stops all other processes, and an exiting process never ends. A synchronous one blocks the
- * loop during the sync to disk, and for as long as a stopped process has the lock.
+ * Neither kind that lmdb-js offers is suitable. An asynchronous transaction takes the lock in a background thread and
+ * then waits for the event loop, so a blocked loop stalls all other processes, and an exiting process hangs. A
+ * synchronous transaction blocks the loop during the disk sync, and for as long as a suspended process holds the lock.
  *
- * So this module begins a batch, whose thread takes the lock, and waits a moment for that without leaving the present
- * turn of the event loop. The changes then join the transaction of the batch, which the thread commits by itself. If
- * the lock does not come in time, the batch stays empty. It ends once the lock has been free, and the next one begins.
+ * This module therefore starts a batch, whose background thread takes the lock, and briefly waits for that without
+ * yielding to the event loop. The changes then join the batch's transaction, which the thread commits on its own. If
+ * the lock isn't acquired in time, the batch stays empty and finishes once the lock becomes free, and another batch is
+ * started.
  *
- * lmdb-js documents none of this, so {@link canJoinBatches} tries it before any job depends on it.
+ * None of this is documented by lmdb-js, so {@link canJoinBatches} tests it before any job depends on it.
  */
 import type { RootDatabase, TransactionFlags } from 'lmdb'
 import { sleepSync } from '../../common/async/sleep-sync.js'
@@ -19,30 +20,33 @@ import type { KeyPart } from '../embedded/table.js'
 
 export type Database = RootDatabase<unknown, KeyPart[]>
 
-/** Options of the database that let a batch begin with its second operation, before its function has returned. */
+/** Database options that make a batch start at its second operation, before its callback has returned. */
 export const batchOptions = { eventTurnBatching: false, batchStartThreshold: 1, txnStartThreshold: 1 } as const
 
-/** How long each batch blocks the event loop while it waits for the lock, milliseconds. */
+/** How long each successive batch may block the event loop while waiting for the write lock, in ms. */
 const lockTimeoutsMs = [2, 10, 50]
-/** First pause between two looks at the lock. It grows with the time that has passed. */
+/** The initial interval for polling the write lock. It grows with the elapsed time. */
 const initialPollMs = 0.02
-/** Neither abortable nor committed at once, so that it is a part of the batch. */
+/**
+ * Flags for a transaction that is neither abortable nor committed immediately, so that it becomes part of the batch.
+ */
 const joinFlags = 0 as TransactionFlags
 /** A key that no row has. */
 const nonexistentKey = ['absent']
-/** The key of the counter that each trial raises. */
+/** The key of the counter that each test write increments. */
 const trialCounterKey = ['trials']
 
 /** Runs a function in a transaction. Resolves when its changes are on disk. Callers MUST run one at a time. */
 export async function transact(database: Database, act: () => void): Promise<void> {
   if (await tryBatches(database, act)) return
-  // the threads of Node.js are busy, or other processes were always faster; either way the lock has just been free
+  // Node.js's thread pool is busy, or other processes kept winning the lock. Either way, the lock was free a moment
+  // ago.
   database.transactionSync(act)
 }
 
 /**
- * Whether a write joins a batch as {@link transact} assumes; warns if not. Undefined if the lock did not come in time,
- * which proves nothing. Rejects if the disk fails.
+ * Tests whether a write joins a batch as {@link transact} assumes, and warns if it doesn't. Resolves to undefined if
+ * the lock wasn't acquired in time, which is inconclusive. Rejects on a disk error.
  */
 export async function canJoinBatches(database: Database): Promise<boolean | undefined> {
   const stored = (): number => Number(database.get(trialCounterKey) ?? 0)
@@ -67,7 +71,7 @@ export async function canJoinBatches(database: Database): Promise<boolean | unde
   }
 }
 
-/** Resolves to whether the function has run. */
+/** Tries to run a function inside a batch, with increasing timeouts for the lock. Resolves to whether it ran. */
 async function tryBatches(database: Database, act: () => void): Promise<boolean> {
   for (const waitMs of lockTimeoutsMs) if (await tryBatch(database, act, waitMs)) return true
   return false
@@ -78,7 +82,7 @@ async function tryBatch(database: Database, act: () => void, waitMs: number): Pr
   await database.batch(() => {
     void database.remove(nonexistentKey)
     void database.remove(nonexistentKey)
-    // an error that left the batch would leave its promise unhandled
+    // Catch errors here, because one that escaped from the callback would leave the batch's promise unhandled.
     try {
       outcome = hasLockWithin(database, waitMs)
       if (outcome) database.transactionSync(act, joinFlags)
@@ -90,7 +94,10 @@ async function tryBatch(database: Database, act: () => void, waitMs: number): Pr
   throw (outcome as { readonly error: unknown }).error
 }
 
-/** Throws if the batch has not begun, as with an lmdb-js that ignores {@link batchOptions}. */
+/**
+ * Blocks for up to `ms` until the batch has the write lock. Throws if the batch hasn't started, which happens if
+ * lmdb-js ignores {@link batchOptions}.
+ */
 function hasLockWithin(database: Database, ms: number): boolean {
   for (const startedAt = performance.now(); database.getWriteTxnId() === 0;) {
     const elapsedMs = performance.now() - startedAt

@@ -20,7 +20,7 @@ export class MemoryQueueState {
     this.keepMs = keepMs
   }
 
-  /** Registers a process, and returns its id. */
+  /** Registers a process, and returns its ID. */
   registerProcess(): string {
     const process = `p${++this.#lastProcessId}`
     new EmbeddedJobStore(this.table).registerProcess(process)
@@ -46,7 +46,7 @@ export class MemoryConnection implements EmbeddedHost {
   readonly engine: Engine
   readonly #deps: ConnectionDeps
   readonly #embedded: EmbeddedEngine
-  /** Functions that end a delay early. */
+  /** Callbacks that cut a simulated delay short. */
   readonly #delayCancellers = new Set<() => void>()
   #isClosing = false
   #isCrashed = false
@@ -101,7 +101,6 @@ export class MemoryConnection implements EmbeddedHost {
     }
   }
 
-  /** Simulates one-way latency. */
   async #simulateLatency(): Promise<void> {
     const { faults, random } = this.#deps
     const [shortest, longest] = faults().latencyMs

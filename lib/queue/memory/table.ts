@@ -5,10 +5,10 @@ interface Row {
   readonly value: unknown
 }
 
-/** Most rows in a block, so that an insertion moves few of them. */
+/** Maximum number of rows in a block, so that an insertion moves only a few rows. */
 const maxBlockRows = 256
 
-/** A sorted table in memory. Like a table on disk, it shares no bytes with its callers. */
+/** A sorted in-memory table. Like a table on disk, it never shares buffers with its callers. */
 export class MemoryTable implements Table {
   /** Sorted rows in blocks, none of which is empty. */
   readonly #blocks: Row[][] = []
@@ -54,7 +54,10 @@ export class MemoryTable implements Table {
     }
   }
 
-  /** The place of a key: that of the first row which does not sort before it, or the end of the last block. */
+  /**
+   * Returns the position of the first row that doesn't sort before `key`, or the end of the last block if there is
+   * none.
+   */
   #find(key: KeyPart[]): [block: number, at: number] {
     const blocks = this.#blocks
     const block = lowerBound(blocks.length - 1, (at) => compare(((blocks[at] as Row[]).at(-1) as Row).key, key) >= 0)
@@ -68,7 +71,7 @@ function hasKeyAt(rows: readonly Row[], at: number, key: KeyPart[]): boolean {
   return row !== undefined && compare(row.key, key) === 0
 }
 
-/** Binary search below `end`, which is the result if nothing matches. */
+/** Finds the first index below `end` that matches, by binary search. Returns `end` if none does. */
 function lowerBound(end: number, matches: (at: number) => boolean): number {
   let [low, high] = [0, end]
   while (low < high) {
@@ -79,7 +82,7 @@ function lowerBound(end: number, matches: (at: number) => boolean): number {
   return low
 }
 
-/** Numbers sort before texts, and a key before those that it is a prefix of. */
+/** Compares two keys. Numbers sort before strings, and a key sorts before longer keys that start with it. */
 function compare(a: readonly KeyPart[], b: readonly KeyPart[]): number {
   for (let at = 0; at < Math.min(a.length, b.length); at++) {
     const one = a[at] as KeyPart
@@ -92,7 +95,10 @@ function compare(a: readonly KeyPart[], b: readonly KeyPart[]): number {
   return a.length - b.length
 }
 
-/** By code points, as LMDB does. `<` compares UTF-16 units, and would put U+FFFD behind the end of every range. */
+/**
+ * Compares strings by code point, as LMDB does. `<` compares UTF-16 code units, which would sort U+FFFD after the end
+ * of every range.
+ */
 function compareStrings(a: string, b: string): number {
   let at = 0
   while (a.charCodeAt(at) === b.charCodeAt(at)) at++

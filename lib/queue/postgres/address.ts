@@ -1,4 +1,4 @@
-/** Where a database is. This file does not load `pg`. */
+/** Handles PostgreSQL URLs and connection options. This file doesn't load `pg`. */
 import { createRequire } from 'node:module'
 import type { ConnectionOptions } from 'node:tls'
 import { TelepathineError } from '../../common/errors.js'
@@ -22,13 +22,16 @@ interface PoolOptions {
 
 const host = String.raw`(?:\[[^\]@]*\]|[^/?#@:,]*)(?::\d*)?`
 const query = String.raw`(?:[^#&=@]*(?:=[^#&]*)?&)*[^#&=@]*(?:=[^#&]*)?`
-/** A password with a bare `/`, `?` or `#` does not match: `pg` would take a part of it for the host, and show it. */
+/**
+ * A password with an unencoded `/`, `?` or `#` doesn't match, because `pg` would mistake part of it for the host and
+ * reveal it.
+ */
 const urlPattern = new RegExp(String.raw`^(postgres(?:ql)?://)(?:[^/?#]*@)?(${host}(?:/[^?#@]*)?)(?:\?${query})?$`)
 
 /**
- * A URL without its login and its query, which may have a password too.
+ * Returns a URL without its credentials and query string, which can also contain a password.
  *
- * @throws TelepathineError `ERR_OPTION` if it is malformed
+ * @throws TelepathineError `ERR_OPTION` if the URL is malformed
  */
 export function redactUrl(url: string): string {
   const [, scheme, place] = urlPattern.exec(url) ?? []
@@ -42,14 +45,14 @@ export function isPool(value: unknown): value is DatabasePool {
   return typeof connect === 'function' && typeof options === 'object' && typeof totalCount === 'number'
 }
 
-/** The URL of a pool, as far as its options show it. */
+/** Returns a pool's URL without credentials, as far as it can be derived from the pool's options. */
 export function poolUrl({ options }: DatabasePool): string {
   const { connectionString, host: name = '', port, database = '' } = options as PoolOptions
   if (!connectionString) return `postgres://${name}${port ? `:${port}` : ''}/${database}`
   return connectionString.startsWith('postgres') ? redactUrl(connectionString) : 'postgres://'
 }
 
-/** The options by which a pool reaches its database. These are read from a client, which applies `pg`'s defaults. */
+/** The connection options that are read from a client instead of the pool, because a client applies `pg`'s defaults. */
 const resolvedOptions = ['host', 'port', 'database', 'user', 'password', 'ssl']
 const otherOptions = [
   'connectionString',
@@ -63,7 +66,10 @@ const otherOptions = [
   'keepAliveInitialDelayMillis',
 ]
 
-/** What another thread needs to connect like a pool; undefined if that includes a function or a class. */
+/**
+ * Returns the options that another thread needs to connect the same way as a pool, or undefined if they include a
+ * function or class.
+ */
 export function getPoolConfig(pool: DatabasePool): object | undefined {
   const options = pool.options as Readonly<Record<string, unknown>>
   const { Client } = pool as { readonly Client?: new (options: object) => Readonly<Record<string, unknown>> }
@@ -76,33 +82,35 @@ export function getPoolConfig(pool: DatabasePool): object | undefined {
   ])
 }
 
-/** Whether a pool verifies its server without the default certificate authorities. */
+/** Whether a pool verifies its server with its own certificate authorities instead of the default ones. */
 export function hasCustomCa(pool: DatabasePool): boolean {
   const { Client } = pool as { readonly Client?: new (options: object) => { readonly ssl?: ConnectionOptions } }
   const ssl = Client && new Client(pool.options).ssl
   return Boolean(ssl?.ca ?? ssl?.secureContext)
 }
 
-/** The module `pg`, as far as this thread needs it. */
+/** The parts of the `pg` module that the main thread needs. */
 export interface PgModule {
   readonly defaults: Readonly<Record<string, unknown>>
   readonly Pool: new (options: object) => DatabasePool
 }
 
-/** The module `pg`, if the program has loaded it. If not, the program cannot have changed the module's defaults. */
+/**
+ * Returns the `pg` module if the application has loaded it. If it hasn't, it can't have changed the module's defaults.
+ */
 export function getLoadedPgModule(): PgModule | undefined {
   try {
     const load = createRequire(import.meta.url)
     // The name is computed, because a bundler would resolve a literal name and fail where `pg` is not installed.
     const cached = load.cache[load.resolve(['p', 'g'].join(''))]
-    // While an `import` is under way, the cache already has the module, without its exports.
+    // While an `import` is in progress, the module is already in the cache but has no exports yet.
     return cached?.loaded === true ? (cached.exports as PgModule) : undefined
   } catch {
     return undefined
   }
 }
 
-/** The defaults of `pg` for another thread; undefined if they include a function. */
+/** Returns a copy of `pg`'s defaults for another thread, or undefined if they include a function. */
 export function getPgDefaults({ defaults }: PgModule): object | undefined {
   return cloneOptions(
     [...resolvedOptions, 'options', 'application_name', 'sslnegotiation'].map((name) => [name, defaults[name]]),

@@ -8,18 +8,21 @@ import { groupEvents, type BatchArguments, type BatchEvents } from './wire.js'
 
 const log = createDebug('telepathine:queue')
 
-/** Interval between looks (reconciliation steps); see {@link Steps}. */
+/** Interval between reconciliations; see {@link BatchRunner}. */
 export const reconcileIntervalMs = 1_000
-/** Retry delay after a failed step, unless a call triggers a step sooner. */
+/** Retry delay after a failed batch, unless a call triggers a batch sooner. */
 const retryDelayMs = 250
 
-/** A component of the engine that does its work in steps. It receives the result of each step. */
+/** A component of the engine that adds its work to batches, and receives the result of each one. */
 export interface BatchParticipant {
-  /** Adds its work to a step. Returns the function that receives the step's events. */
+  /** Adds this component's pending work to a batch. Returns a function that receives the batch's events. */
   contribute(args: BatchArguments, isReconciliation: boolean): (events: BatchEvents) => void
-  /** The last step has failed, and may have had its effect. After a transient failure, unsent work MUST stay due. */
+  /**
+   * Called when a batch fails, in which case it may still have taken effect. After a transient failure, unsent work
+   * MUST remain pending.
+   */
   onBatchFailed(error: unknown): void
-  /** Whether this part has work for another step. */
+  /** Whether this component has work for another batch. */
   readonly isDue: boolean
 }
 
@@ -27,21 +30,23 @@ export interface BatchRunnerDeps {
   readonly database: Database
   readonly lease: ProcessLease
   readonly keepMs: number
-  /** Called once a second, before a look. */
+  /** Called once a second, before a reconciliation. */
   readonly onTick: () => void
-  /** Called after the parts have received the events of a step. */
+  /** Called after all participants have received the events of a batch. */
   readonly afterBatch: (events: BatchEvents) => void
-  /** The lease of another process has ended. */
+  /** Called when another process's lease has expired. */
   readonly onLeaseExpired: (process: string) => void
 }
 
 /**
- * Runs the steps of this process, one at a time. A step is one statement with all work that has come up since the last
- * one: new jobs, outcomes, wanted jobs, locks. So the cost of a job falls as the load rises.
+ * Runs this process's batches, one at a time. A batch is one call to the SQL function `step`, and contains all work
+ * that has accumulated since the previous one: new jobs, outcomes, requests for jobs, and locks. The cost per job
+ * therefore falls as the load rises.
  *
- * A look is a step that also finds ended leases, and compares what this process holds with the database. It runs once a
- * second and after each failure, so a lost answer or a lost notice only causes a delay. If the process holds very
- * many jobs or locks, each look compares another part of them.
+ * A *reconciliation* (called a "look" in the SQL) is a batch that also finds expired leases, and compares the jobs and
+ * locks that this process holds with the database. It runs once a second and after each failure, so a lost response or
+ * notice only causes a delay. If the process holds very many jobs or locks, each reconciliation compares a different
+ * subset.
  */
 export class BatchRunner {
   readonly participants: BatchParticipant[] = []
@@ -52,7 +57,7 @@ export class BatchRunner {
   #isReconcileDue = true
   #isSweepDue = false
   #isClosed = false
-  /** When a step last failed, on the monotonic clock. */
+  /** When a batch last failed, on the monotonic clock. */
   #failedAt = -Infinity
   #cancelTick: (() => void) | undefined
   #cancelReconcile: (() => void) | undefined
@@ -70,7 +75,7 @@ export class BatchRunner {
     })
   }
 
-  /** Runs a step soon. */
+  /** Schedules a batch. */
   request(): void {
     this.#isDue = true
     if (!this.#isClosed) this.#running ??= this.#run()
@@ -81,7 +86,7 @@ export class BatchRunner {
     this.request()
   }
 
-  /** Resolves when the steps of earlier calls have ended. No further step begins. */
+  /** Resolves once the batches for earlier calls have finished. No more batches are started after that. */
   async close(why: Error): Promise<void> {
     this.#isClosed = true
     this.#cancelTick?.()
@@ -92,7 +97,7 @@ export class BatchRunner {
 
   async #run(): Promise<void> {
     do {
-      // Waits a turn, so that callers that the last step has answered can add their next work to this step.
+      // Yield to the event loop, so that callers resumed by the previous batch can add their next work to this one.
       await new Promise((resolve) => setImmediate(resolve))
     } while (
       (await this.#runBatch()) &&
@@ -101,7 +106,7 @@ export class BatchRunner {
     this.#running = undefined
   }
 
-  /** Runs one step, and resolves to whether another may follow at once. */
+  /** Runs one batch, and resolves to whether another may follow immediately. */
   async #runBatch(): Promise<boolean> {
     const { database, lease, keepMs } = this.#deps
     const isReconciliation = this.#isReconcileDue || lease.term === undefined
@@ -139,7 +144,7 @@ export class BatchRunner {
   }
 
   #checkLeaseExpiry({ lease = [] }: BatchEvents): void {
-    // An outage lets all leases expire. Other processes get one lease period to renew before they are evicted.
+    // An outage can make all leases expire, so other processes get one lease period to renew before they are evicted.
     const isSteady = systemClock.now() - this.#failedAt > leaseMs
     for (const [process, leftMs] of lease) if (leftMs <= 0 && isSteady) this.#deps.onLeaseExpired(process)
     const nextEndMs = Math.min(...lease.map(([, leftMs]) => (leftMs > 0 ? leftMs : Infinity)))

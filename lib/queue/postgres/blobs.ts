@@ -1,12 +1,18 @@
-/** Large values, which travel in pieces so that no statement grows with them; see `sql/blobs.ts`. */
+/** Transfers large values in chunks, so that the size of a statement stays bounded; see `sql/blobs.ts`. */
 import type { SqlClient } from './database.js'
 import { maxArgumentBytes } from './sql/define.js'
 import { hexToBytes, type Hex, type SchemaInfo } from './wire.js'
 
-/** One statement's part of a blob. A further piece has its number; the first bytes have the count of further pieces. */
+/**
+ * The part of a blob that one statement writes. The first chunk carries the number of additional chunks (`pieces`), and
+ * each additional chunk carries its index (`piece`).
+ */
 export type BlobChunk = readonly [place: { readonly piece: number } | { readonly pieces: number }, bytes: Uint8Array]
 
-/** The pieces of a blob, in the order of their statements. The first bytes come last, and make the blob visible. */
+/**
+ * Splits a blob into chunks, in the order in which they must be written. The first chunk is written last, because it
+ * makes the blob visible.
+ */
 export function splitBlob({ version }: SchemaInfo, bytes: Uint8Array): BlobChunk[] {
   if (version === 1) return [[{ pieces: 0 }, bytes]]
   const pieces: BlobChunk[] = []

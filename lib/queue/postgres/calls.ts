@@ -1,19 +1,19 @@
 import { getFailureInfo, markUnsent } from '../failures.js'
 import { maxResultBytes, maxRows, maxArgumentBytes } from './sql/define.js'
 
-/** Approximate size of the JSON around the bytes of an item. */
+/** Approximate size of the JSON syntax that each item adds to a statement, in bytes. */
 const itemOverheadBytes = 128
 
-/** A call of the engine that waits for its statement. */
+/** An engine call that is waiting for its statement. */
 export interface PendingCall<Item, Result> {
   readonly item: Item
-  /** The size that the call adds to a statement. */
+  /** How many bytes the call adds to a statement. */
   readonly bytes: number
   readonly resolve: (result: Result) => void
   readonly reject: (error: unknown) => void
 }
 
-/** Calls that will share a statement. Bounded by what the callers request at a time. */
+/** Queues calls so that they can share a statement. Its size is bounded by the number of concurrent calls. */
 export class CallQueue<Item, Result> {
   #waiting: PendingCall<Item, Result>[] = []
 
@@ -21,16 +21,16 @@ export class CallQueue<Item, Result> {
     return this.#waiting.length === 0
   }
 
-  /** @param size the bytes in the item, which travel as hex */
+  /** @param size the size of the item's binary data, which is sent as hex */
   add(item: Item, size = 0): Promise<Result> {
     const bytes = itemOverheadBytes + 2 * size
     return new Promise((resolve, reject) => this.#waiting.push({ item, bytes, resolve, reject }))
   }
 
   /**
-   * Removes the oldest calls, as many as fit into a statement.
+   * Removes and returns as many of the oldest calls as fit in a statement.
    *
-   * @param keyOf a call that repeats an earlier call's key waits for a later statement
+   * @param keyOf returns a call's key. A call with the same key as an earlier one waits for a later statement.
    */
   take(keyOf?: (item: Item) => string): PendingCall<Item, Result>[] {
     const taken: PendingCall<Item, Result>[] = []
@@ -48,14 +48,14 @@ export class CallQueue<Item, Result> {
     return taken
   }
 
-  /** Returns calls that a statement has not answered. */
+  /** Puts calls that a statement didn't handle back at the front of the queue. */
   putBack(calls: readonly PendingCall<Item, Result>[]): void {
     this.#waiting.unshift(...calls)
   }
 
   /**
-   * Rejects the calls of a failed statement, and the waiting calls, which would otherwise sit out another timeout.
-   * After a transient failure, the calls that were not sent stay.
+   * Rejects the calls of a failed statement. It also rejects the waiting calls, which would otherwise wait for another
+   * timeout. After a transient failure, unsent calls stay queued instead.
    */
   fail(taken: readonly PendingCall<Item, Result>[], error: unknown): void {
     const { isUnsent, isTransient } = getFailureInfo(error)
@@ -67,7 +67,7 @@ export class CallQueue<Item, Result> {
   }
 }
 
-/** The first `count` items, without iterating over the rest. */
+/** Returns the first `count` items, without iterating over the rest. */
 export function takeFirst<Item>(items: Iterable<Item>, count: number): Item[] {
   const first: Item[] = []
   for (const item of items) if (first.push(item) === count) break
@@ -75,15 +75,16 @@ export function takeFirst<Item>(items: Iterable<Item>, count: number): Item[] {
 }
 
 /**
- * Makes a function whose calls share statements, one statement at a time. A call may name a group. If the calls do not
- * fit into one statement, the groups take turns, so the backlog of one group does not hold up the others.
+ * Creates a function that batches its calls into statements, and runs one statement at a time. A call can specify a
+ * group. If the calls don't fit in one statement, the groups are served round-robin, so that one group's backlog
+ * doesn't delay the others.
  *
- * @param run resolves to the results of the first items. The others go into a later statement
+ * @param run resolves to the results for the first items. Any remaining items go into a later statement.
  */
 export function batched<Item, Result>(
   run: (items: Item[]) => Promise<Result[]>,
 ): (item: Item, size?: number, group?: string) => Promise<Result> {
-  /** The groups, in the order of their turns. A group stays here while its statement runs. */
+  /** The groups in round-robin order. A group stays in the map while its statement runs. */
   const groups = new Map<string, CallQueue<Item, Result>>()
 
   const runOne = async (): Promise<void> => {

@@ -11,14 +11,14 @@ import { markUnsent } from '../failures.js'
 import { hasCustomCa } from './address.js'
 import { watchStandby } from './standby.js'
 
-/** Time limit of a statement. It also limits opening a connection, unless the pool sets its own limit. */
+/** Timeout for a statement. It also applies to opening a connection, unless the pool sets its own timeout. */
 export const statementTimeoutMs = 5_000
-/** Time that the server has to confirm the end of a connection. */
+/** How long to wait for the server to confirm that a connection is closed. */
 const closeTimeoutMs = 1_000
 
 export const insufficientPrivilege = '42501'
 
-/** Resolves to undefined if the role lacks a right. */
+/** Resolves to undefined instead of rejecting if the role lacks a privilege. */
 export function ignorePermissionError<T>(response: Promise<T>): Promise<T | undefined> {
   return response.catch((error: unknown) =>
     errorCodeOf(error) === insufficientPrivilege ? undefined : Promise.reject(error),
@@ -27,10 +27,13 @@ export function ignorePermissionError<T>(response: Promise<T>): Promise<T | unde
 
 const ignore = (): void => undefined
 
-/** Runs a statement. Resolves to its rows, whose columns MUST be text: users may change how `pg` parses other types. */
+/**
+ * Runs a statement and resolves to its rows. All columns MUST be text, because the application may have changed how
+ * `pg` parses other types.
+ */
 export type Query = (text: string, values?: unknown[]) => Promise<(string | null)[][]>
 
-/** A client of `pg` from the moment that its pool lends it. */
+/** Wraps a `pg` client while it is checked out of its pool. */
 export class PgConnection {
   readonly #client: PoolClient
   readonly #sqlComment: string
@@ -41,8 +44,8 @@ export class PgConnection {
   #isQueryInFlight = false
 
   /**
-   * @param mark a comment that begins each statement
-   * @param broke called if the server or the network ends the connection
+   * @param sqlComment an SQL comment to prepend to each statement
+   * @param onBroken called if the server or the network closes the connection
    */
   static async open(
     pool: Pool,
@@ -50,13 +53,14 @@ export class PgConnection {
     onBroken: (connection: PgConnection) => void,
   ): Promise<PgConnection> {
     const timeoutMs = getConnectTimeoutMs(pool.options)
-    // A callback attaches the error listener at once. With a promise, the client could emit an unhandled error first.
+    // Use a callback so that the error listener is attached immediately. With a promise, the client could emit an
+    // unhandled error first.
     const opening = new Promise<PgConnection>((resolve, reject) => {
       pool.connect((error, client) =>
         client ? resolve(new PgConnection(client, sqlComment, onBroken)) : reject(error),
       )
     })
-    // The pool's own timeout may fire first. Its message names no duration, so the error below replaces it.
+    // The pool's own timeout may fire first. Its message doesn't include the duration, so the error below replaces it.
     const connection = await raceTimeout(refSystemTimers, timeoutMs, opening).catch((error: unknown) => {
       const why = explainUntrustedCert(error)
       if (why !== undefined && !hasCustomCa(pool)) {
@@ -80,7 +84,7 @@ export class PgConnection {
     this.#checkStandby = watchStandby(client)
   }
 
-  /** The id of the server process. Behind a pooler, the id is made up. */
+  /** The PID of the backend (server process). Behind a pooler, it isn't a real PID. */
   get pid(): number {
     return Math.trunc(Number((this.#client as { readonly processID?: number | null }).processID)) || 0
   }
@@ -101,11 +105,13 @@ export class PgConnection {
       .query<string[]>({ text: this.#sqlComment + text, values, rowMode: 'array' })
       .finally(() => (this.#isQueryInFlight = false))
     this.#checkStandby()
-    // a text with several statements has a result for each
+    // A query with several statements returns one result for each, so use the last one.
     return [results].flat().at(-1)?.rows ?? []
   }
 
-  /** Whether a statement has failed because the connection ended. A server reports that before it hangs up. */
+  /**
+   * Whether a statement failed because the connection was closed. The server sends such an error before it disconnects.
+   */
   isDisconnectError(error: unknown): boolean {
     return this.#isBroken || /^(57P|08)/.test(String(errorCodeOf(error)))
   }
@@ -118,25 +124,27 @@ export class PgConnection {
   }
 
   /**
-   * Closes the connection, and waits up to `closingMs` for the socket to end. For an idle connection, that end shows
-   * that the server process has exited.
+   * Closes the connection, and waits up to `closeTimeoutMs` for the socket to close. If the connection was idle, that
+   * confirms that its backend has exited.
    */
   async close(): Promise<void> {
     if (this.#isReleased) return
     this.#isReleased = true
     const ended = new Promise((resolve) => this.#client.once('end', resolve))
     this.#client.release(true)
-    // With `pipeline`, `pg` would keep the socket until the answer comes, which may be never.
+    // With the `pipeline` option, `pg` would keep the socket open until the response arrives, which may be never.
     if (this.#isQueryInFlight) this.#socket?.destroy?.()
     await raceTimeout(refSystemTimers, closeTimeoutMs, ended)
   }
 }
 
 /**
- * The time that a connection has to open. `connect_timeout` and `PGCONNECT_TIMEOUT` are in seconds, as for libpq.
+ * Returns the timeout for opening a connection, in ms. `connect_timeout` and `PGCONNECT_TIMEOUT` are in seconds, as in
+ * libpq.
  *
- * 0 gives the default, because one connection that never opens would stop the queue for good. `pg` ignores the
- * variable, so a low value is meant for other programs, and does not shorten the default.
+ * A value of 0 selects the default, because a connection that never opens would stall the queue permanently. `pg`
+ * ignores the environment variable, so a low value is assumed to be meant for other programs, and doesn't shorten the
+ * default.
  */
 export function getConnectTimeoutMs(
   options: Pick<Pool['options'], 'connectionString' | 'connectionTimeoutMillis'>,
@@ -148,25 +156,31 @@ export function getConnectTimeoutMs(
 }
 
 /**
- * Whether PgBouncer has refused a statement because it has no server. Only the text shows that: the code is the same
- * for a server that is lost within the statement.
+ * Whether PgBouncer rejected a statement because it has no server connection. Only the message reveals this, because
+ * the code is the same when the server is lost during the statement.
  */
 export function isPoolerRejection(error: unknown): boolean {
   const rejectionPattern = /^(pgbouncer cannot connect to server|server login has been failing|query_wait_timeout)/
   return errorCodeOf(error) === '08P01' && rejectionPattern.test(errorMessage(error))
 }
 
-/** Whether a read-only server has refused a statement. The statement has then written nothing. */
+/** Whether a read-only server rejected a statement, in which case the statement wrote nothing. */
 export function isReadOnlyError(error: unknown): boolean {
   return errorCodeOf(error instanceof TelepathineError ? error.cause : error) === '25006'
 }
 
-/** A read-only server refuses a whole statement for one write in it. A read in that statement then goes on `alone`. */
+/**
+ * Runs `fallback` if a read-only server rejects a shared statement. The server rejects the whole statement because of a
+ * single write, so a read that was batched into it has to be retried separately.
+ */
 export function withReadOnlyFallback<T>(shared: Promise<T>, fallback: () => Promise<T>): Promise<T> {
   return shared.catch((error: unknown) => (isReadOnlyError(error) ? fallback() : Promise.reject(error)))
 }
 
-/** The error of a failed statement. A host with several addresses fails with an error for each, and no message. */
+/**
+ * Converts a failed statement's error to `ERR_QUEUE`. A host with several addresses fails with an `AggregateError` that
+ * has no message, so the individual messages are joined.
+ */
 export function toQueueError(cause: unknown): TelepathineError {
   if (cause instanceof TelepathineError) return cause
   const message = cause instanceof AggregateError ? cause.errors.map(errorMessage).join(', ') : errorMessage(cause)

@@ -8,9 +8,9 @@ import type { SchemaInfo } from './wire.js'
 
 const log = createDebug('telepathine:queue')
 
-/** Time limit of a statement with the functions of version 1, which return all pages at once. */
+/** Statement timeout for version 1 of the SQL functions, which return all pages in a single result. */
 const longStatementTimeoutMs = 30_000
-/** A statement's time limit grows by 1 ms for this many bytes of arguments. */
+/** A statement's timeout grows by 1 ms for every this many bytes of arguments. */
 const bytesPerTimeoutMs = 1_000
 
 const deadlock = '40P01'
@@ -18,17 +18,17 @@ const serializationFailure = '40001'
 /** The idle timeout releases the row locks of a process that stalls before its commit. */
 const beginSql = `begin isolation level read committed; set local idle_in_transaction_session_timeout = ${statementTimeoutMs}`
 
-/** The functions that change nothing for users. `empty_inbox` only moves jobs that are stored already. */
+/** The SQL functions that make no user-visible changes. `empty_inbox` only moves jobs that are already stored. */
 const readOnlyFunctions = new Set(
   'blob depths empty_inbox has list peers place read read_group record_changes rules'.split(' '),
 )
 
-/** The row that ends a page if another page follows. It holds the arguments of the next call. */
+/** The last row of a page when more pages follow. It contains the arguments for the next call. */
 interface NextPage {
   readonly next: object
 }
 
-/** The methods of a {@link Database}, which need no `this`. */
+/** The methods of a {@link Database} as standalone functions that can be destructured. */
 export interface SqlClient {
   readonly call: Database['call']
   readonly pages: Database['pages']
@@ -36,11 +36,11 @@ export interface SqlClient {
   readonly version: number
 }
 
-/** Calls the functions of the schema on one lane. Every failure is `ERR_QUEUE`. */
+/** Calls the schema's SQL functions through one statement scheduler. All failures are reported as `ERR_QUEUE`. */
 export class Database {
   readonly #scheduler: StatementScheduler
   readonly #installed: SchemaInfo
-  /** Whether transactions have a stricter isolation by default. The functions need `read committed`. */
+  /** Whether the default isolation level is stricter than `read committed`, which the SQL functions require. */
   #hasStricterIsolation: boolean
 
   constructor(scheduler: StatementScheduler, installed: SchemaInfo, hasStricterIsolation: boolean) {
@@ -54,18 +54,21 @@ export class Database {
     return this.#installed.version
   }
 
-  /** Runs a query that locks no row, so it needs no function, and works in each version. `@` stands for the schema. */
+  /**
+   * Runs a plain query that locks no rows. It needs no SQL function, so it works with every schema version. `@` stands
+   * for the schema.
+   */
   select(kind: string, text: string): ReturnType<Query> {
     const statement = text.replaceAll('@', this.#installed.schema)
     return runReadOnly(() => this.#scheduler.use(kind, statementTimeoutMs, ({ query }) => query(statement)))
   }
 
-  /** Resolves to the rows of a function. */
+  /** Calls an SQL function, and resolves to its rows. */
   call<Row>(name: string, args: unknown, payload?: Uint8Array): Promise<Row[]> {
     return this.#call(name, args, payload, statementTimeoutMs)
   }
 
-  /** Resolves to the rows of all pages. Other calls have their turns in between. */
+  /** Calls a paginated SQL function, and resolves to the rows of all pages. Other calls can run between pages. */
   async pages<Row>(name: string, args: object): Promise<Row[]> {
     const timeoutMs = this.#installed.version === 1 ? longStatementTimeoutMs : statementTimeoutMs
     const rows: Row[] = []
@@ -86,7 +89,7 @@ export class Database {
         if (version === 1) return await this.#callFirstVersion(query, name, values)
         return String((await query(`call ${schema}.call_${version}('${name}', $1, $2, null)`, values))[0]?.[0])
       } catch (error) {
-        // A serialization failure and a deadlock both roll the statement back, so repeating it is safe.
+        // A serialization failure and a deadlock both roll the statement back, so it is safe to retry.
         if (errorCodeOf(error) === serializationFailure && !this.#hasStricterIsolation)
           this.#hasStricterIsolation = true
         else if (errorCodeOf(error) !== deadlock) throw error
@@ -95,12 +98,16 @@ export class Database {
       }
     }
     const sendingMs = (json.length + (payload?.length ?? 0)) / bytesPerTimeoutMs
-    // A step is put together anew for each try, so that a consumer or a lock can end during an outage.
+    // A batch (`step`) isn't retried here. It is rebuilt for each attempt, so that a consumer or lock request can end
+    // during an outage.
     const send = () => this.#scheduler.use(name, timeoutMs + sendingMs, ({ query }) => run(query), name === 'step')
     return JSON.parse(await (readOnlyFunctions.has(name) ? runReadOnly(send) : send())) as Row[]
   }
 
-  /** The schema of release 1.2.0 has no procedure that sets the isolation, and no function that only renews. */
+  /**
+   * Calls a function in the schema of release 1.2.0, which has neither a procedure that sets the isolation level nor a
+   * `renew` function.
+   */
   async #callFirstVersion(query: Query, name: string, values: unknown[]): Promise<string> {
     const { schema } = this.#installed
     const hasStricterIsolation = this.#hasStricterIsolation
@@ -112,7 +119,7 @@ export class Database {
       if (hasStricterIsolation) await query('commit')
       return `[${rows.join()}]`
     } catch (error) {
-      // After these two errors, the connection stays in use.
+      // Roll back, because the connection stays in use after these two errors.
       if (hasStricterIsolation && (errorCodeOf(error) === deadlock || isReadOnlyError(error))) await query('rollback')
       throw error
     }

@@ -7,31 +7,33 @@ import { maxArgumentBytes } from './sql/define.js'
 import type { BatchParticipant, BatchRunner } from './batch-runner.js'
 import { toDedupedArgument, type SchemaInfo, type BatchArguments, type BatchEvents } from './wire.js'
 
-/** Most ids in a step. */
+/** Maximum number of `dedupe` IDs in one batch. */
 const maxIdsPerBatch = 200
-/** Approximate size of the JSON around the bytes of a job, which travel as hex. */
+/** Approximate size of the JSON around a job's bytes, which are sent as hex. */
 const jsonOverheadBytes = 200
-/** A locked job is retried after a pause that doubles from `lockedMs` to `lockedMsMax`. */
+/** A locked job is retried after a delay that doubles from `minLockRetryMs` to `maxLockRetryMs`. */
 const minLockRetryMs = 2
 const maxLockRetryMs = 250
-/** The longest pause grows by this much for each locked job, so that their retries leave time for other work. */
+/** The maximum retry delay grows by this much per locked job, so that their retries leave time for other work. */
 const retryMsPerLockedJob = 10
 
-/** The calls for one id, oldest first. */
+/** The pending calls for one `dedupe` ID, oldest first. */
 interface IdCalls {
   readonly id: string
   readonly calls: Omit<PendingCall<DedupedJob, string>, 'bytes'>[]
   retryDelayMs: number
 }
 
-/** The first `count` calls of an id, as one job of a step. */
+/** The first `count` calls for an ID, merged into one job in the in-flight batch. */
 interface SentCalls {
   readonly waiting: IdCalls
   readonly count: number
   readonly job: DedupedJob
 }
 
-/** The pause before retrying a job that another transaction has locked. `count` is the number of locked jobs. */
+/**
+ * Returns the delay before retrying a job that another transaction has locked. `count` is the number of locked jobs.
+ */
 export function nextLockRetryMs(lastMs: number, count: number): number {
   return Math.min(Math.max(minLockRetryMs, 2 * lastMs), Math.max(maxLockRetryMs, retryMsPerLockedJob * count))
 }
@@ -44,14 +46,14 @@ export function assertDedupeSupported({ version, schema }: SchemaInfo): void {
 }
 
 /**
- * Jobs with an id of `dedupe` on their way into a step. The calls for one id keep their order, and share one argument.
- * An id that another transaction has locked waits here, so that it delays no other work.
+ * Collects jobs with a `dedupe` ID for the next batch. Calls for the same ID keep their order, and are merged into one
+ * job. An ID that another transaction has locked waits here, so that it doesn't delay other work.
  */
 export class PendingDedupedJobs implements BatchParticipant {
   readonly #runner: BatchRunner
   readonly #byId = new Map<string, IdCalls>()
   readonly #due = new Set<IdCalls>()
-  /** The locked ids, with functions that cancel their timers. */
+  /** The IDs that another transaction has locked, each with a function that cancels its retry timer. */
   readonly #retryTimers = new Map<IdCalls, () => void>()
   #sent: readonly SentCalls[] = []
 

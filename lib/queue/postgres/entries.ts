@@ -1,4 +1,4 @@
-/** Values and records, which share a table. The records are the group without a name. */
+/** Implements values and records, which share a table. Records are stored in the group with an empty name. */
 import { type EngineRecords, type EngineValue, type EngineValues, isLeaseGroup, type NewJob } from '../engine.js'
 import { batched } from './calls.js'
 import type { SqlClient } from './database.js'
@@ -22,10 +22,13 @@ interface KeyRange {
   readonly limit: number
 }
 
-/** What a key counts towards the size of a statement. */
+/** The estimated size of one listed key, used to limit the size of a statement. */
 const estimatedKeyBytes = 16
 
-/** Lists keys. Calls that overlap share a statement, as a host of entities lists a thousand groups when it starts. */
+/**
+ * Creates the function that lists keys. Concurrent calls share a statement, because an entity host lists about a
+ * thousand groups at startup.
+ */
 function createKeyLister({ select }: SqlClient): EngineValues['keys'] {
   const list = batched(async (ranges: KeyRange[]) => {
     const given = ranges.map(
@@ -46,15 +49,15 @@ function createKeyLister({ select }: SqlClient): EngineValues['keys'] {
 }
 
 /**
- * The identity of the database. Empty if this role may not read the server's identifier, because roles with different
- * rights would otherwise disagree about the same database.
+ * Resolves to the identity of the database. It is empty if this role may not read the server's identifier, because
+ * roles with different privileges would otherwise disagree about the same database.
  */
 async function getDatabaseIdentity({ call, version }: SqlClient): Promise<string> {
   const [place = ''] = version === 1 ? [] : await call<string>('place', {})
   return /^-?\d{15,} /.test(place) ? place : ''
 }
 
-/** Reads and writes single entries. Calls that overlap share a statement. */
+/** Creates the functions that read and write individual entries. Concurrent calls share a statement. */
 function createEntryAccess({ call }: SqlClient, onJobsStaged: () => void) {
   const read = batched(async (entryKeys: EntryKey[]) => {
     const rows = await call<[revision: number, bytes: Hex] | [null, null]>('read', entryKeys)
@@ -70,8 +73,8 @@ function createEntryAccess({ call }: SqlClient, onJobsStaged: () => void) {
 }
 
 /**
- * @param forLeases the same functions, on the connection that is reserved for leases
- * @param staged called when jobs were added to the inbox
+ * @param forLeases a client for the connection that is reserved for leases
+ * @param onJobsStaged called after jobs were added to the inbox
  */
 export function createEntryApis(
   functions: SqlClient,

@@ -1,13 +1,13 @@
 /**
- * The database finds held jobs only by their holder, so a statement that looks for a held job reads all jobs of its
- * holder. A process therefore spreads very many jobs over several holders, whose ids differ from its own in the last
- * four digits.
+ * An ID under which a process holds jobs. The database indexes held jobs only by holder, so a statement that searches
+ * for one reads all jobs of that holder. A process with very many jobs therefore spreads them over several holders,
+ * whose IDs differ from the process ID in the last four digits.
  */
 import { randomUUID } from 'node:crypto'
 import type { DeliveryKey, BatchArguments } from './wire.js'
 
 export interface Holder {
-  /** Undefined for the first holder, which uses the id of the process. */
+  /** Undefined for the first holder, which uses the process ID. */
   readonly id: string | undefined
   readonly keys: Set<DeliveryKey>
 }
@@ -21,8 +21,8 @@ export function newProcessId(): string {
 }
 
 /**
- * The holders of one process. An empty holder is kept, because the database may list jobs under it that this process
- * does not know.
+ * The holders of one process. An empty holder is never removed, because the database may list jobs under it that this
+ * process doesn't know about.
  */
 export class HolderPool {
   readonly #process: string
@@ -30,7 +30,7 @@ export class HolderPool {
   readonly #all: Holder[] = [{ id: undefined, keys: new Set() }]
   #nextToReconcile = 0
 
-  /** @param jobsMax a holder with so many jobs takes no more */
+  /** @param maxJobs a holder with this many jobs claims no more */
   constructor(process: string, maxJobs: number) {
     this.#process = process
     this.#maxJobs = maxJobs
@@ -44,7 +44,7 @@ export class HolderPool {
     return holder
   }
 
-  /** The next holders, as many as one look compares, and the tokens of their jobs. */
+  /** Returns the next range of holders that fits in one reconciliation, and the tokens of their jobs. */
   nextToReconcile(): Pick<Required<BatchArguments>, 'compared' | 'held'> {
     const first = this.#nextToReconcile
     const held: string[] = []

@@ -1,16 +1,19 @@
-/** Counts jobs for the dashboard. The rows that it reads grow with the number of services, but not of jobs. */
+/**
+ * Counts jobs for the dashboard. The number of rows read grows with the number of job names, but not with the number of
+ * jobs.
+ */
 import type { CountedState, JobCounts } from '../engine.js'
 import type { SqlClient } from './database.js'
 import { byteaLiteral, selectJSON } from './select.js'
 import { maxRows } from './sql/define.js'
 import { type Hex, maxPriority, hexToString } from './wire.js'
 
-/** Each count stops at this number first, and at this multiple in each further round. */
+/** The limit on each count in the first round, and the factor by which that limit grows in each later round. */
 const limitGrowthFactor = 10
-/** Most jobs that a further round counts, over all services. */
+/** Maximum number of jobs that a later round counts, across all job names. */
 const maxJobsPerRound = 100_000
 
-/** The condition and the order of each index that begins with the service. */
+/** The condition and column order of each index whose first column is `service`. */
 const indexes = {
   waiting: ["state = 'ready'", 'service, rank, id'],
   delayed: ["state in ('delayed', 'blocked')", 'service, due, id'],
@@ -39,7 +42,7 @@ export async function countJobs(sql: SqlClient): Promise<JobCounts[]> {
   return [...tallies.values()]
 }
 
-/** Finds the services by jumping through the indexes. */
+/** Finds all job names by skip-scanning the indexes, and counts their jobs up to the initial limit. */
 async function countFirstRound(sql: SqlClient): Promise<Map<Hex, Tally>> {
   const tallies = new Map<Hex, Tally>()
   for (let after = ''; ;) {
@@ -60,7 +63,7 @@ async function countFirstRound(sql: SqlClient): Promise<Map<Hex, Tally>> {
   }
 }
 
-/** Held jobs have no index by service. */
+/** Counts the held jobs. This is done separately because they aren't indexed by job name. */
 async function countHeld(sql: SqlClient, tallies: Map<Hex, Tally>): Promise<void> {
   const query = `select json_build_array(service, count(*))
     from (select service from @.jobs where state = 'held' order by holder limit ${maxJobsPerRound}) held group by service`
@@ -81,7 +84,7 @@ function nextJobNameSql(name: string): string {
   return `least(${firsts.join()})`
 }
 
-/** Counts the jobs of the service in the column `name`. */
+/** Returns an SQL expression that counts up to `limit` jobs in a state, for the job name in the column `name`. */
 function countJobsSql(state: IndexedState, limit: number): string {
   const [condition, order] = indexes[state]
   return `(select count(*) from (

@@ -8,47 +8,56 @@ import { leaseMs } from './sql/define.js'
 const log = createDebug('telepathine:queue')
 
 const renewIntervalMs = 1_000
-/** Pause after a failed renewal. */
+/** Delay before retrying a failed renewal. */
 const retryDelayMs = 250
-/** This process gives up its locks before its lease ends, so that their functions have some time to end. */
+/**
+ * How long this process relies on a renewal. It gives up its locks before the lease expires, so that their functions
+ * have time to finish.
+ */
 const safeLeaseMs = leaseMs - 2_000
 
-/** The lease of this process, with the names of its peers. Renewals have a lane that carries no other work. */
+/**
+ * Maintains this process's lease, which also lists the names of its peers. Renewals use a separate connection, so that
+ * other work can't delay them.
+ */
 export class ProcessLease {
-  /** The id of this process in the database. */
+  /** The ID of this process in the database. */
   readonly process = newProcessId()
   readonly peers = new Set<string>()
   readonly #database: Database
   readonly #onExpiring: () => void
   #term = 0
-  /** Until when this process relies on its lease, on the monotonic clock. */
+  /** The time until which this process relies on its lease, on the monotonic clock. */
   #validUntil = -Infinity
   #renewing: Promise<unknown> | undefined
   #isClosed = false
   #cancelRenewal: (() => void) | undefined
   #cancelExpiryTimer: (() => void) | undefined
 
-  /** @param endangered called when the lease ends soon */
+  /** @param onExpiring called when the lease is about to expire */
   constructor(database: Database, onExpiring: () => void) {
     this.#database = database
     this.#onExpiring = onExpiring
   }
 
   /**
-   * Numbers the unbroken periods of the lease: equal numbers at two moments prove that the lease lasted between them.
-   * Undefined while the lease is in doubt.
+   * A number that identifies the current uninterrupted period of the lease. If it is the same at two points in time,
+   * the lease was held throughout. Undefined while the lease may have expired.
    */
   get term(): number | undefined {
     return systemClock.now() < this.#validUntil ? this.#term : undefined
   }
 
-  /** Resolves when the database has the lease and all peers. Renewals then go on by themselves. */
+  /**
+   * Renews the lease, and resolves once the database has stored it with all peer names. Renewals then continue
+   * automatically.
+   */
   readonly renew = batched(async (callers: void[]) => {
     if (!this.#isClosed) await (this.#renewing = this.#renew())
     return callers
   })
 
-  /** Resolves when the last renewal has ended. */
+  /** Stops renewing the lease. Resolves when any in-flight renewal has finished. */
   async close(): Promise<void> {
     this.#isClosed = true
     await this.#renewing?.catch(() => undefined)
@@ -56,7 +65,10 @@ export class ProcessLease {
     this.#cancelExpiryTimer?.()
   }
 
-  /** The database counts the lease from a later moment than `sentAt`, so this process gives up first. */
+  /**
+   * Renews the lease once. The database measures the lease from a later time than `sentAt`, so this process always
+   * gives up first.
+   */
   async #renew(): Promise<void> {
     const sentAt = systemClock.now()
     try {
@@ -66,7 +78,7 @@ export class ProcessLease {
       throw error
     }
     this.#cancelExpiryTimer?.()
-    // After a stall of this process, the lease may have lapsed before its timer could report that.
+    // If this process stalled, the lease may have expired before the timer could report it.
     if (this.term === undefined) {
       this.#term++
       this.#onExpiring()

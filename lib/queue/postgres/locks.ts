@@ -7,11 +7,11 @@ import type { ProcessLease } from './lease.js'
 import { reconcileIntervalMs, type BatchParticipant, type BatchRunner } from './batch-runner.js'
 import { type Hex, type BatchArguments, type BatchEvents, toHex } from './wire.js'
 
-/** The shortest pause between the tries of a waiter. */
+/** The minimum polling interval for a waiting request. */
 const minPollMs = 10
 /**
- * Most requests that a step tries, and most that it ends. Each grant rewrites one counter, which gets slower with each
- * rewrite in a statement.
+ * Maximum number of lock requests that one batch attempts, and also that it removes. Each grant updates the same
+ * counter row, which gets slower with every update within a statement.
  */
 const maxRequestsPerBatch = 200
 
@@ -19,48 +19,54 @@ interface LockWaiter {
   readonly id: number
   readonly name: Hex
   readonly request: LockRequest
-  /** Resolves to the token; to undefined if the wait has ended. */
+  /** Resolves to the fencing token, or to undefined if the wait was aborted. */
   readonly granted: Deferred<number | undefined>
-  /** Whether the database has answered a try. */
+  /** Whether the database has responded to at least one attempt, so that the request is queued there. */
   hasAttempted: boolean
   readonly startedAt: number
   cancelTimer?: () => void
 }
 
-/** The waiters of this process for one lock. */
+/** This process's waiting requests for one lock. */
 interface LockQueue {
   /** Oldest first. */
   readonly waiters: Set<LockWaiter>
-  /** The turn of the request that was first in the database, when this process last saw it. */
+  /** The ticket number (`turn`) of the first request in the database's queue, when this process last saw it. */
   headTicket?: number | undefined
-  /** When this process last saw the lock pass on, on the monotonic clock. */
+  /** When this process last saw the lock change hands, on the monotonic clock. */
   lastHandoffAt: number
 }
 
 /**
- * The locks of this process. Requests wait in line in the database, and the first one takes the lock in a step of its
- * own process. A lock lasts as long as the lease of that process.
+ * Manages this process's locks. Requests queue in the database, and the first one acquires the lock in a batch run by
+ * its own process. A lock lasts as long as that process's lease.
  */
 export class PgLocks implements BatchParticipant {
   readonly #runner: BatchRunner
   readonly #lease: ProcessLease
   readonly #maxReconciled: number
-  /** The waiting requests, by id. */
+  /** The waiting requests, by ID. */
   readonly #waiters = new Map<number, LockWaiter>()
   readonly #queues = new Map<Hex, LockQueue>()
   readonly #pendingAttempts = new Set<LockWaiter>()
-  /** The held locks, by request id. A lost lock stays, without its callback, until it is released. */
+  /**
+   * The `lost` callbacks of the held locks, by request ID. A lost lock keeps its entry, without a callback, until it is
+   * released.
+   */
   readonly #held = new Map<number, LockRequest['lost'] | undefined>()
-  /** Requests to remove, by id. Each promise resolves after one try: a look removes all that this process forgot. */
+  /**
+   * The requests to remove from the database, by ID. Each promise resolves after one attempt, because reconciliation
+   * removes any request that this process no longer tracks.
+   */
   readonly #pendingRemovals = new Map<number, Deferred<void>>()
   #sentRemovals: readonly Deferred<void>[] = []
-  /** Why the last step has failed. */
+  /** The error from the last batch, if it failed. */
   #lastError: unknown
   #lastId = 0
-  /** The lowest id that the next look compares. */
+  /** The lowest request ID that the next reconciliation compares. */
   #reconcileFromId = 0
 
-  /** @param comparedMax most requests that a look compares */
+  /** @param maxReconciled the maximum number of requests that one reconciliation compares */
   constructor(runner: BatchRunner, lease: ProcessLease, maxReconciled: number) {
     this.#maxReconciled = maxReconciled
     this.#runner = runner
@@ -94,7 +100,7 @@ export class PgLocks implements BatchParticipant {
     return token === undefined ? undefined : { token, release: () => this.#release(id, name) }
   }
 
-  /** A lock may be free. */
+  /** Retries the first local request for a lock, because the lock may have become free. */
   wake(name: Hex): void {
     const [first] = this.#queues.get(name)?.waiters ?? []
     if (first === undefined) return
@@ -106,7 +112,7 @@ export class PgLocks implements BatchParticipant {
     for (const id of this.#held.keys()) this.#reportLost(id, why)
   }
 
-  /** Rejects all waits, and forgets all locks. */
+  /** Rejects all waiting requests, and reports all held locks as lost. */
   close(error: Error): void {
     for (const waiter of this.#waiters.values()) if (this.#removeWaiter(waiter)) waiter.granted.reject(error)
     this.reportAllLost(error.message)
@@ -137,7 +143,7 @@ export class PgLocks implements BatchParticipant {
     return ({ granted = [], unknown = [], behind = [] }) => {
       this.#lastError = undefined
       for (const [id] of unknown) this.#reportLost(id, "the lock's lease has expired")
-      // If the lease was in doubt during the step, a granted lock may already belong to another process.
+      // If the lease may have expired during the batch, a granted lock may already belong to another process.
       const uncertain = new Set(term !== undefined && term === this.#lease.term ? [] : granted.map(([id]) => id))
       if (uncertain.size > 0) this.#tryAfterRenewal(uncertain)
       else for (const [id, token] of granted) this.#grant(id, token)
@@ -150,13 +156,14 @@ export class PgLocks implements BatchParticipant {
   }
 
   /**
-   * A request that is in line keeps waiting, as the database may come back in time. Any other counts as not sent,
-   * because the next look removes it from the database.
+   * Handles a failed batch. A request that is already queued in the database keeps waiting, because the database may
+   * recover in time. Any other request is treated as unsent, because the next reconciliation removes it from the
+   * database.
    */
   onBatchFailed(error: unknown): void {
     this.#lastError = markUnsent(error)
     const { isTransient } = getFailureInfo(error)
-    // The next look wakes the requests in line. The others line up again in the order of their calls.
+    // The next reconciliation retries the queued requests. The others are resubmitted in their original order.
     this.#pendingAttempts.clear()
     for (const waiter of this.#waiters.values()) {
       if (waiter.hasAttempted) continue
@@ -190,10 +197,12 @@ export class PgLocks implements BatchParticipant {
   }
 
   /**
-   * Processes without a cluster get no notices, so a waiter polls. It pauses for a quarter of the time since the lock
-   * last passed on, for each request ahead of it. It never pauses for more than a quarter of its own wait.
+   * Schedules a waiter's next poll, because processes that aren't in a cluster get no notices. The delay is a quarter
+   * of the time since the lock last changed hands, multiplied by the number of requests ahead. It is capped at a
+   * quarter of the time that the waiter has already waited.
    *
-   * @param place unknown after the first try, behind a holder of this process, and with functions before version 4
+   * @param place the waiter's position in the queue. It is unknown after the first attempt, when this process holds the
+   *   lock, and with SQL functions older than version 4.
    */
   #keepWaiting(waiter: LockWaiter, place: readonly [headTicket: number, ahead: number] | undefined): void {
     waiter.hasAttempted = true
@@ -237,7 +246,7 @@ export class PgLocks implements BatchParticipant {
     lost(why)
   }
 
-  /** Returns whether it was waiting. */
+  /** Removes a waiter from the local queue. Returns whether it was waiting. */
   #removeWaiter(waiter: LockWaiter): boolean {
     const queue = this.#queues.get(waiter.name)
     waiter.cancelTimer?.()

@@ -38,7 +38,7 @@ export class JobLookups {
     return (await this.#read([token]))[0]
   }
 
-  /** The outcomes of the first jobs, as many as fit into a statement. */
+  /** Resolves to the outcomes for the first of these tokens, up to the size limit of a statement. */
   async outcomes(tokens: readonly string[]): Promise<(Uint8Array | undefined)[]> {
     const query = `select json_build_array(outcome) from (
         select at, outcome,
@@ -56,7 +56,10 @@ export class JobLookups {
     return (await this.#page(query, 'dead', limit)) as JobPage
   }
 
-  /** Outcomes have only an index by expiry. */
+  /**
+   * Lists the newest finished jobs. Outcomes are indexed only by expiration time, so this filters the newest ones of
+   * all job names.
+   */
   newestFinished(service: string, limit: number, from: string | undefined): Promise<JobPage<FoundJob>> {
     const query = `select json_build_array(token, due || '-' || id, size) from (
         select token, service, due, id, length(outcome) as size from @.jobs
@@ -65,7 +68,7 @@ export class JobLookups {
     return this.#page(query, 'finished', limit)
   }
 
-  /** Lists the tokens first, so that large jobs can be spread over several statements. */
+  /** Reads a page of jobs. It lists their tokens first, so that large jobs can be fetched in several statements. */
   async #page(query: string, state: FoundJob['state'], limit: number): Promise<JobPage<FoundJob>> {
     type Row = [token: string, position: string, size: number]
     const rows = await selectJSON<Row>(this.#sql, 'list', `${query} limit ${limit + 1}`)
@@ -83,7 +86,7 @@ export class JobLookups {
     return { jobs, next: rows.length > limit ? listed.at(-1)?.[1] : undefined }
   }
 
-  /** The jobs that exist, in the order of their tokens. */
+  /** Reads the jobs with these tokens in the given order, and omits any that don't exist. */
   async #read(tokens: readonly string[]): Promise<FoundJob[]> {
     const query = `select coalesce(
         (select json_build_array(token, state, service, attempt - (state <> 'held' or is_parked)::integer, due, bytes,
@@ -113,7 +116,7 @@ function tokenRowsSql(tokens: readonly string[]): string {
   return `json_array_elements_text(convert_from(${byteaLiteral(JSON.stringify(tokens))}, 'utf8')::json)`
 }
 
-/** The numbers of a page's `next`. The first page begins above all. */
+/** Parses a page's `next` cursor. Without a cursor, it returns a position above all others. */
 function parseCursor(from: string | undefined): [bigint, bigint] {
   const [first = 2n ** 63n - 1n, second = 0n] = from?.split('-').map(BigInt) ?? []
   return [first, second]

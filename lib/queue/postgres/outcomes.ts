@@ -6,10 +6,10 @@ import type { JobLookups } from './lookups.js'
 import type { BatchParticipant, BatchRunner } from './batch-runner.js'
 import { hexToBytes, type Hex, type BatchArguments, type BatchEvents } from './wire.js'
 
-/** Most watched jobs that one step reads. */
+/** Maximum number of watched jobs whose outcomes one batch reads. */
 const maxWatchReadsPerBatch = 5_000
 
-/** Reads outcomes, and watches for them: after a notice from the worker, and once a second besides. */
+/** Reads and watches job outcomes. A watched job is checked after a notice from its worker, and also once a second. */
 export class OutcomeReader implements BatchParticipant {
   readonly #runner: BatchRunner
   readonly #watches = new Map<string, Set<OutcomeListener>>()
@@ -17,7 +17,7 @@ export class OutcomeReader implements BatchParticipant {
   readonly #unread = new Set<string>()
   readonly #reads = new CallQueue<string, Uint8Array | undefined>()
   #sent: readonly PendingCall<string, Uint8Array | undefined>[] = []
-  /** Reads without a step, as a read-only server refuses each step. */
+  /** Reads an outcome outside of a batch, because a read-only server rejects every batch. */
   readonly #readDirectly: (token: string) => Promise<Uint8Array | undefined>
   #hasSentWatches = false
   #isPollingDirectly = false
@@ -36,7 +36,7 @@ export class OutcomeReader implements BatchParticipant {
     return withReadOnlyFallback(this.#reads.add(token), () => this.#readDirectly(token))
   }
 
-  /** Returns a function that ends the watch. It reads nothing yet. */
+  /** Registers a listener without reading the outcome yet. Returns a function that removes the listener. */
   watch(token: string, listener: OutcomeListener): () => void {
     const listeners = this.#watches.get(token) ?? new Set()
     this.#watches.set(token, listeners.add(listener))
@@ -47,7 +47,7 @@ export class OutcomeReader implements BatchParticipant {
     }
   }
 
-  /** A job may have an outcome. */
+  /** Schedules a read for a watched job, because it may have an outcome now. */
   wake(token: string): void {
     if (!this.#watches.has(token)) return
     this.#unread.add(token)
@@ -76,7 +76,7 @@ export class OutcomeReader implements BatchParticipant {
       }
       for (const token of watched) this.#report(token, found.get(token))
       if (this.#watches.size === 0) return
-      // this process has sent the outcomes of the jobs that the step has settled
+      // This process sent the outcomes of the jobs that the batch settled, so it doesn't need to read them.
       const stored = new Map(args.changes?.map((change) => [change.token, 'outcome' in change ? change.outcome : null]))
       for (const [token] of settled) if (!watched.has(token)) this.#report(token, stored.get(token))
     }
@@ -87,7 +87,10 @@ export class OutcomeReader implements BatchParticipant {
     if (isReadOnlyError(error) && this.#hasSentWatches && !this.#isPollingDirectly) void this.#pollDirectly()
   }
 
-  /** Reads all watched jobs, as a replica still receives outcomes. After a failure, the next look tries again. */
+  /**
+   * Reads the outcomes of all watched jobs outside of a batch, because a read-only replica still receives new outcomes.
+   * If this fails, the next reconciliation retries it.
+   */
   async #pollDirectly(): Promise<void> {
     this.#isPollingDirectly = true
     this.#unread.clear()

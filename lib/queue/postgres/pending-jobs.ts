@@ -4,7 +4,7 @@ import { linkCostBytes } from './sql/define.js'
 import type { BatchParticipant } from './batch-runner.js'
 import { toJobArgument, type BatchArguments, type BatchEvents } from './wire.js'
 
-/** New jobs on their way into a step. */
+/** Collects new jobs for the next batch. */
 export class PendingJobs implements BatchParticipant {
   readonly #jobs = new CallQueue<NewJob, AddResult>()
   #sent: readonly PendingCall<NewJob, AddResult>[] = []

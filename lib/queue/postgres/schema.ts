@@ -1,18 +1,22 @@
 /**
- * The SQL that creates or upgrades the schema of a queue. This file does not load `pg`.
+ * The SQL that creates or upgrades a queue's schema. This file doesn't load `pg`.
  *
- * Earlier releases go on working in an upgraded schema, and this one works in a schema that it may not upgrade:
+ * Earlier releases keep working with an upgraded schema, and this release works with a schema that it isn't allowed to
+ * upgrade:
  *
- * - **To change or add a function**, raise `functionsVersion` in `wire.ts`. An upgrade installs all functions under
- *   their new names, and leaves the old ones. Arguments and results only gain fields, which the other side may ignore.
- *   So a new schema needs no old code: `forwarders` and `procedures` give the present functions their earlier names.
- * - **To add a table or an index**, append to `tableChanges` in `sql/tables.ts`, and raise `functionsVersion`. Earlier
- *   functions insert without naming columns, so prefer a new table to a new column. That also takes no lock.
- * - **If a function of release 1.2.0 would do harm**, add it to `outdatedEntries`: a forwarder then takes its place.
- *   Later releases call procedures, which an upgrade replaces. If that does not help, raise the format `database`.
- *   Earlier releases then refuse the queue.
+ * - **To change or add a function**, increment `functionsVersion` in `wire.ts`. An upgrade installs all functions under
+ *   new names, and leaves the old ones in place. Arguments and results may only gain fields, which the other side may
+ *   ignore. A new schema therefore needs no old code, because `forwardersSql` and `proceduresSql` expose the current
+ *   functions under their earlier names.
+ * - **To add a table or an index**, append to `tableChanges` in `sql/tables.ts`, and increment `functionsVersion`.
+ *   Earlier functions insert without naming columns, so prefer a new table to a new column. A new table also takes no
+ *   lock.
+ * - **If a function from release 1.2.0 would be harmful**, add it to `replacedV1EntryPoints`, so that a forwarder
+ *   replaces it. Later releases call procedures, which an upgrade replaces anyway. If that isn't enough, increment the
+ *   `database` format version, which makes earlier releases reject the queue.
  *
- * The catalog shows what is installed. Rows cannot, as a truncation removes them.
+ * The system catalog is used to detect what is installed. Rows can't be used for that, because a truncation removes
+ * them.
  */
 import { enqueueFunctions } from './sql/adding.js'
 import { blobFunctions } from './sql/blobs.js'
@@ -44,11 +48,14 @@ const functionsSql = [
 ].join('')
 const entryPoints = [...functionsSql.matchAll(/(\w+)#\(args jsonb, payload bytea\)/g)].map(([, name]) => name as string)
 
-/** The functions that release 1.2.0 calls. Its names have no version. */
+/** The functions that release 1.2.0 calls. Their names have no version suffix. */
 const v1EntryPoints = `step evict peers stage has abort revive rules set_rule refund depths list read read_group replace
   record_changes put_blob blob`.split(/\s+/)
 
-/** The functions of release 1.2.0 that would miss the pieces of a blob, further holders, or a job's losses. */
+/**
+ * The functions of release 1.2.0 that must be replaced, because they would overlook blob chunks, additional holders or
+ * a job's lost workers.
+ */
 const replacedV1EntryPoints = ['evict', 'put_blob', 'blob', 'revive']
 
 const forwardersSql = (names: readonly string[], suffix = ''): string =>
@@ -60,7 +67,10 @@ as $$select * from @.${name}#(args, payload)$$;`,
     )
     .join('')
 
-/** What releases 1.3.0 and 1.4.0 call. Their own functions would never take a quarantined job. */
+/**
+ * Redirects the calls of releases 1.3.0 and 1.4.0 to the current functions, because their own would never claim a
+ * quarantined job.
+ */
 const legacyEntryPointsSql = ['_2', '_3']
   .map((it) => proceduresSql(entryPoints, it) + forwardersSql(['place'], it))
   .join('')
@@ -71,9 +81,10 @@ const relations = inSchema('class', 'rel')
 const routines = inSchema('proc', 'pro')
 
 /**
- * Gives new objects the owner and the rights of the schema's original objects, so that no role loses the queue by an
- * upgrade. Only the owner and its members may run this. Procedures only call functions, with the caller's rights. All
- * roles may execute the procedures, as `grant … on all functions` leaves them out.
+ * Gives new objects the same owner and privileges as the schema's original objects, so that an upgrade doesn't lock any
+ * role out of the queue. Only the owner and its members may run this. Procedures only call functions, with the caller's
+ * privileges, so all roles may execute them. That is necessary because `grant … on all functions` doesn't cover
+ * procedures.
  */
 const copyPrivilegesSql = `
 select relowner::regrole::text into owner_name from ${relations} and relname = 'jobs';
@@ -98,10 +109,11 @@ end loop;
 `
 
 /**
- * The migration is one statement, so it is atomic whatever a tool does about transactions. It has no character that
- * tools take for a placeholder or an escape. It locks no existing table against the queue or its users.
+ * Returns the migration SQL. It is a single statement, so it is atomic however a migration tool handles transactions.
+ * It contains no characters that such tools mistake for placeholders or escapes, and takes no table lock that would
+ * block the queue or its users.
  *
- * @param name a valid name of a queue; see `settingsOf`
+ * @param name a valid queue name; see `parseQueueOptions`
  */
 export function schemaSql(name: string): string {
   const schema = quotedSchemaName(name)

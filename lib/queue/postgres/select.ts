@@ -1,4 +1,4 @@
-/** Plain queries about jobs. They need no function, so they work with each version of the schema. */
+/** Helpers for plain queries about jobs. These need no SQL functions, so they work with every schema version. */
 import type { SqlClient } from './database.js'
 
 /** With misleading statistics the planner would scan or sort the whole table. These settings force the indexes. */
@@ -6,7 +6,7 @@ const plannerSettings = ['enable_seqscan', 'enable_bitmapscan', 'enable_sort', '
   .map((name) => `set local ${name} = off;`)
   .join(' ')
 
-/** Runs a query whose one column is JSON. */
+/** Runs a query that returns a single JSON column, and parses each row. */
 export async function selectJSON<Row>({ select }: SqlClient, kind: string, query: string): Promise<Row[]> {
   const rows = await select(
     kind,
@@ -15,7 +15,9 @@ export async function selectJSON<Row>({ select }: SqlClient, kind: string, query
   return rows.map(([json]) => JSON.parse(String(json)) as Row)
 }
 
-/** A text as an expression of type `bytea`. A query with several statements cannot have parameters. */
+/**
+ * Encodes a string as an SQL expression of type `bytea`, because a query with several statements can't have parameters.
+ */
 export function byteaLiteral(text: string): string {
   return `decode('${Buffer.from(text).toString('hex')}', 'hex')`
 }

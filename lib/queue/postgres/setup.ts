@@ -10,14 +10,20 @@ import { functionsVersion, type SchemaInfo, quotedSchemaName } from './wire.js'
 const log = createDebug('telepathine:queue')
 
 const minServerVersion = 13
-/** Release 1.2.0 creates a schema without the migration lock. If it wins the race, a second try upgrades its schema. */
+/**
+ * Release 1.2.0 creates its schema without taking the migration lock. If it wins the race, a second attempt upgrades
+ * that schema.
+ */
 const maxMigrationAttempts = 2
-/** An upgrade that only gains speed does not wait for a migration tool's transaction, which may stay open for long. */
+/**
+ * An upgrade that only improves performance doesn't wait for a migration tool's transaction, which may stay open for a
+ * long time.
+ */
 const shortLockTimeoutSql = "set local lock_timeout = '1s';\n"
 
 /**
- * Creates or upgrades the schema of a queue. If the upgrade fails, the process uses the functions that are there.
- * Also resolves to whether transactions have a stricter isolation than `read committed` by default.
+ * Creates or upgrades a queue's schema. If the upgrade fails, the process uses the functions that are already
+ * installed. Also resolves to whether the default isolation level is stricter than `read committed`.
  */
 export async function setUpSchema(query: Query, name: string): Promise<[SchemaInfo, hasStricterIsolation: boolean]> {
   const schema = quotedSchemaName(name)
@@ -49,7 +55,9 @@ export async function setUpSchema(query: Query, name: string): Promise<[SchemaIn
   return [{ schema, version, place: place ?? undefined }, hasStricterIsolation]
 }
 
-/** The version of the newest installed functions that this release can call; 0 without a schema. */
+/**
+ * Resolves to the version of the newest installed functions that this release can call, or to 0 if there is no schema.
+ */
 async function getInstalledVersion(query: Query, schema: string): Promise<number> {
   const inCatalog = `select proname::text
     from pg_catalog.pg_proc join pg_catalog.pg_namespace it on it.oid = pronamespace
@@ -57,13 +65,16 @@ async function getInstalledVersion(query: Query, schema: string): Promise<number
   const byName = `select name
     from (select 'step' union select 'call_' || generate_series(2, ${functionsVersion})) it(name)
     where to_regproc($1 || '.' || name) is not null`
-  // Prefers the catalog, because `to_regproc` may answer from a cache that lacks the newest functions.
+  // Prefer the catalog, because `to_regproc` may use a cache that doesn't have the newest functions yet.
   const rows = (await ignorePermissionError(query(inCatalog, [schema.slice(1, -1)]))) ?? (await query(byName, [schema]))
   const versions = rows.map(([name]) => (name === 'step' ? 1 : Number(name?.slice('call_'.length))))
   return Math.max(0, ...versions.filter((version) => version <= functionsVersion))
 }
 
-/** Refuses the tables of a later release. Resolves to false if they have lost their rows. */
+/**
+ * Rejects if the tables have the format of a later release. Resolves to false if the `format` table is empty, as after
+ * a truncation.
+ */
 async function checkFormat(query: Query, schema: string): Promise<boolean> {
   const [[format, release] = []] = await query(
     `select format::text, release from ${schema}.format it order by it.format desc`,

@@ -1,15 +1,21 @@
-/** A commit succeeds although its wait for a standby is cancelled. Only a warning shows that a failover can lose it. */
+/**
+ * Detects a cancelled wait for a synchronous standby. The commit still succeeds in that case, and only a warning shows
+ * that a failover could lose it.
+ */
 
 interface NoticeSource {
   on?(event: 'notice', listener: (notice: { readonly routine?: string | undefined }) => void): unknown
 }
 
-/** Each client gets one lasting listener. A listener for each statement would exceed the emitter's listener limit. */
+/**
+ * Counts the cancelled waits of each client with one permanent listener. A listener per statement would exceed the
+ * emitter's listener limit.
+ */
 const cancellationCounters = new WeakMap<object, { cancelled: number }>()
 
 /**
- * Returns a function that throws if a wait of this client was cancelled since this call. It sees only the warnings of a
- * client of `pg`.
+ * Returns a function that throws if one of this client's waits for a standby has been cancelled since this call. It
+ * only works with `pg` clients, which emit the warning.
  */
 export function watchStandby(client: object): () => void {
   const counter = cancellationCounters.get(client) ?? listen(client)

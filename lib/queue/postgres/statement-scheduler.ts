@@ -6,27 +6,28 @@ import { DisconnectedError, StalledConnectionError, type ConnectionSlot } from '
 
 /** After a failure that took this long, waiting statements fail too, instead of each timing out in turn. */
 const slowFailureMs = 1_000
-/** Pause before each try to connect, while statements wait for the server. */
+/** Delay before each connection attempt during an outage. */
 const reconnectDelayMs = 50
-/** The last try to connect has this long, so that its error shows the real cause. */
+/** The last connection attempt gets at least this long, so that its error shows the real cause instead of a timeout. */
 const minConnectTimeoutMs = 250
 
 type StatementCallback<T> = (connection: PgConnection) => Promise<T>
 
 /**
- * The statements that share a connection slot. Every failure is `ERR_QUEUE`, with the facts of `../failures.ts`.
+ * Queues the statements that share a connection slot. All failures are reported as `ERR_QUEUE`, with the failure info
+ * defined in `../failures.ts`.
  *
- * An outage lasts from a lost or silent connection to the server's next answer. The lack of a connection is transient
- * until the outage has outlasted the slot's time to connect.
+ * An outage starts when the connection is lost or stops responding, and ends with the server's next response. A missing
+ * connection is treated as a transient failure until the outage has lasted longer than the slot's connection timeout.
  */
 export class StatementScheduler {
-  /** Without this, no failure is transient. */
+  /** Whether statements wait for the server during an outage. If false, no failure is treated as transient. */
   waitsInOutages = false
   readonly #slot: ConnectionSlot
-  /** Statements that wait for the connection, by kind. Bounded by what the callers request at a time. */
+  /** The statements that are waiting for the connection, by kind. Bounded by the number of concurrent calls. */
   readonly #waiting = new Map<string, Deferred<void>[]>()
   #isBusy = false
-  /** When the present outage began, on the monotonic clock. */
+  /** When the current outage started, on the monotonic clock. */
   #outageStartedAt: number | undefined
 
   constructor(slot: ConnectionSlot) {
@@ -34,10 +35,12 @@ export class StatementScheduler {
   }
 
   /**
-   * Lends the connection. The time limit begins with the caller's turn, so a burst of calls is only slow. The kinds
-   * take turns, so a burst of one kind does not hold up the others.
+   * Runs a function with the connection once it is available. The timeout starts only then, so a burst of calls is slow
+   * but doesn't time out. The kinds of statement are served round-robin, so a burst of one kind doesn't delay the
+   * others.
    *
-   * @param triesOnce by default, an unsent statement stays the first of its kind after a transient failure
+   * @param triesOnce disables retries. By default, a statement that wasn't sent because of a transient failure is
+   *   retried ahead of the others of its kind.
    */
   async use<T>(kind: string, timeoutMs: number, act: StatementCallback<T>, triesOnce = false): Promise<T> {
     for (let turn = this.#isBusy ? this.#enqueue(kind, 'push') : undefined; ;) {
@@ -55,7 +58,7 @@ export class StatementScheduler {
     }
   }
 
-  /** How much longer statements wait for the server. */
+  /** How much longer statements wait for the server in the current outage. */
   get #remainingOutageWaitMs(): number {
     if (this.#outageStartedAt === undefined || !this.waitsInOutages) return 0
     return this.#outageStartedAt + this.#slot.connectTimeoutMs - performance.now()

@@ -1,4 +1,4 @@
-/** The items of stores. Reads and changes that overlap share a statement. */
+/** Implements key-value stores. Concurrent reads and writes share a statement. */
 import { refSystemTimers } from '../../common/async/timers.js'
 import { sleep } from '../../common/async/wait.js'
 import { TelepathineError } from '../../common/errors.js'
@@ -9,10 +9,10 @@ import { isReadOnlyError, withReadOnlyFallback } from './connection.js'
 import type { SqlClient } from './database.js'
 import { hexToBytes, type Hex, type SchemaInfo, hexToString, toHex } from './wire.js'
 
-/** Pause before retrying a change whose key is reserved for another change. */
+/** Delay before retrying a write whose key is reserved for another write. */
 const reservedRetryMs = 10
 
-/** A read, or a change. A change without bytes is a removal. */
+/** A read or a write. A write without `bytes` removes the key. */
 interface ItemRequest {
   at?: number
   readonly store: Hex
@@ -24,7 +24,10 @@ interface ItemRequest {
   readonly bytes?: Hex | undefined
 }
 
-/** `found` answers a read, or a change that was not done. `unread` is such a change whose item did not fit. */
+/**
+ * The response to an `ItemRequest`. `found` returns the current item for a read or for a write that wasn't applied.
+ * `unread` means that a write wasn't applied, and that the current item didn't fit in the result.
+ */
 type ItemResponse = [
   at: number,
   kind: 'done' | 'found' | 'unread',
@@ -68,7 +71,7 @@ export function createStores(sql: SqlClient, { schema, version, upgradeError }: 
       const found = response[1] === 'found' ? toItem(response) : await get(store, key)
       const isReserved = found !== undefined && found.revision === (revision ?? found.revision)
       if (isReserved) await sleep(refSystemTimers, reservedRetryMs)
-      // a change without a revision cannot conflict, so it tries until it has its turn
+      // A write without an expected revision can't conflict, so it retries until the key is no longer reserved.
       if (revision !== undefined || (value ?? found) === undefined) return { isDone: false, found }
     }
   }
@@ -81,7 +84,10 @@ export function createStores(sql: SqlClient, { schema, version, upgradeError }: 
   }
 }
 
-/** The operations behind a refused change go on, as a read-only server answers the reads among them. */
+/**
+ * Marks a read-only error as transient, so that the operations queued behind the write continue. The server can still
+ * serve any reads among them.
+ */
 function rethrowWriteError(error: unknown): never {
   throw isReadOnlyError(error) ? withFailureInfo(error, { isTransient: true }) : error
 }

@@ -11,16 +11,19 @@ import { assertDedupeSupported } from './deduping.js'
 import { watchStandby } from './standby.js'
 import { toDedupedArgument, type SchemaInfo, toJobArgument, type StagedJobResult } from './wire.js'
 
-/** The engine cannot see the user's commit. So it polls for the job at doubling intervals, up to the next look. */
+/**
+ * The engine can't see when the user's transaction commits, so it polls for the job at intervals that double from
+ * `firstPollMs` to `lastPollMs`. After that, the regular reconciliation finds it.
+ */
 const firstPollMs = 10
 const lastPollMs = 640
 
 /**
- * Adds jobs in the user's transactions. It runs in the user's thread, because the user's client cannot be passed to
- * another thread.
+ * Adds jobs within the user's transactions. This runs in the user's thread, because the user's client can't be passed
+ * to another thread.
  *
- * The statement suits any driver. `$1` and `$2` appear once and in order, so an adapter can put its own placeholders
- * there. The JSON travels as text, as some drivers would encode it a second time.
+ * The statement works with any driver. `$1` and `$2` appear once each and in order, so an adapter can substitute its
+ * own placeholders. The JSON is sent as text, because some drivers would otherwise encode it twice.
  */
 export function createTransactions(engine: Engine, installed: SchemaInfo, notices: EngineNotices): EngineTransactions {
   const { schema, version, place, isBorrowed } = installed
@@ -72,9 +75,9 @@ export function createTransactions(engine: Engine, installed: SchemaInfo, notice
         if (pollDelayMs > firstPollMs) schedulePoll(firstPollMs)
         const staged = parseStagedResult(result) ?? { isInTransaction: true, unknown: [...(job.after?.tokens ?? [])] }
         if (staged.isInTransaction) return staged
-        // A client may hide that its wait for a standby was cancelled. So the queue makes a commit of its own: a
-        // standby that confirms that later commit has the job too. A borrowed pool is only checked for warnings,
-        // because the callers waiting here may hold all its connections.
+        // A client may not report that its wait for a standby was cancelled. The queue therefore makes a commit of its
+        // own, because a standby that confirms this later commit also has the job. A borrowed pool is only checked for
+        // warnings, because the callers waiting here may hold all of its connections.
         if (checkStandby !== undefined) checkStandby()
         else await engine.putBlob(randomUUID(), new Uint8Array(1), true).catch(failAfterWrite)
         if (isBorrowed && !('on' in client)) {
@@ -89,7 +92,10 @@ export function createTransactions(engine: Engine, installed: SchemaInfo, notice
   }
 }
 
-/** Drivers return `{ rows }`, the rows, or a list that begins with them. A row is an object or a list. */
+/**
+ * Extracts the result from a driver's return value, which can be `{ rows }`, the rows, or an array that starts with the
+ * rows. A row can be an object or an array.
+ */
 function parseStagedResult(result: unknown): StagedJobResult | undefined {
   if (typeof result === 'string')
     return result.startsWith('{"isInTransaction"') ? (JSON.parse(result) as StagedJobResult) : undefined

@@ -9,27 +9,36 @@ import type { Semaphore } from '../../common/async/semaphore.js'
 
 const log = createDebug('telepathine:queue')
 
-/** Maximum operations and bytes per commit. A larger batch would block the event loop. */
+/**
+ * Maximum number of operations (`maxRoundOperations`) and bytes (`maxRoundBytes`) per commit. A larger batch would
+ * block the event loop.
+ */
 const maxRoundOperations = 1_000
 const maxRoundBytes = 4 << 20
 const maxConflicts = 1_000
-/** A round that has conflicted for this long claims its key. Otherwise a process nearer the server would always win. */
+/**
+ * A round that has been conflicting for this long reserves its key with a claim. Otherwise, a process closer to the
+ * server would always win.
+ */
 const claimAfterMs = 50
-/** Maximum attempts to release a claim. An attempt fails only because of an older claim. */
+/** Maximum attempts to release a claim on a key. An attempt can fail only because of an older claim. */
 const maxReleaseAttempts = 10
 
-/** `get` resolves to the value, `delete` to whether there was one, and `update` to the second result of `apply`. */
+/**
+ * An operation on one key. `get` resolves to the value, `delete` to whether there was one, and `update` to the second
+ * element that `apply` returns.
+ */
 export type Operation =
   | { readonly kind: 'get' | 'delete' }
   | { readonly kind: 'set'; readonly value: ItemValue | undefined }
   | {
       readonly kind: 'update'
       readonly apply: (old: ItemValue | undefined) => readonly [ItemValue | undefined, unknown]
-      /** The item as the caller has read it earlier. It may be outdated. */
+      /** The item as the caller read it earlier, which may be outdated. */
       readonly seen?: Item | undefined
     }
 
-/** What the lines of one store share. */
+/** The dependencies shared by all key queues of one store. */
 export interface StoreDeps {
   readonly engine: EngineStores
   readonly store: string
@@ -46,7 +55,8 @@ interface PendingOperation {
 type OperationResult = { readonly result: unknown } | { readonly error: unknown }
 
 /**
- * The result of applying a line's first operations to a value. Callers get it only after the engine has confirmed it.
+ * The tentative result of applying a key's first queued operations to a value. Callers receive it only after the engine
+ * has confirmed it.
  */
 interface Draft {
   readonly value: ItemValue | undefined
@@ -59,17 +69,17 @@ interface Draft {
  * An operation therefore never joins a round in progress, where it could see a value from before it was called.
  */
 export class KeyQueue {
-  /** The promise of the latest operation. */
+  /** The promise for the most recently added operation. */
   lastOperation: Promise<unknown> = Promise.resolve()
   readonly #deps: StoreDeps
   readonly #key: string
   #waiting: PendingOperation[] = []
-  /** How many of the waiting operations are in the present round. */
+  /** How many of the waiting operations are in the current round. */
   #roundSize = 0
-  /** How many of them are in the round's latest draft; undefined without a draft. */
+  /** How many of the round's operations are in its latest draft, or undefined if there is no draft yet. */
   #draftSize: number | undefined
 
-  /** @param ended called when no operation is left. The line accepts no operation afterwards. */
+  /** @param onEmpty called when no operations are left. No more operations may be added after that. */
   constructor(deps: StoreDeps, key: string, onEmpty: () => void) {
     this.#deps = deps
     this.#key = key
@@ -98,7 +108,7 @@ export class KeyQueue {
         await this.#runRound()
       } catch (error) {
         this.#fail(error)
-        // In an outage, each batch of waiting rounds would otherwise sit out another timeout.
+        // During an outage, each group of waiting rounds would otherwise wait for another timeout.
         if (errorCodeOf(error) === 'ERR_QUEUE' && !getFailureInfo(error).isTransient)
           limit.rejectWaiting(markUnsent(error))
       }
@@ -113,7 +123,7 @@ export class KeyQueue {
     const { kind } = operation
     if (kind === 'update' && operation.seen !== undefined && this.#roundSize === 1) {
       const { value, outcomes } = this.#buildDraft(operation.seen)
-      // Only a write checks the revision, so an update that would change nothing has to read.
+      // Only a write verifies the revision, so an update that would change nothing must read the current value instead.
       if (!isSameValue(value, operation.seen)) {
         const result = await this.#change({ value, revision: operation.seen.revision })
         return result.isDone ? this.#settle(outcomes) : this.#compareAndSet(result.found)
@@ -127,7 +137,7 @@ export class KeyQueue {
       this.#settle([{ result: (await this.#change({ value: undefined })).isDone }])
     } else {
       const found = await this.#deps.engine.get(this.#deps.store, this.#key)
-      // the first reads need not wait for the writes behind them
+      // Reads at the front of the queue don't need to wait for the writes behind them.
       let reads = 0
       while (reads < this.#roundSize && this.#waiting[reads]?.operation.kind === 'get') reads++
       for (const { resolve } of this.#waiting.splice(0, reads)) resolve(found)
@@ -172,7 +182,7 @@ export class KeyQueue {
       let found = known ?? (await this.#deps.engine.get(this.#deps.store, this.#key))
       for (let tries = 0; found !== undefined && tries < maxReleaseAttempts; tries++) {
         const result = await this.#change({ value: found, revision: found.revision, claim })
-        // A refusal at the same revision shows that the claim belongs to another process.
+        // A rejection at the same revision shows that the claim belongs to another process.
         if (result.isDone || result.found?.revision === found.revision) return
         found = result.found
       }
@@ -183,8 +193,8 @@ export class KeyQueue {
   }
 
   /**
-   * Applies the operations inside the write transaction. Writers of a folder take turns, so compare-and-set would
-   * always lose to a busy process.
+   * Applies the operations inside the write transaction. Writers to a directory queue are serialized, so
+   * compare-and-set would always lose to a busy process.
    */
   async #changeInPlace(): Promise<void> {
     let outcomes: readonly OperationResult[] = []
@@ -201,7 +211,10 @@ export class KeyQueue {
     return this.#deps.engine.change(this.#deps.store, this.#key, change)
   }
 
-  /** Only the writes of the draft were sent. After a transient failure, the other operations get another round. */
+  /**
+   * Fails the current round. Only the writes in the draft were sent, so after a transient failure, the other operations
+   * are retried in another round.
+   */
   #fail(error: unknown): void {
     const [{ isTransient }, forUnsent] = [getFailureInfo(error), markUnsent(error)]
     const kept: PendingOperation[] = []

@@ -23,7 +23,7 @@ interface ActiveStore extends StoreDeps {
 export class KeyQueues {
   readonly engine: Capabilities
   readonly clock: Clock
-  /** The stores with running operations. Bounded by what the callers request at a time. */
+  /** The stores that have in-flight operations. Bounded by the number of concurrent calls. */
   readonly #stores = new Map<string, ActiveStore>()
   readonly #tracked = new Set<Promise<void>>()
 
@@ -36,7 +36,7 @@ export class KeyQueues {
     return this.#stores.size + this.#tracked.size === 0
   }
 
-  /** Runs an operation after the earlier ones of its key. */
+  /** Runs an operation after all earlier operations on the same key. */
   add(store: string, key: string, operation: Operation): Promise<unknown> {
     const active = this.#stores.get(store) ?? this.#activateStore(store)
     const { queues } = active
@@ -51,14 +51,14 @@ export class KeyQueues {
     return queue.add(operation)
   }
 
-  /** Runs an operation on many keys, for which {@link KeyLines.end} waits. */
+  /** Runs an operation that affects many keys, and makes {@link KeyQueues.drain} wait for it. */
   track(run: () => Promise<void>): Promise<void> {
     const running = run()
     this.#tracked.add(running)
     return running.finally(() => this.#tracked.delete(running))
   }
 
-  /** Resolves when the present operations on the keys of a store have ended. */
+  /** Resolves when all currently pending operations on a store's keys have finished. */
   async settled(store: string): Promise<void> {
     await Promise.allSettled(
       Array.from(this.#stores.get(store)?.queues.values() ?? [], ({ lastOperation }) => lastOperation),

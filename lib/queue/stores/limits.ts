@@ -13,7 +13,10 @@ export function checkString(name: string, text: unknown, minBytes: number, maxBy
   throw invalidArgument(name, text, `a well-formed string of ${minBytes} to ${maxBytes} bytes`, 'ERR_KEY')
 }
 
-/** Refuses lone surrogates: UTF-8 cannot encode them, so two different keys would be stored as the same bytes. */
+/**
+ * Checks the length of a string and rejects lone surrogates. UTF-8 can't encode those, so two different keys would be
+ * stored as the same bytes.
+ */
 function isValidString(text: unknown, minBytes: number, maxBytes: number): boolean {
   const bytes = typeof text === 'string' && text.isWellFormed() ? Buffer.byteLength(text) : -1
   return bytes >= minBytes && bytes <= maxBytes

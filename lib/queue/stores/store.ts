@@ -10,8 +10,8 @@ import type { KeyQueues } from './key-queues.js'
 import { checkString, maxKeyBytes, maxNameBytes, maxValueBytes } from './limits.js'
 
 /**
- * The function of an update may carry the item that `getWithItem` has returned for its key. The update then saves its
- * read, unless the key has changed since.
+ * A symbol under which an update function can carry the item that `getWithItem` returned for its key. The update then
+ * skips its read, unless the key has changed since.
  *
  * @internal
  */
@@ -121,7 +121,7 @@ export class Store<V = unknown> {
       return [this.#encode(next, expiry ?? old?.expiresAt ?? Infinity), next]
     }
     const item = (change as { [seenItem]?: Item | ItemValue })[seenItem]
-    // A value that a read has taken from a write of the same round has no revision.
+    // A value that was read from a pending write in the same round has no revision, so it can't be used.
     const seen = item !== undefined && 'revision' in item ? item : undefined
     return (await this.#keyQueues.add(this.name, key, { kind: 'update', apply, seen })) as Next
   }
@@ -168,7 +168,7 @@ export class Store<V = unknown> {
     return moment < Number.MAX_SAFE_INTEGER ? moment : Infinity
   }
 
-  /** Returns undefined for a deletion. A value that has already expired counts as a deletion. */
+  /** Encodes a value for storage. Returns undefined for a deletion, which includes a value that has already expired. */
   #encode(value: unknown, expiresAt: number): ItemValue | undefined {
     if (value === undefined) return undefined
     const bytes = toOwnedBytes(encodeValue(value, maxValueBytes))

@@ -1,4 +1,4 @@
-/** The program of an engine's thread; see `client.ts`. */
+/** The entry point of an engine's worker thread; see `client.ts`. */
 import { parentPort, workerData } from 'node:worker_threads'
 import { TelepathineError } from '../../common/errors.js'
 import { errorCodeOf, errorMessage } from '../../common/thrown.js'
@@ -19,17 +19,20 @@ const port = parentPort
 if (port === null) throw new Error('must run in a worker thread')
 
 const consumers = new Map<number, EngineConsumer>()
-/** Functions that end watches. */
+/** The functions that stop each watch, by request serial number. */
 const watches = new Map<number, () => void>()
 const held = new Map<number, Delivery>()
-/** Locks that are held, and functions that end the wait for others. */
+/**
+ * The held locks (`locks`) and the controllers that abort pending lock requests (`lockWaits`), by request serial
+ * number.
+ */
 const locks = new Map<number, EngineLock>()
 const lockWaits = new Map<number, AbortController>()
 
 const mailbox = new MessageBatcher<ThreadReport>(port)
 const report = (what: ThreadReport): void => mailbox.send(what)
 
-/** Ends the thread by an uncaught error, so that the peer replaces it. */
+/** Crashes the thread with an uncaught error, so that the main thread replaces it. */
 function crashThread(why: Error): void {
   setImmediate(() => {
     throw why
@@ -56,7 +59,7 @@ async function callWithDelivery(
   return result
 }
 
-/** Resolves to the token; undefined if the wait was ended. */
+/** Waits for a lock. Resolves to its fencing token, or to undefined if the wait was aborted. */
 async function lock(engine: Engine, serial: number, name: string): Promise<number | undefined> {
   const wait = new AbortController()
   lockWaits.set(serial, wait)
@@ -119,7 +122,7 @@ function createCallbackHandlers(engine: Engine): CallbackHandlers {
   }
 }
 
-/** Answers a request. Never rejects. */
+/** Handles a request, and sends back its result or error. Never rejects. */
 async function handleRequest(
   handlers: Record<string, RequestHandler>,
   { serial, method, args }: ThreadRequest,

@@ -7,18 +7,21 @@ import type { NetworkDefaults } from './network-defaults.js'
 /** The `workerData` of the thread. */
 export type ThreadData = ThreadEngineConfig & { readonly network: NetworkDefaults }
 
-/** The engine that the thread opens. */
+/** Specifies which engine the thread opens. */
 export type ThreadEngineConfig =
   | { readonly kind: 'jetstream' | 'amqp'; readonly url: string; readonly settings: EngineSettings }
   | { readonly kind: 'postgres'; readonly config: object; readonly settings: EngineSettings }
 
-/** Replaces the methods with callbacks, which cannot be sent. `serial` is that of the request which began it. */
+/**
+ * Requests that stand in for the engine methods that take callbacks, because functions can't be sent to a thread.
+ * `serial` identifies the request that started the consumer, watch or lock.
+ */
 export interface CallbackMethods {
   consume(service: string, concurrency: number): void
   stopConsuming(serial: number): void
   watch(token: string): void
   stopWatching(serial: number): void
-  /** Returns the token; undefined if the wait was ended. */
+  /** Returns the fencing token, or undefined if the wait was aborted. */
   lock(name: string): number | undefined
   stopLocking(serial: number): void
   unlock(serial: number): void
@@ -26,12 +29,14 @@ export interface CallbackMethods {
 
 export interface ThreadRequest {
   readonly serial: number
-  /** One of {@link CallbackMethods}, or the path of a method of the engine. */
+  /** The name of one of the {@link CallbackMethods}, or the path of an engine method. */
   readonly method: string
   readonly args: readonly unknown[]
 }
 
-/** What the thread reports. `consumer`, `watch` and `lock` are the serials of the requests that began them. */
+/**
+ * A message from the thread. `consumer`, `watch` and `lock` are the serial numbers of the requests that started them.
+ */
 export type ThreadReport =
   | {
       readonly kind: 'open'
@@ -49,14 +54,14 @@ export type ThreadReport =
   | { readonly kind: 'lost'; readonly lock: number; readonly why: string }
 
 export interface ThreadError extends Partial<FailureInfo> {
-  /** An error code of the package, or `ERR_MODULE_NOT_FOUND`. */
+  /** A `TelepathineError` code, or `ERR_MODULE_NOT_FOUND`. */
   readonly code: string
   readonly message: string
 }
 
 /**
- * Sends items to another thread. Items of one turn of the event loop travel in one message, as each message costs
- * time, regardless of its size.
+ * Sends items to another thread. All items from one event loop iteration are sent in a single message, because each
+ * message has a fixed cost regardless of its size.
  */
 export class MessageBatcher<T> {
   readonly #port: MessagePort | Worker
@@ -79,8 +84,9 @@ export class MessageBatcher<T> {
 }
 
 /**
- * Copies bytes that are part of a large buffer, as all of that buffer would be sent. Small ones share Node.js's pool,
- * because each buffer of a message costs time. Looks into arrays and objects, and leaves the original unchanged.
+ * Copies any byte array that is a view of a large buffer, because the whole buffer would otherwise be sent. Small
+ * arrays keep sharing Node.js's pool, because each separate buffer in a message costs time. It recurses into arrays and
+ * objects, and doesn't modify the original.
  */
 export function copyBufferViews<T>(value: T): T {
   if (typeof value !== 'object' || value === null) return value

@@ -1,6 +1,6 @@
 /**
- * How the methods of an engine cross to its thread. The thread lists them by path, such as `add` or `values.get`.
- * A method that takes plain data and returns a promise needs no code on either side.
+ * Defines how an engine's methods are proxied to its thread. The thread lists them by path, such as `add` or
+ * `values.get`. A method that takes plain data and returns a promise needs no special code on either side.
  */
 import { capabilitiesOf } from '../capabilities.js'
 import type { Capability, Delivery, Engine, LockRequest } from '../engine.js'
@@ -24,21 +24,27 @@ type PathsTaking<Argument> = {
   [Path in MethodPath]: [Extract<Parameters<EngineMethods[Path]>[number], Argument>] extends [never] ? never : Path
 }[MethodPath]
 
-/** Methods that need code in the client, as they take a callback or return no promise. The compiler demands it. */
+/**
+ * The paths of methods that need special code in the client, because they take a callback or don't return a promise.
+ * This type makes the compiler enforce that.
+ */
 export type SpecialPath =
   | PathsTaking<Callback | LockRequest>
   | { [Path in MethodPath]: ReturnType<EngineMethods[Path]> extends Promise<unknown> ? never : Path }[MethodPath]
 
 export interface DeliveryRule {
-  /** The result for a delivery that has ended. */
+  /** The result to return if the delivery has already ended. */
   readonly resultIfEnded?: unknown
-  /** Whether the result ends the delivery, so that the thread can forget it. */
+  /** Returns whether a result ends the delivery, so that the thread can stop tracking it. */
   readonly endsDelivery: (result: unknown) => boolean
-  /** Such a method rejects after its thread has failed. Otherwise the caller would take the outcome for stored. */
+  /**
+   * Whether the method stores an outcome. If so, it rejects after its thread has failed, because the caller would
+   * otherwise assume that the outcome was stored.
+   */
   readonly storesOutcome?: true
 }
 
-/** The methods whose first argument is a delivery. Only its id is sent. */
+/** The methods whose first argument is a delivery. Only the delivery's ID is sent to the thread. */
 export const deliveryRules: Readonly<Record<string, DeliveryRule>> = {
   isCurrent: { resultIfEnded: false, endsDelivery: (result) => result === false },
   finish: { endsDelivery: () => true, storesOutcome: true },
@@ -50,7 +56,7 @@ export const deliveryRules: Readonly<Record<string, DeliveryRule>> = {
   'control.readiness': { resultIfEnded: 'waits', endsDelivery: (result) => result === 'waits' },
 } satisfies Record<PathsTaking<Delivery>, DeliveryRule>
 
-/** The bound methods of an engine and of its capabilities, by path. */
+/** Returns the bound methods of an engine and its capabilities, by path. */
 export function collectMethods(engine: Engine): Map<string, AnyMethod> {
   const methods = new Map<string, AnyMethod>()
   const collect = (owner: object, prefix: string): void => {
@@ -68,7 +74,7 @@ export function collectMethods(engine: Engine): Map<string, AnyMethod> {
   return methods
 }
 
-/** Gives an engine a method, and the capability that the path names. */
+/** Sets the method at a path on an engine, creating the capability object if necessary. */
 export function setMethod(engine: object, path: string, method: Callback): void {
   const [first, second] = path.split('.') as [string, string?]
   const owner = second === undefined ? engine : ((engine as Record<string, object>)[first] ??= {})

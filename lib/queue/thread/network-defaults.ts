@@ -1,4 +1,7 @@
-/** Node.js keeps these settings for each thread, and gives a new thread those of the command line. */
+/**
+ * Network settings that Node.js keeps per thread. A new thread gets the command-line values instead of inheriting
+ * these.
+ */
 import * as dns from 'node:dns'
 import * as net from 'node:net'
 import { caStore } from '../authorities.js'
@@ -6,12 +9,15 @@ import { caStore } from '../authorities.js'
 export interface NetworkDefaults {
   readonly caCertificates: readonly string[] | undefined
   readonly dnsOrder: ReturnType<typeof dns.getDefaultResultOrder> | undefined
-  /** Whether a connection tries the addresses of both families, and how long it tries each. */
+  /**
+   * Whether a connection tries both IPv4 and IPv6 addresses. `familyAttemptTimeoutMs` is how long it tries each
+   * address.
+   */
   readonly autoSelectFamily: boolean | undefined
   readonly familyAttemptTimeoutMs: number | undefined
 }
 
-/** The settings of this thread. A setting is undefined if the runtime lacks it. */
+/** Returns this thread's settings. A setting is undefined if the runtime doesn't support it. */
 export function getNetworkDefaults(): NetworkDefaults {
   return {
     caCertificates: caStore.setDefaultCACertificates && caStore.getCACertificates?.(),
@@ -21,7 +27,10 @@ export function getNetworkDefaults(): NetworkDefaults {
   }
 }
 
-/** Sets only those that differ: with `--use-openssl-ca`, the list of authorities lacks those that OpenSSL trusts. */
+/**
+ * Applies only the settings that differ from this thread's. With `--use-openssl-ca`, the CA list omits those that
+ * OpenSSL trusts, so setting it needlessly would remove them.
+ */
 export function applyNetworkDefaults({
   caCertificates,
   dnsOrder,

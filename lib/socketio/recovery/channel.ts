@@ -2,27 +2,27 @@ import type { AdapterHub, LocalServer } from '../hub.js'
 import type { MessageImportance } from '../remote-peer.js'
 import type { Position, SequenceTracker } from './positions.js'
 
-/** Instead of the type of a response: a message of this file. Servers of 1.1.0 ignore it. */
+/** Sent in place of a Socket.IO response type to mark a recovery message. Servers on 1.1.0 ignore it. */
 export const recoveryMessageType = 'recovery'
 
-/** How long a server waits for the answer of another. */
+/** How long a server waits for another server's response. */
 export const recoveryTimeoutMs = 5_000
 
-/** A server has met the others this long after it has opened and its peer has started. */
+/** A server is assumed to have discovered the others this long after it has opened and its peer has started. */
 const joinWindowMs = 2_000
 
-/** Each message carries it, behind all packets that its sender has sent so far. */
+/** Included in every recovery message. It arrives after all packets that its sender has sent so far. */
 interface ServerStatus {
   readonly own: Position
-  /** The live servers that answer. */
+  /** The live servers that respond to recovery messages. */
   readonly servers: readonly string[]
-  /** The other recent senders: those that are gone, those of 1.1.0, and those that were just met. */
+  /** The positions of other recent senders: servers that are gone, are on 1.1.0, or have only just been discovered. */
   readonly silent: readonly Position[]
 }
 
 interface RecoveryMessage {
   readonly id: number
-  /** Missing in an answer. */
+  /** Omitted in a response. */
   readonly method?: string
   readonly body: unknown
   readonly status: ServerStatus
@@ -34,22 +34,22 @@ export interface RecoveryResponse<Body> {
 }
 
 /**
- * Requests between the servers of a group, for connection state recovery. A server without recovery answers too, since
- * its status shows whether packets of it are missing.
+ * Carries connection state recovery requests between the servers in a group. A server with recovery disabled responds
+ * too, because its status reveals whether any of its packets are missing.
  */
 export class RecoveryChannel {
-  /** By method. The result is the body of the answer. */
+  /** Request handlers, keyed by method. A handler's result becomes the response body. */
   readonly handlers = new Map<string, (body: never, from: string) => unknown>()
-  /** How long the position of a sender that is gone matters. */
+  /** How long the position of a departed sender remains relevant. 0 if recovery is disabled. */
   windowMs = 0
   readonly #hub: AdapterHub
   readonly #server: LocalServer
   readonly #positions: SequenceTracker
   readonly #openedAt: number
-  /** Servers that have sent a status. A failed one stays, since it may return. */
+  /** Servers that have sent a status. A failed server is kept, because it may return. */
   readonly #respondingServers = new Set<string>()
   readonly #pending = new Map<number, { readonly to: string; end(response?: RecoveryResponse<unknown>): void }>()
-  /** The highest numbers that other servers have reported lately, by sender. */
+  /** The highest sequence number that other servers have recently reported for each sender. */
   readonly #expected = new Map<string, number>()
   #lastRequestId = 0
 
@@ -60,39 +60,39 @@ export class RecoveryChannel {
     this.#openedAt = hub.clock.now()
   }
 
-  /** The live servers that answer, in the order in which they were met. */
+  /** The live servers that respond to recovery messages, in the order in which they were discovered. */
   get servers(): string[] {
     const live = new Set(this.#hub.others(this.#server))
     return [...this.#respondingServers].filter((uid) => live.has(uid))
   }
 
-  /** Whether no other server answers, and no new peer may be about to bring one. */
+  /** Whether no other server responds, and no peer has joined recently that may be about to add one. */
   get isAlone(): boolean {
     return this.servers.length === 0 && !this.#hub.hasRecentJoiner
   }
 
-  /** Whether this server may not have met the others yet. */
+  /** Whether this server may not have discovered the others yet. */
   get isJoining(): boolean {
     return this.#hub.clock.now() - Math.max(this.#openedAt, this.#hub.startedAt) < joinWindowMs
   }
 
-  /** Whether the peer has stopped while other servers run on. Their packets no longer arrive. */
+  /** Whether the peer has stopped while other servers keep running, so that their packets no longer arrive. */
   get hasLeft(): boolean {
     return this.#hub.hasLeft(this.#server)
   }
 
-  /** The positions of this server, of the live ones and of recent senders. */
+  /** The positions of this server, the other live servers, and recent senders. */
   get positions(): Position[] {
     const live = new Set(this.#hub.others(this.#server))
     return [this.#positions.own, ...this.#positions.others(([uid, , ageMs]) => live.has(uid) || ageMs < this.windowMs)]
   }
 
-  /** Exchanges the status with a server. */
+  /** Sends this server's status to another server, which responds with its own. */
   exchangeStatus(uid: string): void {
     this.#send(uid, { id: 0, method: 'greet', body: undefined })
   }
 
-  /** Resolves with undefined if the server is lost or takes too long. */
+  /** Sends a request. Resolves to undefined if the server is lost or the request times out. */
   request<Body>(to: string, method: string, body: unknown): Promise<RecoveryResponse<Body> | undefined> {
     const id = ++this.#lastRequestId
     return new Promise((resolve) => {
@@ -119,7 +119,8 @@ export class RecoveryChannel {
   handleServerLost(uid: string): void {
     for (const { to, end } of this.#pending.values()) if (to === uid) end()
     if (this.windowMs === 0 || this.#positions.lastSequence(uid) === 0) return
-    // Its last packets may have reached only some servers. The hub lists it again at once if it only began anew.
+    // The lost server's last packets may have reached only some servers, so compare positions. Wait a microtask,
+    // because the hub lists the server again immediately if its stream merely restarted.
     queueMicrotask(() => {
       const { servers } = this
       if (!servers.includes(uid)) for (const other of servers) this.exchangeStatus(other)
@@ -132,14 +133,17 @@ export class RecoveryChannel {
       for (const uid of this.#respondingServers) if (!listed.has(uid)) this.#respondingServers.delete(uid)
       this.#respondingServers.add(from)
     }
-    // without recovery, the numbers of packets are not followed
+    // Sequence numbers aren't tracked if recovery is disabled.
     if (this.windowMs === 0) return
     this.#positions.advanceTo(own)
     for (const position of silent)
       if (position[1] > this.#positions.lastSequence(position[0])) this.#expectPackets(position)
   }
 
-  /** Another server has packets that this one lacks. They may be under way, even from a sender that is unknown here. */
+  /**
+   * Handles a report that another server has packets that this one lacks. They may still be in flight, even from an
+   * unknown sender, so wait before treating them as a gap.
+   */
   #expectPackets([uid, number, ageMs]: Position): void {
     if (number <= (this.#expected.get(uid) ?? 0)) return
     const { clock } = this.#hub

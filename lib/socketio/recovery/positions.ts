@@ -1,47 +1,55 @@
 import type { Clock } from '../../common/time/clock.js'
 
-/** The number of a server's latest packet, and the age of that packet. Ages need no agreement between clocks. */
+/** The sequence number and age of a server's latest packet. Using an age means that clocks don't need to agree. */
 export type Position = readonly [uid: string, number: number, ageMs: number]
 
-/** Packets of one sender that will not arrive. */
+/** A range of packets from one sender that will never arrive. */
 export interface PacketGap {
   readonly uid: string
-  /** Number of the last of them, and the latest time at which it can have been sent. */
+  /**
+   * `number` is the last missing sequence number, and `at` is the latest time at which that packet could have been
+   * sent.
+   */
   readonly number: number
   readonly at: number
-  /** Whether the sender was unknown so far. */
+  /** Whether the sender was previously unknown. */
   readonly isFirstContact: boolean
 }
 
 /**
- * The number given to a packet that is addressed to sockets of its sender. Its loss is no gap for other servers, which
- * get it only because any socket may join the room of another. Release 1.2.0 delivers a packet whose number lies
- * between 0 and 1.
+ * The sequence number for a packet that is addressed only to its sender's own sockets. Other servers receive it only
+ * because any socket can join another socket's room, so losing it isn't a gap. Release 1.2.0 delivers packets whose
+ * number is between 0 and 1.
  */
 export const untrackedSequence = 0.5
 
-/** Beyond this number of senders, the one that has been silent longest is forgotten. */
+/** Maximum number of senders to track. Beyond that, the one that has been silent the longest is evicted. */
 const maxSenders = 4_096
 
-/** Each server numbers its packets without gaps. This table has the latest number of each, and finds the gaps. */
+/**
+ * Tracks the latest sequence number from each server, and detects gaps. Every server numbers its packets consecutively.
+ */
 export class SequenceTracker {
-  /** Called before the packet behind a gap is delivered. */
+  /** Called before the packet that follows a gap is delivered. */
   onGap: (gap: PacketGap) => void = () => undefined
   readonly #uid: string
   readonly #clock: Clock
   readonly #senders = new Map<string, { number: number; at: number }>()
   #sequence = 0
-  /** When the latest own packet for clients of other servers was sent; undefined if the time is not taken. */
+  /** When this server last sent a packet for other servers' clients. Undefined if send times aren't tracked. */
   #sentAt: number | undefined
 
-  /** @param isTimed whether the caller reports its packets by {@link Positions.stamp} */
+  /** @param isTimed whether the caller reports its packets with {@link SequenceTracker.recordSendTime} */
   constructor(uid: string, clock: Clock, isTimed: boolean) {
     this.#uid = uid
     this.#clock = clock
     if (isTimed) this.#sentAt = -Infinity
   }
 
-  /** Number of the next own packet. It is used up by {@link Positions.sent}, so a packet that throws leaves no gap. */
+  /**
+   * The sequence number for this server's next packet. It is consumed only by {@link SequenceTracker.markSent}, so a
+   * send that throws leaves no gap.
+   */
   get next(): number {
     return this.#sequence + 1
   }
@@ -50,7 +58,7 @@ export class SequenceTracker {
     this.#sequence++
   }
 
-  /** Notes the time of an own packet that clients of other servers may get. */
+  /** Records the send time of a local packet that other servers' clients may receive. */
   recordSendTime(): void {
     this.#sentAt = this.#clock.now()
   }
@@ -59,7 +67,7 @@ export class SequenceTracker {
     return [this.#uid, this.#sequence, this.#sentAt === undefined ? 0 : this.#clock.now() - this.#sentAt]
   }
 
-  /** The positions of other servers, as far as `isWanted` chooses them. */
+  /** Returns the other servers' positions that satisfy `predicate`. */
   others(predicate: (position: Position) => boolean): Position[] {
     const now = this.#clock.now()
     return [...this.#senders].map(([uid, { number, at }]): Position => [uid, number, now - at]).filter(predicate)
@@ -75,7 +83,7 @@ export class SequenceTracker {
     if (number > this.lastSequence(uid)) this.#set(uid, number, now)
   }
 
-  /** Takes a position up to which no more packets will arrive. */
+  /** Advances a sender to a position up to which no more packets will arrive, and reports a gap if any are missing. */
   advanceTo([uid, number, ageMs]: Position): void {
     if (uid !== this.#uid) this.#skipTo(uid, number, this.#clock.now() - ageMs)
   }

@@ -8,28 +8,28 @@ import { type Audience, type ClientSession, matchesAudience, type StoredPacket }
 import type { SessionTable } from './sessions.js'
 import type { SessionTransfers } from './transfers.js'
 
-/** `socketsJoin`, `socketsLeave` or `disconnectSockets`, as it goes to other servers. */
+/** A `socketsJoin`, `socketsLeave` or `disconnectSockets` operation, in the form sent to other servers. */
 export interface SocketsChange {
   readonly opts: { readonly rooms: readonly string[]; readonly except: readonly string[] }
   readonly rooms?: readonly string[]
   readonly number?: number | undefined
 }
 
-/** Characters of a server's uid that an offset has. */
+/** The number of characters of a server's UID that are included in an offset. */
 const offsetUidLength = 10
 
 export function isOffset(value: string): boolean {
   return /^[\da-f]{10}-[\da-z]{1,11}$/.test(value)
 }
 
-/** The name of the event, its arguments and the offset. */
+/** Decodes a stored packet into the event name, its arguments and the offset. */
 export function toReplayArguments({ bytes, offset }: StoredPacket): unknown[] {
-  // a copy, because decoded binary data may share the memory
+  // Copy the bytes, because decoded binary data may share memory with them.
   const [data, flags] = decodeMessage(Buffer.from(bytes))!
   return [...fromPayload({ data, flags } as Payload), offset]
 }
 
-/** Applies what happens in a namespace to its sessions: packets, changes of rooms, disconnections and gaps. */
+/** Applies a namespace's activity to its sessions: packets, room changes, disconnections and gaps. */
 export class SessionRecorder {
   readonly #adapter: Adapter
   readonly #uid: string
@@ -37,7 +37,7 @@ export class SessionRecorder {
   readonly #positions: SequenceTracker
   readonly #sessions: SessionTable
   readonly #transfers: SessionTransfers
-  /** Called when a gap has closed connections. */
+  /** Called with the number of connections that were closed because of a gap. */
   onClosed: (count: number) => void = () => undefined
   #offsetCounter = 0
 
@@ -59,9 +59,11 @@ export class SessionRecorder {
   }
 
   /**
-   * Adds an event to the sessions that it is for. Returns what goes to the connected sockets.
+   * Adds an event to the sessions that it is addressed to. Returns the data and options to broadcast to connected
+   * sockets.
    *
-   * @param number undefined for a local packet, and for one from a server of 1.1.0 without recovery
+   * @param number the sequence number. Undefined for a local-only packet, or for one from a 1.1.0 server with recovery
+   *   disabled.
    */
   packet(
     uid: string,
@@ -86,7 +88,8 @@ export class SessionRecorder {
     }
     const alreadyReceived: string[] = []
     for (const session of sessions) {
-      // A session that has moved here already got an uncounted packet from its sender, and must not get it twice.
+      // A session that has moved here already received an untracked packet from its sender, and must not receive it
+      // twice.
       if (number === untrackedSequence ? opts.rooms.has(session.sid) : session.hasHandled(uid, number))
         alreadyReceived.push(session.sid)
       else add(session)
@@ -99,11 +102,14 @@ export class SessionRecorder {
     }
     const rest =
       alreadyReceived.length === 0 ? opts : { ...opts, except: new Set([...(opts.except ?? []), ...alreadyReceived]) }
-    // a client takes the last argument for the offset
+    // The client reads the last argument as the offset.
     return [[...data, offset], rest]
   }
 
-  /** Treats the sessions without a socket as Socket.IO treats the sockets. */
+  /**
+   * Applies a room change or disconnection to the sessions that have no socket, as Socket.IO does for connected
+   * sockets.
+   */
   recordChange(uid: string, type: MessageType, { opts, rooms = [], number }: SocketsChange): void {
     const audience = { rooms: new Set(opts.rooms), except: new Set(opts.except) }
     if (number !== undefined) this.#trackSequence(uid, number, audience)
@@ -118,7 +124,7 @@ export class SessionRecorder {
     this.#transfers.recordChange(apply)
   }
 
-  /** The ids of the sockets in any of the rooms, or of all. */
+  /** Returns the IDs of the sockets in any of the rooms, or of all sockets if no room is given. */
   #socketIdsIn({ rooms }: Audience): Iterable<string> {
     if (rooms.size === 0) return this.#adapter.sids.keys()
     return new Set([...rooms].flatMap((room) => [...(this.#adapter.rooms.get(room) ?? [])]))
@@ -126,11 +132,12 @@ export class SessionRecorder {
 
   #trackSequence(uid: string, number: number, { rooms }: Audience): void {
     if (uid !== this.#uid) return this.#positions.recordArrival(uid, number)
-    // `socket.emit` concerns no other server. A new server may greet clients before it has met the others.
+    // Don't record the time for `socket.emit`, which doesn't affect other servers. A new server may emit to its clients
+    // before it has discovered the others.
     if (rooms.size !== 1 || !this.#adapter.sids.has([...rooms][0]!)) this.#positions.recordSendTime()
   }
 
-  /** Returns undefined for a packet that cannot be encoded. */
+  /** Returns undefined if the packet can't be encoded. */
   #encodePacket(offset: string, data: readonly unknown[]): StoredPacket | undefined {
     try {
       const payload = toPayload(data, {}, !this.#adapter.nsp.server.opts.parser)
@@ -146,8 +153,8 @@ export class SessionRecorder {
     const apply = (session: ClientSession): void => {
       if (!session.mayNeedPackets(uid, number, at)) return
       this.#sessions.delete(session)
-      // Only a new connection shows a client that it has missed packets. A gap at the first contact with a sender
-      // disconnects only recovered clients, which were promised all packets.
+      // Reconnecting is the only way for a client to learn that it missed packets. A gap on first contact with a sender
+      // disconnects only recovered clients, because they were guaranteed all packets.
       const socket = this.#adapter.nsp.sockets.get(session.sid)
       if (socket === undefined || (isFirstContact && !socket.recovered)) return
       closed++

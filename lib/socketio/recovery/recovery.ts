@@ -9,10 +9,10 @@ import { SessionTable } from './sessions.js'
 import { SessionLookup } from './session-lookup.js'
 import { SessionTransfers } from './transfers.js'
 
-/** What Socket.IO stores of a client that lost its connection. */
+/** The state that Socket.IO saves for a client that has lost its connection. */
 export type ClosedSession = Omit<Session, 'missedPackets'>
 
-/** The options of a Socket.IO server that matter for recovery. */
+/** The Socket.IO server options that affect recovery. */
 export interface RecoveryOptions {
   readonly connectionStateRecovery?: { readonly maxDisconnectionDuration: number } | false
   readonly pingInterval?: number
@@ -28,21 +28,21 @@ interface Socket {
   packet(packet: { type: number; data: unknown[] }): void
 }
 
-/** The type of a packet with an event. */
+/** The Socket.IO packet type for events. */
 export const eventPacketType = 2
 
 const retryDelayMs = 25
-/** How long a server that closes looks for a successor. */
+/** How long a closing server keeps trying to hand off its sessions. */
 const handoffTimeoutMs = 8_000
-/** Sessions that a successor takes at once. */
+/** Maximum number of sessions to hand off in one request. */
 const maxHandoffBatchSize = 1_000
 const maxPidLength = 64
 
 /**
- * Socket.IO's connection state recovery for one namespace of one server.
+ * Implements Socket.IO's connection state recovery for one namespace on one server.
  *
- * One server holds a session, and adds each packet for the client to it. A returning client takes its session along to
- * its new server. A session ends as soon as a packet for it may be missing.
+ * Each session is held by a single server, which adds every packet for that client to it. When a client reconnects to a
+ * different server, its session moves there. A session is discarded as soon as one of its packets may be missing.
  */
 export class SessionRecovery {
   readonly recorder: SessionRecorder
@@ -59,7 +59,7 @@ export class SessionRecovery {
 
   constructor(adapter: Adapter, uid: string, clock: Clock, positions: SequenceTracker, channel: RecoveryChannel) {
     const options = adapter.nsp.server.opts as RecoveryOptions
-    // the defaults are those of Engine.IO
+    // These are Engine.IO's defaults.
     const { connectionStateRecovery, pingInterval = 25_000, pingTimeout = 20_000 } = options
     this.#adapter = adapter
     this.#clock = clock
@@ -76,11 +76,11 @@ export class SessionRecovery {
     channel.handlers.set('take', (pids: string[], from) => this.#acceptHandoff(from, pids))
   }
 
-  /** A socket enters a room. Its first is its own, right before the event `connect`. */
+  /** Called when a socket joins a room. A socket joins its own room first, just before the `connect` event. */
   handleJoin(sid: string): void {
     const { nsp } = this.#adapter
     if (nsp.sockets.has(sid) && this.#sessions.bySid(sid)?.state !== 'connected') {
-      // ahead of the program's listeners, whenever it has added or removed them
+      // Run before the application's listeners, regardless of when it added or removed them.
       nsp.off('connect', this.#onConnect).prependOnceListener('connect', this.#onConnect)
     }
   }
@@ -93,13 +93,19 @@ export class SessionRecovery {
     this.#sessions.update(session, { state: 'away', until, rooms: new Set(rooms), data })
   }
 
-  /** A socket is gone. Unless its session was persisted, it was disconnected on purpose or refused by a middleware. */
+  /**
+   * Called when a socket is removed. Unless its session was persisted, it was disconnected deliberately or rejected by
+   * a middleware.
+   */
   handleRemoved(sid: string): void {
     const session = this.#sessions.bySid(sid)
     if (session !== undefined && session.state !== 'away') this.#sessions.delete(session)
   }
 
-  /** Returns a session with the packets that its client has missed; undefined if anything is in doubt. */
+  /**
+   * Resolves to a session with the packets that its client missed, or undefined if complete recovery can't be
+   * guaranteed.
+   */
   async restore(pid: string, offset: string): Promise<Session | undefined> {
     if (pid.length > maxPidLength || !isOffset(offset) || this.#channel.hasLeft) return undefined
     let misses = 0
@@ -108,23 +114,27 @@ export class SessionRecovery {
       this.#clock.now() < end;
       await sleep(this.#clock, retryDelayMs)
     ) {
-      // A server that closes is about to end the connection. The client then tries another with its session intact.
+      // A closing server is about to drop the connection. Leave the session intact, so that the client can try another
+      // server.
       const lookup = this.#isLeaving ? undefined : await this.#lookup.find(pid)
       if (lookup === undefined || this.#isLeaving) continue
       const holder = lookup.holders.get(pid)
       if (this.#hasSession(pid)) await this.#transfers.catchUp([pid], lookup.silent)
       else if (holder !== undefined) {
-        // a full parcel leaves sessions for the next round
+        // Extend the deadline, because a full batch leaves some sessions for the next round.
         if (await this.#transfers.fetch(holder, [[pid, offset]], lookup)) end = this.#clock.now() + recoveryTimeoutMs
       } else if (lookup.isAlone && this.#channel.isJoining) continue
-      // one survey can miss a session that moves from one server to another
+      // Look twice, because a single lookup can miss a session that is moving between servers.
       else if (++misses === 2) break
       if (!this.#isLeaving && this.#sessions.byPid(pid) !== undefined) return this.#resume(pid, offset)
     }
     return undefined
   }
 
-  /** The sessions lack what others sent while the peer was stopped. A client may return before a gap shows that. */
+  /**
+   * Invalidates all sessions after a restart, because they lack the packets sent while the peer was stopped. A client
+   * could reconnect before a gap reveals that.
+   */
   handleRejoin(): void {
     for (const session of this.#sessions.all()) {
       if (session.state === 'connected') session.mayHaveGaps = true
@@ -132,13 +142,19 @@ export class SessionRecovery {
     }
   }
 
-  /** Hands over the sessions of absent clients, and those of an `io.close()` that follows in this turn. */
+  /**
+   * Hands off the sessions of disconnected clients, including those disconnected by an `io.close()` call in the same
+   * tick.
+   */
   beforeShutdown(): Promise<void> | undefined {
     const mayHandOff = !this.#channel.isAlone && this.#adapter.sids.size > 0
     return mayHandOff ? Promise.resolve().then(() => this.#handOff()) : this.#handOff()
   }
 
-  /** Gives the sessions of absent clients to another server. Returns undefined if there is nothing to wait for. */
+  /**
+   * Hands off the sessions of disconnected clients to another server. Returns undefined if there is nothing to wait
+   * for.
+   */
   #handOff(): Promise<void> | undefined {
     if (this.#channel.isAlone || (this.#disconnectedPids().length === 0 && !this.#transfers.isFetching)) {
       return this.#pendingHandoff
@@ -146,7 +162,7 @@ export class SessionRecovery {
     return (this.#pendingHandoff ??= this.#transferToSuccessor().finally(() => (this.#pendingHandoff = undefined)))
   }
 
-  /** Hands over the sessions of absent clients, and ends the others. */
+  /** Hands off the sessions of disconnected clients, and discards the rest. */
   close(): Promise<void> | undefined {
     this.#isClosed = true
     const handoff = this.#handOff()
@@ -167,8 +183,8 @@ export class SessionRecovery {
     if (session === undefined) return undefined
     this.#sessions.update(session, { state: 'resuming', until: this.#clock.now() + this.#heartbeatMs })
     session.replayedCount = session.packets.length
-    // A client buffers replayed packets until it is connected, and keeps them if the connection fails before that.
-    // So if it comes with this offset again, it may have any number of them.
+    // A client buffers replayed packets until it is connected, and keeps them if the connection fails first. If it
+    // returns with this same offset, there is no way to tell how many of them it has.
     if (session.replayedCount > 0) session.baseOffset = ''
     const { sid, rooms, data, packets } = session
     return { sid, pid, rooms: [...rooms], data, missedPackets: packets.map(toReplayArguments) }
@@ -177,7 +193,7 @@ export class SessionRecovery {
   readonly #onConnect = (socket: Socket): void => {
     const session = this.#sessions.bySid(socket.id)
     if (!socket.recovered) return this.#sessions.add(new ClientSession(socket.id, socket.pid, this.#clock.now()))
-    // the session has ended while the middleware ran
+    // The session was discarded while the middleware was running.
     if (session === undefined) return socket.conn.close()
     this.#sessions.update(session, { state: 'connected', rooms: new Set(), data: undefined })
     for (const data of session.packets.slice(session.replayedCount).map(toReplayArguments))
@@ -186,7 +202,7 @@ export class SessionRecovery {
 
   #disconnect(sid: string): void {
     const socket = this.#adapter.nsp.sockets.get(sid) as Socket | undefined
-    // without `discard`, the connection would wait for the client
+    // Without `discard`, closing would wait for the client.
     socket?.conn.close(true)
   }
 
@@ -197,7 +213,7 @@ export class SessionRecovery {
   async #transferToSuccessor(): Promise<void> {
     const rejectedBy = new Set<string>()
     for (const end = this.#clock.now() + handoffTimeoutMs; this.#clock.now() < end;) {
-      // the newest server is the last that a deploy replaces
+      // Prefer the newest server, because a rolling deploy replaces it last.
       const successor = this.#channel.servers.findLast((uid) => !rejectedBy.has(uid))
       const pids = this.#disconnectedPids().slice(0, maxHandoffBatchSize)
       if (pids.length === 0 && !this.#transfers.isFetching) return
@@ -212,9 +228,12 @@ export class SessionRecovery {
     }
   }
 
-  /** Returns false if the caller should try again, and undefined if it should try another server. */
+  /**
+   * Takes over sessions from a closing server. Resolves to false if that server should retry, or undefined if it should
+   * try another one.
+   */
   async #acceptHandoff(holder: string, pids: readonly string[]): Promise<boolean | undefined> {
-    // a server that only emits is often a script, which ends without a handover
+    // An emit-only server is often a script, which would exit without handing off the sessions.
     if (this.#adapter.nsp.server.engine === undefined) return undefined
     const lookup = await this.#lookup.find()
     if (this.#isLeaving) return undefined

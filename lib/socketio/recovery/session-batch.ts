@@ -3,7 +3,10 @@ import { partHeaderBytes } from '../frame.js'
 import { decodeMessage, encodeMessage, maxMessageBytes } from '../message.js'
 import { ClientSession, type StoredPacket } from './session.js'
 
-/** Sessions on the way to another server. A packet is in it once, however many sessions have it. */
+/**
+ * Sessions that are being transferred to another server. Each packet is included once, even if several sessions share
+ * it.
+ */
 export interface SessionBatch {
   readonly packets: [offset: string, bytes: Uint8Array][]
   readonly sessions: PackedSession[]
@@ -21,14 +24,14 @@ type PackedSession = [
   handled: [uid: string, number: number][],
 ]
 
-/** A parcel takes no further session beyond this size. */
+/** Once a batch exceeds this size, no more sessions are added. */
 const fullBatchBytes = 4 << 20
-/** Largest session. It fits into a message behind a full parcel. */
+/** Maximum size of a session, chosen so that it still fits in a message after a nearly full batch. */
 const maxSessionBytes = maxMessageBytes - 4 * fullBatchBytes
-/** Upper bound for the offset and the index of a packet, or for the number of a sender. */
+/** An upper bound on the encoded size of a packet's offset and index, or of a sender's sequence number entry. */
 const entryBytes = 32
 
-/** Fills a parcel. */
+/** Builds a {@link SessionBatch}. */
 export class SessionPacker {
   readonly batch: SessionBatch = { packets: [], sessions: [] }
   readonly #indexes = new Map<StoredPacket, number>()
@@ -38,7 +41,7 @@ export class SessionPacker {
     return this.#bytes > fullBatchBytes
   }
 
-  /** Leaves out a session that cannot be sent, with a warning. */
+  /** Adds a session. If it can't be sent, it is skipped with a warning. */
   add(session: ClientSession, handled: [string, number][], now: number): void {
     const { sid, pid, since, until, baseOffset, packets } = session
     const rooms = [...session.rooms]
@@ -67,9 +70,9 @@ export class SessionPacker {
   }
 }
 
-/** @param packedAt the earliest time at which the parcel can have been filled */
+/** @param packedAt the earliest time at which the batch could have been built */
 export function unpackSessions(batch: SessionBatch, packedAt: number): ClientSession[] {
-  // a copy, so that a packet does not keep the whole message in memory
+  // Copy the bytes, so that a packet doesn't keep the whole message in memory.
   const packets = batch.packets.map(([offset, bytes]) => ({ offset, bytes: Buffer.from(bytes), at: packedAt }))
   return batch.sessions.map(([sid, pid, ageMs, leftMs, rooms, data, base, indexes, handled]) => {
     const session = new ClientSession(sid, pid, packedAt - ageMs)

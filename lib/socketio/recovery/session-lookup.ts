@@ -1,40 +1,48 @@
 import type { RecoveryChannel } from './channel.js'
 import type { Position } from './positions.js'
 
-/** All live servers have answered. So their earlier packets have arrived, or their gaps have been found. */
+/**
+ * The result of a lookup that all live servers responded to. This implies that their earlier packets have either
+ * arrived or been detected as gaps.
+ */
 export interface LookupResult {
-  /** The server that holds a session, by private id. */
+  /** Maps each session's private ID to the server that holds it. */
   readonly holders: ReadonlyMap<string, string>
-  /** How far other servers have got with the packets of senders that do not answer, or are gone. */
+  /** The highest positions that other servers have seen for senders that don't respond or are gone. */
   readonly silent: readonly Position[]
   readonly isAlone: boolean
 }
 
-/** The clients of a round get their replays in one turn. A long turn would make the server look dead. */
+/**
+ * All clients in a round get their replays in one event loop iteration, and a long one would make the server look dead.
+ */
 const maxSessionsPerRound = 50
 
-/** Asks all servers for sessions. Callers share a round, so many returning clients cause few messages. */
+/**
+ * Asks all servers which of them holds a session. Concurrent lookups are batched into rounds, so that many reconnecting
+ * clients cause only a few messages.
+ */
 export class SessionLookup {
   readonly #uid: string
   readonly #channel: RecoveryChannel
   #lastRound: Promise<LookupResult | undefined> = Promise.resolve(undefined)
   #nextRound: { readonly pids: string[]; readonly result: Promise<LookupResult | undefined> } | undefined
 
-  /** @param holds whether this server has a session, or is about to get it */
+  /** @param hasSession whether this server holds a session, or is about to receive it */
   constructor(uid: string, channel: RecoveryChannel, hasSession: (pid: string) => boolean) {
     this.#uid = uid
     this.#channel = channel
     channel.handlers.set('survey', (pids: string[]) => pids.filter(hasSession))
   }
 
-  /** Resolves with undefined if a server has not answered that this one or another takes for alive. */
+  /** Resolves to undefined if there is no response from a server that this one, or any other, considers alive. */
   find(pid?: string): Promise<LookupResult | undefined> {
     if (this.#nextRound === undefined || this.#nextRound.pids.length === maxSessionsPerRound) {
       const pids: string[] = []
       const isOverflow = this.#nextRound !== undefined
       const result = this.#lastRound.then((previous) => {
         if (this.#nextRound?.pids === pids) this.#nextRound = undefined
-        // queued rounds fail together, so that a silent server delays them once
+        // Queued rounds fail together, so that an unresponsive server delays them only once.
         return isOverflow && previous === undefined ? undefined : this.#queryServers(pids)
       })
       this.#nextRound = { pids, result }

@@ -1,19 +1,19 @@
-/** A packet as it was at its `emit`. Sessions share it. */
+/** A snapshot of a packet, taken when it was emitted. It can be shared by several sessions. */
 export interface StoredPacket {
-  /** Its name, which no other packet has. A client returns the offset of the last packet that it received. */
+  /** The packet's unique ID. A reconnecting client sends the offset of the last packet that it received. */
   readonly offset: string
-  /** The name of the event and its arguments, encoded. */
+  /** The encoded event name and arguments. */
   readonly bytes: Uint8Array
   readonly at: number
 }
 
-/** Which sockets a broadcast is for. */
+/** The sockets that a broadcast is addressed to. */
 export interface Audience {
   readonly rooms: ReadonlySet<string>
   readonly except?: ReadonlySet<string> | undefined
 }
 
-/** Whether a broadcast is for a client with these rooms. */
+/** Whether a broadcast is addressed to a client that has joined the given rooms. */
 export function matchesAudience({ rooms, except }: Audience, joined: Iterable<string>): boolean {
   let isIncluded = rooms.size === 0
   for (const room of joined) {
@@ -23,29 +23,34 @@ export function matchesAudience({ rooms, except }: Audience, joined: Iterable<st
   return isIncluded
 }
 
-/** One client in one namespace, across its connections, with the packets that it may not have received. */
+/**
+ * The state of one client in one namespace, across reconnections, including the packets that it may not have received.
+ */
 export class ClientSession {
   readonly sid: string
-  /** The private id, which only the client knows. */
+  /** The private session ID, which only the client knows. */
   readonly pid: string
-  /** When the first connection began. */
+  /** When the client first connected. */
   readonly since: number
-  /** `resuming` lasts from the grant of a recovery until the middleware has passed the socket. */
+  /**
+   * `away` means disconnected. `resuming` lasts from when a recovery is granted until the middleware has accepted the
+   * socket.
+   */
   state: 'connected' | 'away' | 'resuming' = 'connected'
-  /** While connected, packets are kept at least until this time. Otherwise the session ends then. */
+  /** While connected, packets are kept until at least this time. Otherwise, this is when the session expires. */
   until = 0
-  /** Unless connected: the rooms and `socket.data`. */
+  /** `rooms` and `data` hold the socket's rooms and `socket.data` while the client isn't connected. */
   rooms = new Set<string>()
   data: unknown
-  /** In the order in which the client gets them. */
+  /** The stored packets, in delivery order. */
   packets: StoredPacket[] = []
-  /** Offset of the packet before the first of `packets`; empty if a client cannot continue from there. */
+  /** The offset of the packet that precedes `packets`. Empty if a client can't resume from that point. */
   baseOffset = ''
-  /** Whether packets may be missing, so that the session ends with its connection. */
+  /** Whether packets may be missing, in which case the session is discarded when its connection closes. */
   mayHaveGaps = false
-  /** How many of the packets were replayed before the socket was connected. */
+  /** The number of packets that were replayed before the socket was connected. */
   replayedCount = 0
-  /** By sender: the packets up to this number were handled by earlier holders. */
+  /** For each sender, the sequence number up to which the session's previous servers handled its packets. */
   handledSequences: ReadonlyMap<string, number> | undefined
 
   constructor(sid: string, pid: string, since: number) {
@@ -62,12 +67,15 @@ export class ClientSession {
     return number !== undefined && number <= (this.handledSequences?.get(uid) ?? 0)
   }
 
-  /** Whether the client may miss something if the packets of a sender up to this one do not arrive. */
+  /** Whether the client could miss something if a sender's packets up to `number` never arrive. */
   mayNeedPackets(uid: string, number: number, sentAt: number): boolean {
     return this.since <= sentAt && !this.hasHandled(uid, number)
   }
 
-  /** Drops the packets that the client has received. Returns false if that leaves it unknown which are missing. */
+  /**
+   * Drops the packets that the client has received. Returns false if the offset is unknown, so that the missed packets
+   * can't be determined.
+   */
   acknowledge(offset: string): boolean {
     if (offset === this.baseOffset) return true
     const count = this.packets.findIndex((packet) => packet.offset === offset) + 1

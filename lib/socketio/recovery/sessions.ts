@@ -1,21 +1,21 @@
 import type { Clock } from '../../common/time/clock.js'
 import type { Audience, ClientSession } from './session.js'
 
-/** Interval between removals of old packets and sessions. */
+/** How often old packets and expired sessions are removed. */
 const sweepIntervalMs = 5_000
 
-/** The sessions that one server holds. No other server has them. */
+/** The sessions that one server holds. No other server has a copy of them. */
 export class SessionTable {
   readonly #clock: Clock
   readonly #heartbeatMs: number
   readonly #byPid = new Map<string, ClientSession>()
   readonly #bySid = new Map<string, ClientSession>()
-  /** The sessions without a connected socket, which Socket.IO's own rooms do not list. */
+  /** The sessions without a connected socket, which aren't listed in Socket.IO's own rooms. */
   readonly #disconnected = new Set<ClientSession>()
   readonly #disconnectedByRoom = new Map<string, Set<ClientSession>>()
   #cancelSweep: (() => void) | undefined
 
-  /** @param heartbeatMs after this time, a client that is still connected has received a packet */
+  /** @param heartbeatMs if a client is still connected this long after a packet was sent, it has received the packet */
   constructor(clock: Clock, heartbeatMs: number) {
     this.#clock = clock
     this.#heartbeatMs = heartbeatMs
@@ -34,7 +34,7 @@ export class SessionTable {
     return this.#bySid.get(sid)
   }
 
-  /** The sessions of an audience that have no connected socket. */
+  /** Returns the sessions in an audience that have no connected socket. */
   findDisconnected(audience: Audience): ClientSession[] {
     if (this.#disconnected.size === 0) return []
     const { rooms } = audience
@@ -55,7 +55,7 @@ export class SessionTable {
     }
   }
 
-  /** Changes the state or the rooms of a session. */
+  /** Updates a session's state or rooms, and keeps the room index consistent. */
   update(session: ClientSession, fields: Partial<Pick<ClientSession, 'state' | 'until' | 'rooms' | 'data'>>): void {
     this.#removeFromIndex(session)
     this.add(Object.assign(session, fields))

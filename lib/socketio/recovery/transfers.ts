@@ -6,25 +6,31 @@ import type { ClientSession } from './session.js'
 import type { SessionTable } from './sessions.js'
 import type { LookupResult } from './session-lookup.js'
 
-/** A session that a server wants, with the offset of its client if that has returned. */
+/** A request for one session, with the client's offset if the client has reconnected. */
 export type SessionClaim = readonly [pid: string, offset: string]
 
 interface ClaimRequest {
   readonly claims: readonly SessionClaim[]
-  /** The holder answers for the packets up to these, the claiming server for those behind the holder's. */
+  /**
+   * The holding server must have added the packets up to these positions. The claiming server adds those after the
+   * holder's own.
+   */
   readonly positions: readonly Position[]
 }
 
-/** A change while sessions are on their way. The list is linked, so an entry is freed with the last earlier fetch. */
+/**
+ * A change that happened while sessions were being transferred here. The list is linked, so an entry can be garbage
+ * collected once all fetches that started before it have finished.
+ */
 interface PendingChange {
   readonly applyTo?: (session: ClientSession) => void
   next?: PendingChange
 }
 
-/** How long a holder waits for packets that another server already has. */
+/** How long the server that holds a session waits for packets that another server has already received. */
 const catchUpTimeoutMs = recoveryTimeoutMs - 1_000
 const pollIntervalMs = 5
-/** How long a packet without a number may be under way to one server after it has reached another. */
+/** How long a packet without a sequence number may still be in flight to one server after it has reached another. */
 const unnumberedWindowMs = 30_000
 
 /** Moves sessions from one server to another, so that each packet is added to a session by exactly one of them. */
@@ -34,14 +40,14 @@ export class SessionTransfers {
   readonly #positions: SequenceTracker
   readonly #sessions: SessionTable
   readonly #disconnect: (session: ClientSession) => void
-  /** The private ids of the sessions that are on their way here. */
+  /** The private IDs of the sessions that are being transferred here. */
   readonly #incomingPids = new Set<string>()
-  /** By holder: the claims that are about to be sent. */
+  /** The claims that are about to be sent, keyed by the server that holds the sessions. */
   readonly #batches = new Map<string, { readonly claims: SessionClaim[]; readonly result: Promise<boolean> }>()
   #lastChange: PendingChange = {}
   #lastUnnumberedAt = -Infinity
 
-  /** @param disconnect ends the socket of a session, which is away afterwards */
+  /** @param disconnect closes a session's socket, which changes the session's state to `away` */
   constructor(
     clock: Clock,
     channel: RecoveryChannel,
@@ -65,19 +71,22 @@ export class SessionTransfers {
     return this.#incomingPids.has(pid)
   }
 
-  /** Keeps a change for the sessions that are on their way here. */
+  /** Records a change to apply to the sessions that are being transferred here, once they arrive. */
   recordChange(applyTo: (session: ClientSession) => void): void {
     if (this.isFetching) this.#lastChange = this.#lastChange.next = { applyTo }
   }
 
-  /** A server of 1.1.0 without recovery has sent a packet. Two servers cannot agree which of them adds it. */
+  /**
+   * Records a packet from a 1.1.0 server with recovery disabled. It has no sequence number, so two servers can't agree
+   * on which of them adds it to a session.
+   */
   recordUnnumbered(): void {
     this.#lastUnnumberedAt = this.#clock.now()
   }
 
   /**
-   * Adds the sessions that their holder grants to the table. The callers of one survey share a request, so a packet
-   * travels once for all their clients. Returns whether any session has arrived.
+   * Fetches sessions from the server that holds them, and adds them to the table. Callers from the same lookup share
+   * one request, so each packet is sent once for all of their clients. Resolves to whether any session arrived.
    */
   fetch(holder: string, wanted: readonly SessionClaim[], lookup: LookupResult): Promise<boolean> {
     let batch = this.#batches.get(holder)
@@ -112,7 +121,10 @@ export class SessionTransfers {
     return response.body.sessions.length > 0
   }
 
-  /** Waits until these sessions have the packets up to the positions. Ends those that do not get them in time. */
+  /**
+   * Waits until the given sessions have received all packets up to `positions`. Discards any session that doesn't catch
+   * up in time.
+   */
   async catchUp(pids: readonly string[], positions: readonly Position[]): Promise<void> {
     const start = this.#clock.now()
     for (;;) {
@@ -129,11 +141,14 @@ export class SessionTransfers {
     }
   }
 
-  /** Returns the session of a client that has returned, without the packets that it has; or ends the session. */
+  /**
+   * Returns a reconnecting client's session, without the packets that it already has. If the session can't be resumed,
+   * returns undefined and usually discards it.
+   */
   reclaim([pid, offset]: SessionClaim): ClientSession | undefined {
     const session = this.#sessions.byPid(pid)
     if (session === undefined) return undefined
-    // a client often notices the end of its connection long before the server does
+    // A client often notices a broken connection long before the server does.
     if (session.state === 'connected' && offset !== '') this.#disconnect(session)
     if (this.#sessions.bySid(session.sid) !== session || (offset === '' && session.state !== 'away')) return undefined
     if (session.state === 'away' && (offset === '' || session.acknowledge(offset))) return session
@@ -162,11 +177,14 @@ export class SessionTransfers {
     return packer.batch
   }
 
-  /** Returns the number of the last packet from each sender that the session's next holder doesn't have to add. */
+  /**
+   * Returns, for each sender, the sequence number of the last packet that the session's next server doesn't need to
+   * add.
+   */
   #handledSequences(session: ClientSession, senders: readonly string[]): [uid: string, number: number][] {
     const handled = new Map(senders.map((uid) => [uid, this.#positions.lastSequence(uid)]))
-    // After a fast deploy, the session can have packets from a sender that neither server has met. Without that entry,
-    // they would look like a gap when a later holder learns of the sender.
+    // After a fast deploy, the session can contain packets from a sender that neither server knows. Without this entry,
+    // they would look like a gap when a later server learns of that sender.
     for (const [uid, number] of session.handledSequences ?? []) {
       if (number > this.#positions.lastSequence(uid)) handled.set(uid, number)
     }

@@ -24,13 +24,19 @@ import { GatherCollector } from './gather.js'
 import { errorCodeOf } from '../../common/thrown.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
-/** Makes the calls of one dispatcher: checks them, applies its limits and encodes their inputs. */
+/**
+ * Makes the outgoing calls of one dispatcher. It validates each call, enforces the dispatcher's limits and encodes the
+ * input.
+ */
 export class Caller {
-  /** Counts the pending calls, and identifies this caller as their owner. */
+  /** Counts the pending calls. It also identifies this caller as the owner of those calls. */
   readonly limit: PendingLimit
   /** While the dispatcher is `stopping`, only running handlers may make calls. */
   state: 'open' | 'stopping' | 'stopped' = 'open'
-  /** Whether the stop of the peer waits for these calls, and refuses new calls that would delay the stop. */
+  /**
+   * Whether the peer's shutdown waits for this caller's calls. If so, new calls that would delay the shutdown are
+   * rejected.
+   */
   isAwaitedOnShutdown = false
   readonly #router: MessageRouter
   readonly #maxPayloadBytes: number
@@ -42,7 +48,7 @@ export class Caller {
     this.limit = new PendingLimit(router.port.clock, maxPending, router.port.problems)
   }
 
-  /** Whether only handlers may make calls. */
+  /** Whether calls made outside a handler are rejected because a shutdown is in progress. */
   get allowsOnlyHandlerCalls(): boolean {
     return this.state === 'stopping' || (this.isAwaitedOnShutdown && this.#router.port.shutdown.rejectsUntrackedCalls)
   }
@@ -70,7 +76,10 @@ export class Caller {
     await Promise.all(peers.map((target) => pushOne({ ...settings, select: undefined, target }, encoded)))
   }
 
-  /** @param endedBy for `silence`, see {@link ResultSink.endsWithSilence} */
+  /**
+   * @param endedBy pass `silence` to end the stream as soon as its worker is declared dead; see
+   *   {@link ResultSink.endsWhenDeclaredDead}
+   */
   stream<T>(name: string, input: unknown, options: CallOptions | undefined, endedBy?: 'silence'): ValueStream<T> {
     const settings = callSettings(options)
     if (settings.select === 'all') {
@@ -106,7 +115,9 @@ export class Caller {
     return gathering
   }
 
-  /** Calls one worker, now or, with the `wait` option, once there is room. */
+  /**
+   * Calls one worker. With the `wait` option, the call first waits until fewer than `maxPending` calls are in flight.
+   */
   #callOne(name: string, input: unknown, flags: number, settings: CallSettings, sink: ResultSink): void {
     if (!settings.wait) return void this.#tryStartCall(name, input, flags, settings, defaultCallTimeoutMs, sink)
     const { timeoutMs = defaultCallTimeoutMs, signal } = settings
@@ -123,9 +134,9 @@ export class Caller {
   }
 
   /**
-   * Makes a call. Returns undefined when it fails before it begins.
+   * Starts a call. If it can't be started, passes the error to `sink` and returns undefined.
    *
-   * @param defaultMs the timeout when the settings have none
+   * @param fallbackTimeoutMs the timeout to use if the settings don't specify one
    */
   #tryStartCall(
     name: string,
@@ -144,7 +155,7 @@ export class Caller {
     }
   }
 
-  /** The peers that a call to several goes to. */
+  /** Returns the names of the peers that should receive a call to multiple workers. */
   #selectTargets(name: string, { select, target, tags }: CallSettings): string[] {
     encodeName('name', name, 'ERR_KEY')
     this.#checkRunning()
@@ -155,7 +166,7 @@ export class Caller {
     return [...new Set(all.map((each) => (typeof each === 'string' ? each : each.peer)))]
   }
 
-  /** Encodes an input once for calls to several peers. */
+  /** Encodes an input once, so that it can be reused in calls to several peers. */
   #encode(input: unknown): EncodedInput {
     const form = getPayloadForm(input)
     return new EncodedInput(form, toOwnedBytes(encodePayload(input, form, this.#maxPayloadBytes)))
@@ -202,16 +213,20 @@ export class Caller {
   }
 
   #send(spec: CallSpec, input: unknown, form: PayloadForm): OutgoingCall {
-    // encode last: the bytes lie in scratch memory, which the next encoding overwrites
+    // Encode last, because the bytes are in a shared scratch buffer that the next encoding overwrites.
     const bytes = input instanceof EncodedInput ? input.bytes : encodePayload(input, form, this.#maxPayloadBytes)
     return this.#router.client.call(spec, bytes)
   }
 
-  /** The encoded name of a service. @throws TelepathineError `ERR_KEY` */
+  /**
+   * Returns the encoded service name, from the cache if possible.
+   *
+   * @throws TelepathineError `ERR_KEY`
+   */
   #encodeName(name: string): Uint8Array {
     let bytes = this.#encodedNames.get(name)
     if (bytes === undefined) {
-      // a copy, because a small Buffer keeps 8 KiB of the pool of Node.js alive
+      // Copy the bytes, because a small Buffer would keep an entire 8 KiB Node.js buffer pool in memory.
       bytes = new Uint8Array(encodeName('name', name, 'ERR_KEY'))
       if (this.#encodedNames.size >= thresholds.maxServiceNames) {
         crossings.maxServiceNames++
@@ -263,7 +278,7 @@ function bindToAsyncContext(selector: Selector): Selector {
   return (workers) => context.runInAsyncScope(selector, undefined, workers)
 }
 
-/** The handler that a call ends with. A push outlives the handler that makes it. */
+/** Returns the handler whose deadline and cancellation a call inherits. Pushes and detached calls have none. */
 function getParentHandler(
   handler: HandlerContext | undefined,
   flags: number,

@@ -3,22 +3,24 @@ import type { ResultSink } from './outgoing.js'
 import type { ValueStream } from '../types.js'
 import { iteratorEnd, IteratorQueue } from '../../common/async/iterator-queue.js'
 
-/** The call that the chunks come from. */
+/** The streaming call that produces the chunks. */
 export interface ChunkSource {
-  /** The reader has taken a chunk, which frees its credit. */
+  /** Called when the reader has consumed a chunk, which frees the chunk's flow control credit. */
   consumed(cost: number): void
   cancel(): void
 }
 
-/** The values of a streamed call as an async iterator. The credit of the call bounds the unread chunks. */
+/**
+ * Exposes the values of a streaming call as an async iterator. Flow control credit limits the number of unread chunks.
+ */
 export class ChunkStream<T> implements ValueStream<T>, ResultSink {
   endsWhenDeclaredDead = false
   readonly #queue = new IteratorQueue<T>()
-  /** The credit that each unread chunk holds. */
+  /** The flow control credit used by each unread chunk. */
   readonly #costs: number[] = []
   #source: ChunkSource | undefined
 
-  /** Connects the stream to its call, which may have ended already. */
+  /** Attaches the stream to its call, which may have already ended. */
   attach(source: ChunkSource): void {
     this.#source = source
   }

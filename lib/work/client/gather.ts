@@ -8,20 +8,23 @@ interface CancellableCall {
   cancel(why: string): void
 }
 
-/** The answers of many peers to one call, one by one and as a whole. Bounded by the number of peers. */
+/**
+ * Collects the responses to a `gather` call, for iteration or as a combined result. Holds at most one response per
+ * peer.
+ */
 export class GatherCollector<T = unknown> implements Gathered<T> {
   readonly #results = new Map<string, T>()
   readonly #errors = new Map<string, Error>()
   readonly #missing: Missing[] = []
   readonly #need: number
-  /** Calls under way by peer. */
+  /** The calls in flight, by peer. */
   readonly #calls = new Map<string, CancellableCall>()
   readonly #queue = new IteratorQueue<GatherOutcome<T>>()
   readonly #ended = deferred()
   #haveAllStarted = false
   #error: unknown
 
-  /** @param need the number of results after which the other calls are cancelled */
+  /** @param need the number of results to collect before canceling the remaining calls */
   constructor(need: number) {
     this.#need = need
   }
@@ -51,7 +54,7 @@ export class GatherCollector<T = unknown> implements Gathered<T> {
     await this.return()
   }
 
-  /** Calls each peer; `call` makes one call. */
+  /** Uses `call` to make one call to each peer. */
   start(peers: readonly string[], call: (peer: string, sink: ResultSink) => CancellableCall): void {
     const remaining = new Set(peers)
     const markDone = (peer: string): void => {
@@ -68,7 +71,7 @@ export class GatherCollector<T = unknown> implements Gathered<T> {
           if (this.#results.size >= this.#need) this.#cancel(`${this.#need} results are enough`)
         },
         failed: (error) => {
-          // the worker has answered: its handler threw, or its schema refused the input
+          // The worker did respond: either its handler threw or its schema rejected the input.
           if (error.cause instanceof RemoteError && (error.code === 'ERR_HANDLER' || error.code === 'ERR_VALUE')) {
             this.#errors.set(peer, error)
             this.#queue.push({ peer, error })
@@ -78,14 +81,14 @@ export class GatherCollector<T = unknown> implements Gathered<T> {
           markDone(peer)
         },
       })
-      // a call may fail at once
+      // The call may have already failed synchronously.
       if (remaining.has(peer)) this.#calls.set(peer, started)
     }
     this.#haveAllStarted = true
     if (remaining.size === 0) this.#end()
   }
 
-  /** Fails the whole gathering before it has started. */
+  /** Fails the entire `gather` before any call has started. */
   fail(error: unknown): void {
     this.#error = error
     this.#end()

@@ -9,55 +9,61 @@ import type { Endpoint } from '../routing/service-registry.js'
 import type { PeerSession } from '../wire/session.js'
 import type { RequestTrace } from '../tracing.js'
 
-/** Receives the outcome of a call: either `done` or `failed`, once and last. */
+/** Receives the outcome of a call. Exactly one of `done` and `failed` is called, and nothing is called after it. */
 export interface ResultSink {
-  /** Whether the call is lost as soon as its worker is declared dead, instead of waiting for the worker. */
+  /**
+   * Whether the call is treated as lost as soon as its worker is declared dead, instead of waiting for the worker to
+   * recover.
+   */
   readonly endsWhenDeclaredDead?: boolean
-  /** The trace of a layer's call that this request is a part of. */
+  /** The trace to use if this request is part of a larger call made by a layer, such as an entity call. */
   readonly trace?: RequestTrace | undefined
   done(value: unknown): void
   failed(error: TelepathineError): void
-  /** One of several values; `cost` is the credit that it holds until {@link Client.consumed}. */
+  /**
+   * Receives one value of a stream. `cost` is the flow control credit that it uses until {@link RPCClient.consumed} is
+   * called.
+   */
   chunk?(value: unknown, cost: number): void
 }
 
-/** Owns calls: they are counted and stopped together. */
+/** The owner of a group of calls, which are counted and stopped together. */
 export interface CallOwner {
   pending: number
-  /** A call of the owner has ended. */
+  /** Called when one of the owner's calls has ended. */
   callEnded(): void
 }
 
-/** A session as the caller sees it. */
+/** A session with a worker, from the caller's point of view. */
 export type WorkerSession = PeerSession<OutgoingCall>
 
-/** Keeps the calls of one key in order; see `sticky-queues.ts`. */
+/** Keeps the calls for one routing key in order; see `sticky-queues.ts`. */
 export interface OrderedCallQueue {
-  /** An attempt has failed. Holds the call, and all later ones, until the next round. */
+  /** Called when an attempt has failed. Holds back this call and all later ones until the next round. */
   requeue(call: OutgoingCall, failure: AttemptFailure): void
-  /** The input of a call is no longer on its way. */
+  /** Called when a call's input is no longer being sent. */
   uploaded(call: OutgoingCall): void
-  /** A call is settled. */
+  /** Removes a call that has settled. */
   remove(call: OutgoingCall): void
 }
 
-/** What a call is made with. */
+/** The parameters of an outgoing call, which are the same for all attempts. */
 export interface CallSpec {
   readonly owner: CallOwner
   readonly service: string
   readonly serviceBytes: Uint8Array
   readonly keyBytes: Uint8Array | undefined
   readonly flags: number
-  /** These times are on the peer's clock. */
+  /** `startedAt` and `dueAt` (the deadline) are on the peer's monotonic clock. */
   readonly startedAt: number
   readonly dueAt: number
-  /** For a push without a timeout: the worker sets a new deadline when the handler begins. */
+  /** True for a push without an explicit timeout, for which the worker sets a new deadline when the handler starts. */
   readonly isDeadlineForAdmissionOnly: boolean
   readonly idempotent: boolean
   readonly routing: Routing
   readonly sink: ResultSink
   readonly signal: AbortSignal | undefined
-  /** The handler that makes the call, which ends with it. */
+  /** The handler that made this call. Aborting the handler also aborts the call. */
   readonly parent: HandlerContext | undefined
   readonly trace: RequestTrace | undefined
 }
@@ -70,43 +76,49 @@ export class OutgoingCall implements Timed, AttemptHistory, RoutedCall {
   nextTimed: Timed | undefined
   readonly idempotent: boolean
   isSettled = false
-  /** Chunks that have arrived. */
+  /** The number of stream chunks received. */
   chunks = 0
-  /** How the next output fits: it follows a gap, or repeats a chunk. `behind` lasts until the gap is filled. */
+  /**
+   * Whether the next output is the expected one (`next`), duplicates a chunk (`repeated`) or follows a gap (`behind`).
+   * It stays `behind` until the gap is filled.
+   */
   order: 'next' | 'repeated' | 'behind' = 'next'
   busyRetries = 0
   reroutes = 0
   lostAttempts = 0
-  /** Number of the latest attempt; 0 before the first. */
+  /** The number of the latest attempt, or 0 before the first one. */
   attempt = 0
-  /** The session of the current attempt; undefined between attempts. */
+  /** The session of the current attempt, or undefined between attempts. */
   session: WorkerSession | undefined
   endpoint: Endpoint | undefined
   serial = 0
   /** Whether the current attempt may have reached the network. */
   mayHaveBeenSent = false
   message: Buffer
-  /** An input that is sent in pieces; undefined when the message contains it. */
+  /** A large input that is sent in fragments, or undefined if the call message contains the input. */
   readonly input: Uint8Array | undefined
   tried: Set<string> | undefined
-  /** Collects a large output. `outputKind` is undefined for a repeated output, which is discarded. */
+  /** Reassembles a large output. `outputKind` is undefined if the output is a duplicate, which is discarded. */
   output: FragmentReceiver | undefined
   outputKind: number | undefined = MessageKind.result
   outputForm = 0
   selectorError: TelepathineError | undefined
-  /** For a call with a key: its lane, its place there, and whether the lane holds it back. */
+  /**
+   * Only for sticky routing: `stickyQueue` is the call's queue, `sequence` is its position in that queue, and `isHeld`
+   * is whether the queue is holding it back.
+   */
   stickyQueue: OrderedCallQueue | undefined
   sequence = 0
   isHeld = false
-  /** Creates the error of the last attempt of a held call. */
+  /** Creates the error for the last attempt, while the call is held back for a retry. */
   lastError: (() => TelepathineError) | undefined
   /** Called when the signal aborts or the handler that made the call ends. */
   abort: (reason?: unknown) => void = ignore
-  /** Cancels the pause before the next attempt, or the probes. */
+  /** Cancels the delay before the next attempt, or the wait for probe responses. */
   cancelDelay: (() => void) | undefined
   /**
-   * Earlier attempts at silent workers, whose answers still count. Each **standby** takes the call's place in that
-   * worker's session, and has the call as its `original`.
+   * Earlier attempts on unresponsive workers, whose responses are still accepted. Each one replaces this call in that
+   * worker's session, and has this call as its `original`.
    */
   earlierAttempts: Set<OutgoingCall> | undefined
   original: OutgoingCall | undefined

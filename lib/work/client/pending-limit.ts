@@ -12,14 +12,13 @@ interface QueuedCall {
 }
 
 /**
- * Limits the calls that a dispatcher has under way. Calls with the `wait` option queue for room, first come, first
- * served; the queue has as many places as there may be calls under way. A queued call has no serial and no encoded
- * input yet.
+ * Limits the number of calls that a dispatcher has in flight. Calls with the `wait` option wait for capacity in a FIFO
+ * queue, whose size has the same limit. A queued call doesn't have a serial or an encoded input yet.
  *
- * This limit is the caller's. The worker admits or refuses a call in `server/admission.ts`.
+ * This limit applies on the caller's side. The worker admits or rejects calls in `server/admission.ts`.
  */
 export class PendingLimit {
-  /** Calls under way. The client counts them up and down. */
+  /** The number of calls in flight, which the client increments and decrements. */
   pending = 0
   readonly #clock: Clock
   readonly #maxPending: number
@@ -37,14 +36,14 @@ export class PendingLimit {
     return this.#queue.size
   }
 
-  /** @throws TelepathineError `ERR_OVERLOAD` when there is no room for another call */
+  /** @throws TelepathineError `ERR_OVERLOAD` if the maximum number of calls is already in flight */
   check(): void {
     if (this.pending >= this.#maxPending) throw this.#reportOverload(`${this.pending} calls in flight`)
   }
 
   /**
-   * Calls `start` once there is room, with the rest of `timeoutMs`. Calls `fail` when the time is over, the signal
-   * or the `parent` aborts, or the queue is full.
+   * Waits for capacity, and then calls `start` with the remainder of `timeoutMs`. Calls `fail` instead if the timeout
+   * expires, the signal or the `parent` handler aborts, or the queue is full.
    */
   wait(
     timeoutMs: number,
@@ -56,7 +55,7 @@ export class PendingLimit {
     if (this.pending < this.#maxPending && this.#queue.size === 0) return start(timeoutMs)
     if (this.#queue.size >= this.#maxPending) return fail(this.#reportOverload(`${this.#queue.size} calls waiting`))
     const dueAt = this.#clock.now() + timeoutMs
-    // Binds the current async context, or the call would be nested in the handler whose call makes room.
+    // Bind the current async context. Otherwise, the call would be nested in the handler whose call freed the capacity.
     const startHere = AsyncResource.bind(start)
     const leave = (): void => {
       this.#queue.delete(call)
@@ -87,7 +86,8 @@ export class PendingLimit {
   }
 
   /**
-   * Called when a call has ended. Queued calls start in a later turn, because calls that fail at once would recurse.
+   * Called when a call has ended. Queued calls start in a later event loop iteration, because calls that fail
+   * immediately would cause recursion.
    */
   callEnded(): void {
     if (this.#queue.size === 0) return

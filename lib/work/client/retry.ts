@@ -1,41 +1,46 @@
-/** When a call is sent again. The attempts of durable jobs follow `lib/queue/attempts.ts` instead. */
+/** The retry policy for calls. Durable jobs follow `lib/queue/attempts.ts` instead. */
 import type { Random } from '../../common/pure/random.js'
 import { RejectionReason } from '../wire/frame.js'
 
-/** Why an attempt ended without an answer. */
+/** The reason why an attempt ended without a result. */
 export type AttemptFailure =
-  /** The worker refused the call and has not begun it. */
+  /** The worker rejected the call without starting it. */
   | { readonly kind: 'refused'; readonly why: RejectionReason; readonly retryAfterMs: number }
-  /** The worker is lost, and the call never left this peer. */
+  /** The worker was lost before the call was sent. */
   | { readonly kind: 'unsent' }
-  /** The worker, or its record of the call, is lost. The call may have been executed. */
+  /** The worker was lost, or it has no record of the call. The call may have been executed. */
   | { readonly kind: 'lost' }
 
-/** What the retries of a call depend on. */
+/** The information about a call that determines whether it is retried. */
 export interface AttemptHistory {
   readonly idempotent: boolean
   /** Whether the caller has received some of the output. */
   readonly hasOutput: boolean
-  /** Retries elsewhere because a worker was busy. */
+  /** The number of retries on another worker because a worker was busy. */
   busyRetries: number
-  /** Retries elsewhere because a worker was leaving, or lost before the call was sent. */
+  /** The number of retries on another worker because a worker was leaving, or was lost before the call was sent. */
   reroutes: number
-  /** Attempts that were lost. */
+  /** The number of attempts that were lost. */
   lostAttempts: number
 }
 
-/** `elsewhere`: at once, at a worker not tried yet. `later`: after {@link backoffMs}. `settle`: the call fails. */
+/**
+ * What to do after a failed attempt:
+ * - `elsewhere`: Retry immediately on a worker that hasn't been tried yet.
+ * - `later`: Retry after {@link backoffMs}.
+ * - `settle`: Fail the call.
+ */
 export type NextStep = 'elsewhere' | 'later' | 'settle'
 
 const maxBusyRetries = 2
 const maxReroutes = 16
-/** Most attempts of an idempotent call that are lost. */
+/** An idempotent call fails once this many of its attempts have been lost. */
 const maxLostAttempts = 3
 const backoffBaseMs = 50
 
 /**
- * Decides how a call continues after a failed attempt. A call that was not begun is retried elsewhere. One that may
- * have been executed is retried only if it is idempotent and the caller has received no output.
+ * Decides what to do after a failed attempt. A call that never started is retried on another worker. A call that may
+ * have been executed is retried only if it is idempotent and the caller hasn't received any output.
  */
 export function decideNextStep(failure: AttemptFailure, history: AttemptHistory, budget: RetryBudget): NextStep {
   if (failure.kind === 'lost') {
@@ -51,28 +56,36 @@ export function decideNextStep(failure: AttemptFailure, history: AttemptHistory,
   return isGone && history.reroutes++ < maxReroutes ? 'elsewhere' : 'settle'
 }
 
-/** Whether the worker is full or out of reach. It is still a member then, and keeps its keys. */
+/**
+ * Whether the worker is full or unreachable. In both cases, it is still a cluster member and keeps its routing keys.
+ */
 export function isUnavailable(failure: AttemptFailure): boolean {
   return failure.kind === 'unsent' || (failure.kind === 'refused' && failure.why === RejectionReason.busy)
 }
 
-/** The pause before the next attempt: random up to 50 ms, doubled with each further loss (full jitter). */
+/**
+ * Returns a random delay before the next attempt (full jitter). The maximum starts at 50 ms and doubles with each
+ * additional lost attempt.
+ */
 export function backoffMs(lostAttempts: number, random: Random): number {
   return random.unit() * backoffBaseMs * 2 ** (lostAttempts - 1)
 }
 
-/** Tokens that each call adds, which bounds the retries per call in the long run. */
+/** The number of tokens that each call adds to the bucket, which limits the long-term average of retries per call. */
 const tokensPerCall = 0.2
 const maxTokens = 100
 const initialTokens = 20
-/** Weight of the latest answer in the share of busy workers, and the share above which retries stop. */
+/**
+ * `smoothingFactor` is the weight of the latest response in the moving average of busy responses. Retries stop while
+ * that average exceeds `maxBusyRatio`.
+ */
 const smoothingFactor = 0.02
 const maxBusyRatio = 0.5
 
 /**
- * Limits the retries of calls that were refused as busy. When most workers are busy, retries only add to the load: at
- * 130 % load they cost 1.4 messages per call and help a third of the refused calls. A token bucket that calls fill,
- * like gRPC's retry throttling.
+ * Limits retries of calls that were rejected because the worker was busy. When most workers are busy, retries only add
+ * load: at 130% load, they cost 1.4 messages per call and help only a third of the rejected calls. The budget is a
+ * token bucket that calls refill, like gRPC's retry throttling.
  */
 export class RetryBudget {
   #tokens = initialTokens
@@ -86,7 +99,7 @@ export class RetryBudget {
     this.#busyRatio += ((response === 'busy' ? 1 : 0) - this.#busyRatio) * smoothingFactor
   }
 
-  /** Takes a token for a retry. Returns false when the budget allows none. */
+  /** Spends a token on a retry. Returns false if the budget doesn't allow a retry. */
   trySpend(): boolean {
     if (this.#tokens < 1 || this.#busyRatio > maxBusyRatio) return false
     this.#tokens--

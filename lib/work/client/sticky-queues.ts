@@ -7,21 +7,21 @@ import { type AttemptFailure, backoffMs, isUnavailable } from './retry.js'
 import type { Endpoint } from '../routing/service-registry.js'
 import type { PeerSessions } from '../wire/session.js'
 
-/** Longest pause before a call is sent again, and longest wait for the answer to a probe. */
+/** Maximum delay before a call is resent, and maximum time to wait for a probe response. */
 const maxDelayMs = 1_000
 
-/** What the lanes need of the client. */
+/** The dependencies of the sticky routing queues, which the client provides. */
 export interface StickyQueueDeps {
   readonly clock: Clock
   readonly random: Random
   readonly chooser: EndpointChooser
   readonly sessions: PeerSessions
   send(call: OutgoingCall, endpoint: Endpoint): void
-  /** Fails a call with the error of its last attempt, or for lack of a worker. */
+  /** Fails a call with the error from its last attempt, or with `ERR_NO_WORKER` if there was none. */
   giveUp(call: OutgoingCall): void
 }
 
-/** The lanes of the keys that have unsettled calls. Bounded by those calls. */
+/** Keeps one queue for each sticky routing key that has unsettled calls. A queue is removed when it becomes empty. */
 export class StickyQueues {
   readonly #deps: StickyQueueDeps
   readonly #queues = new Map<string, StickyQueue>()
@@ -30,7 +30,7 @@ export class StickyQueues {
     this.#deps = deps
   }
 
-  /** Sends a call after the earlier ones of its key. */
+  /** Sends a call after all earlier calls with the same key. */
   add(call: OutgoingCall, key: string): void {
     const {
       service,
@@ -45,40 +45,46 @@ export class StickyQueues {
     queue.add(call)
   }
 
-  /** The calls that wait to be sent. */
+  /** Returns the calls that are waiting to be sent. */
   heldCalls(): OutgoingCall[] {
     return [...this.#queues.values()].flatMap((queue) => queue.heldCalls())
   }
 }
 
 /**
- * Sends the calls of one key in order, and holds them while their worker is full or out of reach.
+ * Sends the calls for one routing key in order, and holds them back while their worker is full or unreachable.
  *
- * A worker admits calls as they arrive, and acknowledges none. While it has free slots, calls are sent at once.
- * Otherwise they go in rounds of one frame. The worker reads a frame in one turn, so no slot frees up between two of
- * its calls. A probe follows each round, and its answer arrives after all refusals of that round.
+ * A worker admits calls as they arrive, without acknowledging them. While it has free slots, calls are sent
+ * immediately. Otherwise, they are sent in rounds of one frame each. The worker reads a frame in a single event loop
+ * iteration, so no slot can become free between two calls in the frame. Each round is followed by a probe, whose
+ * response arrives after all of that round's rejections.
  *
- * The order does not depend on the probe: a refused call is never sent again if a later one may have been admitted.
+ * Ordering doesn't depend on the probe, because a rejected call is never resent if a later call may have been admitted.
  */
 export class StickyQueue implements OrderedCallQueue {
   readonly #deps: StickyQueueDeps
   readonly #onEmpty: () => void
-  /** Unsettled calls, ordered by `place`. */
+  /** The unsettled calls, ordered by `sequence`. */
   readonly #calls = new Set<OutgoingCall>()
   #lastSequence = 0
-  /** The highest `place` of any call whose attempt has finished and may have been executed. */
+  /** The highest `sequence` of any call whose attempt has finished and may have been executed. */
   #executedSequence = 0
   #lastSent: OutgoingCall | undefined
-  /** A call whose input is still on its way in pieces. The worker would admit a later, small one first. */
+  /**
+   * The call whose input is still being sent in fragments. Later calls wait for it, because the worker would admit a
+   * small call first.
+   */
   #uploading: OutgoingCall | undefined
-  /** Cancels the wait for the next round; undefined while none is due. */
+  /** Cancels the wait for the next round. Undefined if no round is scheduled. */
   #cancelWait: (() => void) | undefined
-  /** Calls sent since the last round started, and how many of them were requeued. */
+  /**
+   * `#sent` counts the calls sent since the last round started, and `#requeued` counts how many of them were requeued.
+   */
   #sent = 0
   #requeued = 0
   /** Maximum number of calls per round. */
   #window = Infinity
-  /** Consecutive rounds in which every call was requeued. */
+  /** The number of consecutive rounds in which every call was requeued. */
   #failedRounds = 0
   #delayMs = 0
 
@@ -148,7 +154,10 @@ export class StickyQueue implements OrderedCallQueue {
     return Math.min(ms, maxDelayMs) * (0.5 + random.unit() / 2)
   }
 
-  /** Waits for the end of the turn, as further refusals of the same frame may make a probe needless. */
+  /**
+   * Waits until the end of this event loop iteration, because more rejections in the same frame may make a probe
+   * unnecessary.
+   */
   #scheduleNextRound(): void {
     if (!this.#isHolding) this.#cancelWait = this.#deps.clock.soon(() => this.#awaitRejections())
   }
@@ -181,7 +190,7 @@ export class StickyQueue implements OrderedCallQueue {
     let admittedSequence = this.#executedSequence
     for (const { isHeld, sequence } of this.#calls) if (!isHeld) admittedSequence = Math.max(admittedSequence, sequence)
     let frameBytes = frameHeadBytes
-    // `cancelWait` is still set, so calls that are made meanwhile join the end of this loop
+    // `#cancelWait` is still set, so any calls made during this loop are appended and handled at the end of it.
     for (const call of this.#calls) {
       if (!call.isHeld) continue
       if (this.#sent >= this.#window || this.#uploading !== undefined) break

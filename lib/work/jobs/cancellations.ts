@@ -21,7 +21,7 @@ export interface CancellationsDeps {
   readonly settlement: JobSettlement
 }
 
-/** Cancels and discards jobs. A cancellation is reported only when its outcome is stored, so no crash can undo it. */
+/** Cancels and discards jobs. A cancellation is reported only after its outcome is stored, so a crash can't undo it. */
 export class Cancellations {
   /** Unsubscribes from the engine's cancellation notifications. */
   readonly unsubscribe: () => void
@@ -33,23 +33,26 @@ export class Cancellations {
       deps.store.engine.control?.onCancel((delivery) => deps.consumers.cancel(delivery)) ?? (() => undefined)
   }
 
-  /** Cancels a job that waits, runs, or is a dead letter. Resolves to false if it is finished or unknown. */
+  /** Cancels a job that is waiting, running or a dead letter. Resolves to false if the job is finished or unknown. */
   async cancel(token: string, lookup: RunningJobLookup): Promise<boolean> {
     const { store } = this.#deps
     const { control } = store.engine
-    // only its worker can find the job
+    // This engine can't look up jobs, so only the job's worker can find it.
     if (control === undefined) {
       return (await lookup.queryHolder({ token, want: 'cancel', isStored: false })) !== undefined || this.discard(token)
     }
     const bytes = await control.cancel(token, this.#encodeAbortedOutcome(cancelledMessage))
     if (bytes === undefined) return this.discard(token)
     this.#dropInput(bytes)
-    // a worker of 1.1.0 gets no report from its engine
+    // Notify the worker directly, because on release 1.1.0 its engine doesn't report cancellations.
     await lookup.queryHolder({ token, want: 'cancel', isStored: true }).catch(() => undefined)
     return true
   }
 
-  /** Ends a job if this peer holds it, and stores its outcome unless the caller has. Resolves to whether it did. */
+  /**
+   * Cancels a job if this peer holds it, and stores the outcome unless the requester already has (`isStored`). Resolves
+   * to whether the job was canceled.
+   */
   async cancelLocal(token: string, isStored: boolean): Promise<boolean> {
     const {
       consumers,
@@ -59,12 +62,12 @@ export class Cancellations {
     const delivery = consumers.findDelivery(token)
     if (delivery === undefined) return false
     if (engine.control === undefined) {
-      // first, so that the handler's own outcome is not stored meanwhile
+      // Abort the handler first, so that its own outcome isn't stored in the meantime.
       consumers.cancel(delivery)
       await settlement.cancelled(delivery, decodeJob(delivery.bytes))
       return true
     }
-    // the caller may use another queue, in which the same key has the same token
+    // Check this peer's queue, because the requester may use a different queue, where the same key has the same token.
     const stored = isStored
       ? engine.outcome(token)
       : engine.control.cancel(token, this.#encodeAbortedOutcome(cancelledMessage))
@@ -73,7 +76,10 @@ export class Cancellations {
     return true
   }
 
-  /** For the outcome of a cancelled job, resolves when no live peer runs its handler. Undefined for other outcomes. */
+  /**
+   * If `stored` is a cancellation outcome, returns a promise that resolves once no live peer is running the job's
+   * handler. Otherwise, returns undefined.
+   */
   waitForHandlerExit(token: string, stored: Uint8Array, isOver: () => boolean): Promise<void> | undefined {
     const outcome = isSuccess(stored) ? undefined : decodeOutcome(stored)
     const isCancelled = outcome?.isDone === false && outcome.code === 'ERR_ABORTED'

@@ -3,31 +3,31 @@ import type { Delivery } from '../../queue/engine.js'
 import type { JobStorage } from './job-storage.js'
 import type { RunningJobLookup } from './running-job-lookup.js'
 
-/** Time that peers have to answer, and longest pause before they are asked again. */
+/** How long peers have to respond to a query, and the maximum delay before they are queried again. */
 const queryTimeoutMs = 2_000
-/** Pause before this peer checks again whether it still holds the job, or knows other peers by now. */
+/** Delay before checking again whether this peer still holds the job, or has discovered other peers. */
 const recheckMs = 50
-/** A peer with seeds that still knows no other peer after this time counts as alone. */
+/** If a peer with seeds hasn't discovered any other peer after this long, it assumes that it is alone. */
 const discoveryTimeoutMs = 5_000
 
 /**
- * The jobs that this peer holds, and its claims to doubtful deliveries.
+ * Tracks the jobs that this peer holds, and its claims on deliveries that may be duplicates.
  *
- * A delivery is doubtful when the engine lost contact with an earlier consumer, which may be alive. A peer may begin
- * such a job only when no live peer holds it. It claims the job before it asks, so that of two peers that ask each
- * other at least one learns of the other.
+ * A delivery may be a duplicate if the engine lost contact with an earlier consumer, which could still be running the
+ * job. A peer may start such a job only if no live peer holds it. It records its claim before querying the others, so
+ * that if two peers query each other, at least one of them sees the other's claim.
  */
 export class JobClaims {
   readonly #port: PeerPort
   readonly #store: JobStorage
   readonly #lookups: ReadonlySet<RunningJobLookup>
-  /** Tokens of jobs that run here or wait for a slot. Bounded by the concurrency of the services. */
+  /** The tokens of jobs that are running here or waiting for a slot. The services' concurrency limits its size. */
   readonly #held = new Set<string>()
-  /** Doubtful deliveries by token. Bounded likewise. */
+  /** Claimed deliveries that may be duplicates, by token. The services' concurrency limits its size. */
   readonly #claimed = new Map<string, Delivery>()
   readonly #startedAt: number
 
-  /** @param askers one for each dispatcher that was given the queue and has not stopped */
+  /** @param lookups one lookup for each running dispatcher that the queue was passed to */
   constructor(port: PeerPort, store: JobStorage, lookups: ReadonlySet<RunningJobLookup>) {
     this.#port = port
     this.#store = store
@@ -47,18 +47,18 @@ export class JobClaims {
     this.#held.delete(token)
   }
 
-  /** Gives up all jobs, so that other peers may begin them. */
+  /** Releases all jobs, so that other peers can start them. */
   clear(): void {
     this.#held.clear()
     this.#claimed.clear()
   }
 
   /**
-   * Claims a doubtful delivery, which may take several rounds of questions. Resolves to
+   * Claims a delivery that may be a duplicate, which can take several rounds of queries. Resolves to:
    *
-   * - `free` when this peer may begin the job
-   * - `over` when the job is done, or the delivery is outdated
-   * - `closed` when the consumer has closed meanwhile
+   * - `free` if this peer may start the job.
+   * - `over` if the job has already finished or the delivery is outdated.
+   * - `closed` if the consumer has closed in the meantime.
    */
   async claim(delivery: Delivery, isClosed: () => boolean): Promise<'free' | 'over' | 'closed'> {
     const { engine } = this.#store
@@ -69,7 +69,7 @@ export class JobClaims {
         this.#claimed.set(token, delivery)
         const isHeld = await this.#isHeldElsewhere(token)
         if (isHeld === false) {
-          // look for the outcome after the answers: a peer stores it before it gives up the job
+          // Read the outcome after the peers have responded, because a peer stores it before releasing the job.
           const outcome = await this.#store.withRetry(() => engine.outcome(token))
           if (outcome === undefined) {
             return (await this.#store.withRetry(() => engine.isCurrent(delivery))) ? 'free' : 'over'
@@ -78,7 +78,7 @@ export class JobClaims {
           return 'over'
         }
         this.unclaim(delivery)
-        // a random pause, or two peers would keep claiming at the same time
+        // Randomize the delay, or two peers would keep claiming the job at the same time.
         if (isHeld === true) waitMs = queryTimeoutMs * this.#port.random.unit()
       }
       if (isClosed()) return 'closed'
@@ -86,7 +86,7 @@ export class JobClaims {
     }
   }
 
-  /** Whether this or another live peer holds a job, or may hold it. */
+  /** Resolves to whether this peer or another live peer holds a job, or might hold it. */
   async isHeldAnywhere(token: string): Promise<boolean> {
     const [lookup] = this.#lookups
     return this.has(token) || (await lookup?.isHeldElsewhere(token, queryTimeoutMs)) === true
@@ -96,7 +96,10 @@ export class JobClaims {
     if (this.#claimed.get(delivery.token) === delivery) this.#claimed.delete(delivery.token)
   }
 
-  /** Undefined while this peer has just started and knows no other, as every job would seem free. */
+  /**
+   * Resolves to undefined if this peer has just started and hasn't discovered any others yet, because every job would
+   * appear to be free.
+   */
   async #isHeldElsewhere(token: string): Promise<boolean | undefined> {
     const [lookup] = this.#lookups
     if (lookup === undefined) return true

@@ -1,4 +1,4 @@
-/** Discards the dead letters of a name. */
+/** Discards the dead letters for a job name in bulk. */
 import type { DeadLetter, Engine, EngineLists } from '../../queue/engine.js'
 import { failAfterWrite } from '../../queue/failures.js'
 import { discardSettings, encodeName } from '../options.js'
@@ -9,9 +9,9 @@ import type { Clock } from '../../common/time/clock.js'
 import { sleep } from '../../common/async/wait.js'
 import { refTimers } from '../../common/async/timers.js'
 
-/** Dead letters that are read and discarded together. */
+/** The number of dead letters to read and discard at a time. */
 const batchSize = 500
-/** Most dead letters that a dry run reads. */
+/** The maximum number of dead letters that a dry run reads. */
 const maxDryRunCount = 10_000
 
 type StoredDeadLetter = Pick<DeadLetter, 'token' | 'bytes'>
@@ -30,12 +30,12 @@ export class DeadLetterCleanup {
   async discardAll(name: string, options: DiscardOptions): Promise<Discarded> {
     encodeName('name', name, 'ERR_KEY')
     const { before, isDryRun } = discardSettings(options, this.#clock.wall())
-    // A job of a later release has no readable time, so no time includes it.
+    // A job from a newer release has no readable timestamp, so it never matches a `before` filter.
     const isMatch = ({ bytes }: StoredDeadLetter): boolean =>
       before === undefined || (decodeJob(bytes)?.enqueuedAt ?? Infinity) < before
     let [count, read] = [0, 0]
     const { lists } = this.#engine
-    // Discarding begins with the newest, so that jobs which keep failing cannot prolong it.
+    // Discard the newest first, so that jobs that keep failing can't prolong the operation.
     const batches = lists === undefined ? this.#readBrokerBatches(name) : this.#readPages(lists, name, !isDryRun)
     try {
       for await (const letters of batches) {
@@ -61,12 +61,15 @@ export class DeadLetterCleanup {
       yield jobs
       if (next === undefined) return
       from = next
-      // A folder answers at once, so a long run of pages would block the event loop.
+      // A directory queue responds immediately, so reading many pages in a row would block the event loop.
       if (this.#clock.simulated === undefined) await sleep(refTimers(this.#clock), 0)
     }
   }
 
-  /** A broker cannot continue a list. Each round reads from the beginning, and goes beyond the letters that stay. */
+  /**
+   * Message brokers don't support pagination, so each round reads from the start and skips the dead letters that it has
+   * already seen.
+   */
   async *#readBrokerBatches(name: string): AsyncGenerator<readonly StoredDeadLetter[]> {
     const seen = new Set<string>()
     for (let limit = maxDryRunCount; ;) {
@@ -74,7 +77,8 @@ export class DeadLetterCleanup {
       const fresh = letters.filter(({ token }) => !seen.has(token))
       for (const { token } of fresh) seen.add(token)
       for (let at = 0; at < fresh.length; at += batchSize) yield fresh.slice(at, at + batchSize)
-      // RabbitMQ counts duplicates towards the limit, so a slightly shorter list may still be cut.
+      // RabbitMQ counts duplicates toward the limit, so a list that is slightly shorter than the limit may still be
+      // truncated.
       if (letters.length < limit / 2) return
       if (fresh.length <= limit / 2) limit *= 2
     }

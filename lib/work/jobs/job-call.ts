@@ -5,20 +5,26 @@ import type { HandlerContext } from '../server/handler.js'
 import type { JobRecord } from './job.js'
 import type { Call } from '../types.js'
 
-/** A durable job that a handler runs here, and the `Call` that the handler receives. */
+/** A durable job that is running on this peer. It is also the `Call` object that the handler receives. */
 export class JobCall implements Call, HandlerContext {
   readonly delivery: Delivery
   readonly job: JobRecord
-  /** Set when the handler begins, if the job has a time limit. */
+  /** The deadline as Unix time in milliseconds. It is set when the handler starts, if the job has a timeout. */
   deadline: number | undefined
   dueAt = Infinity
   readonly streams = false
   nestedCalls: Set<{ abort(reason: unknown): void }> | undefined
-  /** The last emitted value, which is the result when the handler returns none. */
+  /** The last emitted value, which becomes the result if the handler returns `undefined`. */
   lastChunk: unknown
-  /** `unparking`: it has its slot, and waits for the engine to let it begin. `ended`: in any way but success. */
+  /**
+   * `unparking` means that the job has a slot and is waiting for the engine to allow it to start. `ended` covers every
+   * ending other than success.
+   */
   phase: 'unparking' | 'running' | 'succeeded' | 'ended' = 'running'
-  /** The outcome of a job that was `given back` no longer counts here. A `cancelled` job is not tried again. */
+  /**
+   * Set if the job was interrupted. `given back` means that it is requeued, so its outcome here is ignored. A
+   * `cancelled` job isn't retried.
+   */
   interruption: 'given back' | 'cancelled' | undefined
   /** Resolves when the handler has finished and the outcome is stored. */
   settled: Promise<void> | undefined
@@ -64,7 +70,7 @@ export class JobCall implements Call, HandlerContext {
     return rejected
   }
 
-  /** Gives the job back: aborts the handler and the calls that it made. */
+  /** Marks the job as requeued, and aborts the handler and its nested calls. */
   abortForRequeue(why: string): void {
     if (this.isRequeued) return
     this.interruption = 'given back'
@@ -80,7 +86,7 @@ export class JobCall implements Call, HandlerContext {
     if (this.phase !== 'succeeded') this.phase = 'ended'
   }
 
-  /** Aborts the handler and the calls that it made. This peer keeps the job, and settles it. */
+  /** Aborts the handler and its nested calls. This peer still holds the job and is responsible for settling it. */
   end(reason: TelepathineError): void {
     this.finish()
     outsideRequest(() => this.#controller.abort(reason))

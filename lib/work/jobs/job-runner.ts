@@ -26,7 +26,7 @@ export interface JobRunnerDeps {
   readonly settlement: JobSettlement
 }
 
-/** Runs one attempt of a job that has a slot. `lib/queue/attempts.ts` has the rule by which attempts are counted. */
+/** Runs one attempt of a job that has acquired a slot. See `lib/queue/attempts.ts` for how attempts are counted. */
 export class JobRunner {
   readonly #deps: JobRunnerDeps
 
@@ -35,9 +35,9 @@ export class JobRunner {
   }
 
   /**
-   * Runs the handler. Resolves to the step that settles the job, which is skipped if the job was given back.
+   * Runs the handler. Resolves to a function that settles the job, which the caller skips if the job was requeued.
    *
-   * @param parking for a parked job: resolves when the engine has stored that
+   * @param parking for a parked job, resolves once the engine has recorded it as parked
    */
   async run(service: LocalService, call: JobCall, parking: Promise<void> | undefined): Promise<() => Promise<void>> {
     const { store, settlement } = this.#deps
@@ -84,7 +84,7 @@ export class JobRunner {
     })
   }
 
-  /** Runs the handler, and ends the attempt if it takes too long. */
+  /** Runs the handler, and ends the attempt if it exceeds `timeoutMs`. */
   #handleWithTimeout(timeoutMs: number, service: LocalService, input: unknown, call: JobCall): Promise<unknown> {
     const { clock } = this.#deps.port
     call.dueAt = clock.now() + timeoutMs
@@ -99,7 +99,7 @@ export class JobRunner {
     })
   }
 
-  /** Runs the handler with its trace and metrics. */
+  /** Runs the handler, and records its trace and metrics. */
   async #handle({ name, handler, stats }: LocalService, input: unknown, call: JobCall): Promise<unknown> {
     const { port, runner } = this.#deps
     const trace = ServeTrace.of(port.name, name, call.from, 'enqueue', call.attempt, call.job.trace)
@@ -132,7 +132,8 @@ export class JobRunner {
   }
 
   /**
-   * Reads a source until the source or the attempt ends. Without pauses, an endless source would block its own timeout.
+   * Emits the values from a source until the source or the attempt ends. It yields to the event loop periodically,
+   * because an infinite source would otherwise prevent its own timeout from firing.
    */
   #emitAll(call: JobCall, source: Source): Promise<unknown> {
     const { port, runner } = this.#deps
@@ -144,7 +145,7 @@ export class JobRunner {
     return emitSource({ signal: call.signal, emit }, source, port.clock)
   }
 
-  /** Resolves to whether a parked job may begin. Otherwise the engine has taken it back. */
+  /** Resolves to whether a parked job may start. If it may not, the engine has ended the delivery. */
   async #unpark(call: JobCall, parked: Promise<void> | undefined): Promise<boolean> {
     const { store } = this.#deps
     call.phase = 'unparking'
@@ -161,7 +162,7 @@ export function isExpired({ expiresAt }: JobRecord, clock: Clock): boolean {
   return expiresAt <= clock.wall()
 }
 
-/** Undefined when the input cannot be decoded, as a later release encoded it. */
+/** Returns undefined if the input can't be decoded because a newer release encoded it. */
 function readInput(input: StoredValue, blob: Uint8Array | undefined): { readonly value: unknown } | undefined {
   try {
     return { value: decodeStoredValue(input, blob) }

@@ -14,19 +14,22 @@ import { sleep } from '../../common/async/wait.js'
 
 const log = createDebug('telepathine:work')
 
-/** Pause before a failed step is retried, doubled each time from the first to the second. */
+/** The delay before retrying a failed operation starts at `initialRetryDelayMs` and doubles up to `maxRetryDelayMs`. */
 const initialRetryDelayMs = 50
 const maxRetryDelayMs = 5_000
 
-/** Stores values in a queue engine, large ones as blobs, and retries steps that must succeed. */
+/**
+ * Stores job inputs and results in a queue engine, using blobs for large values, and retries operations that must
+ * succeed.
+ */
 export class JobStorage {
   readonly engine: Engine
   readonly #port: PeerPort
   readonly #maxPayloadBytes: number
   readonly #retryPolicy: RetryPolicy
-  /** Functions that end a pause early. */
+  /** Callbacks that end the pending delays early. */
   readonly #wakeCallbacks = new Set<() => void>()
-  /** Timers that {@link endPauses} ends early. */
+  /** Timers that {@link interruptDelays} fires early. */
   readonly #timers: Timers = {
     after: (ms, run) => {
       const cancelTimer = this.#port.clock.after(ms, run)
@@ -39,7 +42,7 @@ export class JobStorage {
   }
   #isEnded = false
 
-  /** @param failed hears of each failure of the engine that causes a retry */
+  /** @param failed called for each engine failure that causes a retry */
   constructor(engine: Engine, port: PeerPort, maxPayloadBytes: number, failed?: (error: Error) => void) {
     this.engine = engine
     this.#port = port
@@ -60,13 +63,13 @@ export class JobStorage {
     return this.#isEnded
   }
 
-  /** Stops all retries; steps under way fail. */
+  /** Stops all retries, so that any operation that is being retried fails. */
   end(): void {
     this.#isEnded = true
     this.interruptDelays()
   }
 
-  /** Repeats a step until the engine does not fail. */
+  /** Runs an operation, and retries it for as long as it fails with an engine error. */
   withRetry<T>(operation: () => Promise<T>): Promise<T> {
     return retry(operation, this.#retryPolicy)
   }
@@ -75,16 +78,16 @@ export class JobStorage {
     return sleep(this.#timers, ms)
   }
 
-  /** Ends all pauses, as the conditions have changed. */
+  /** Ends all pending delays early, so that the waiting operations notice a change immediately. */
   interruptDelays(): void {
     for (const end of this.#wakeCallbacks) end()
   }
 
   /**
-   * Prepares an input or a result for its record. Returns a promise only if the value is so large that it becomes a
+   * Encodes an input or result for a job record. Returns a promise only if the value is large enough to be stored as a
    * blob.
    *
-   * @param role results are retried until they are stored, and their blobs expire with the outcome
+   * @param role for a `result`, storing the blob is retried until it succeeds, and the blob expires with the outcome
    * @throws TelepathineError `ERR_VALUE`, `ERR_TOO_LARGE`
    */
   put(value: unknown, role: 'input' | 'result'): StoredValue | Promise<StoredValue> {
@@ -102,7 +105,7 @@ export class JobStorage {
     return { form, bytes: new Uint8Array(0), blob }
   }
 
-  /** Prepares an input like {@link JobStore.put}, but leaves it to the caller to store the blob. */
+  /** Encodes an input like {@link JobStorage.put}, but leaves it to the caller to store the blob. */
   prepare(value: unknown): { readonly input: StoredValue; readonly blob?: { id: string; bytes: Uint8Array } } {
     const form = getPayloadForm(value)
     const bytes = toOwnedBytes(encodePayload(value, form, this.#maxPayloadBytes))
@@ -111,13 +114,17 @@ export class JobStorage {
     return { input: { form, bytes: new Uint8Array(0), blob: id }, blob: { id, bytes } }
   }
 
-  /** Deletes the blob of a value whose record is gone. */
+  /** Deletes a value's blob, if it has one, after the record that refers to it has been removed. */
   dropBlob({ blob }: StoredValue): void {
     if (blob === undefined) return
     this.withRetry(() => this.engine.dropBlob(blob)).catch((error: unknown) => log('%O', error))
   }
 
-  /** Reads the blob of a value; undefined when it has none. @throws TelepathineError `ERR_VALUE` when it is gone */
+  /**
+   * Reads a value's blob, or resolves to undefined if the value is stored inline.
+   *
+   * @throws TelepathineError `ERR_VALUE` if the blob no longer exists
+   */
   async blob({ blob }: StoredValue): Promise<Uint8Array | undefined> {
     if (blob === undefined) return undefined
     const bytes = await this.engine.blob(blob)
@@ -129,7 +136,7 @@ export class JobStorage {
     return decodeStoredValue(stored, await this.blob(stored))
   }
 
-  /** Resolves to the result in a stored outcome; rejects with the error in it. */
+  /** Resolves to the result in a stored outcome, or rejects with its error. */
   async result(stored: Uint8Array, token: string): Promise<unknown> {
     const outcome = decodeOutcome(stored)
     if (outcome === undefined) throw new CallError('ERR_VALUE', `the outcome of job ${token} cannot be read`)

@@ -1,8 +1,9 @@
 /**
- * What the queue stores about a job and its outcome: an encoded list that begins with a version. Other programs can
- * write to the store, so every field is checked when it is read.
+ * The storage format for jobs and their outcomes. Each is an encoded list that starts with a version number. Other
+ * programs can write to the queue, so every field is validated when it is read.
  *
- * The record has the most attempts. The engine counts them, by the rule in `lib/queue/attempts.ts`.
+ * The record contains only the maximum number of attempts. The engine counts the actual attempts, as described in
+ * `lib/queue/attempts.ts`.
  */
 import { type ErrorCode, errorCodes, TelepathineError } from '../../common/errors.js'
 import { decodeViews, encodeFields, encodeValue, toOwnedBytes } from '../../common/codec/values.js'
@@ -11,48 +12,55 @@ import { decodePayload, PayloadForm } from '../wire/payload.js'
 import { encodeErrorRecord, type ErrorRecord, readErrorRecord } from '../wire/error-record.js'
 
 const version = 1
-/** The version of jobs that a worker of release 1.0.0 must leave to others, as it would begin them too early. */
+/**
+ * The format version for jobs with predecessors. Workers on release 1.0.0 must not be able to read them, because they
+ * would start them too early.
+ */
 const versionWithPredecessors = 2
-/** Position of a job's first predecessor among its fields. */
+/** The index of a job's first predecessor in its list of fields. */
 const firstPredecessorIndex = 12
-/** Largest record of a job. */
+/** Maximum size of an encoded job record, in bytes. */
 const maxRecordBytes = 1 << 20
-/** Largest input or result within its record. A larger one is stored as a blob. */
+/**
+ * Maximum size of an input or result that is stored inline in its record, in bytes. Larger values are stored as blobs.
+ */
 export const maxInlineBytes = 256 << 10
 
 const forms: ReadonlySet<unknown> = new Set(Object.values(PayloadForm))
 
-/** An input or a result. */
+/** A job's input or result, in its stored form. */
 export interface StoredValue {
   readonly form: PayloadForm
-  /** Empty when the value is a blob. */
+  /** The encoded value. Empty if the value is stored as a blob. */
   readonly bytes: Uint8Array
-  /** The id of the blob. */
+  /** The blob's ID, or undefined if the value is stored inline. */
   readonly blob: string | undefined
 }
 
-/** How a worker runs a job. `enqueue` and schedules pass this object on unchanged. */
+/** The settings that control how a worker runs a job. `enqueue` and schedules pass this object on unchanged. */
 export interface JobSettings {
-  /** Most attempts. */
+  /** The maximum number of attempts. */
   readonly attempts: number
   readonly backoffMs: number
-  /** Longest time of an attempt. 1.0.0 does not know it, and ignores it. */
+  /** The time limit per attempt. Release 1.0.0 ignores this setting. */
   readonly timeoutMs?: number | undefined
 }
 
-/** A job as its sender stored it. */
+/** A job as it was stored by its producer. */
 export interface JobRecord {
-  /** Name of the peer that enqueued it. */
+  /** The name of the peer that enqueued the job. */
   readonly from: string
   readonly key: string | undefined
   readonly settings: JobSettings
-  /** These times are Unix time in milliseconds. */
+  /** `expiresAt` and `enqueuedAt` are Unix time in milliseconds. */
   readonly expiresAt: number
   readonly enqueuedAt: number
   /** The encoded trace context. */
   readonly trace: Uint8Array | undefined
   readonly input: StoredValue
-  /** Tokens of jobs that must be done before. Such a job has {@link laterVersion}. */
+  /**
+   * The tokens of the jobs that must succeed first. If set, the job is encoded with {@link versionWithPredecessors}.
+   */
   readonly after?: readonly string[] | undefined
 }
 
@@ -60,7 +68,7 @@ export type JobOutcome = JobResult | JobFailure
 
 export interface JobResult {
   readonly isDone: true
-  /** Name of the worker. */
+  /** The name of the worker that ran the job. */
   readonly peer: string
   readonly attempt: number
   readonly result: StoredValue
@@ -72,7 +80,10 @@ export interface JobFailure {
   readonly attempt: number
   readonly code: ErrorCode
   readonly message: string
-  /** What the handler threw; with `ERR_DENIED`, the cause of that; with `ERR_VALUE`, what its schema found. */
+  /**
+   * The error that the handler threw. For `ERR_DENIED`, this is that error's cause, and for `ERR_VALUE`, it is the
+   * validation error.
+   */
   readonly record: ErrorRecord | undefined
 }
 
@@ -94,7 +105,7 @@ export function encodeJob(job: JobRecord): Uint8Array {
   return toOwnedBytes(encodeFields(fields, maxRecordBytes))
 }
 
-/** Undefined when the bytes are malformed or of a later release. */
+/** Returns undefined if the bytes are malformed or were written by a newer release. */
 export function decodeJob(stored: Uint8Array): JobRecord | undefined {
   const fields = decodeRecordFields(stored, versionWithPredecessors)
   const [, from, key, attempts, backoffMs, expiresAt, enqueuedAt, trace, form, bytes, blob, timeout] = fields
@@ -123,7 +134,7 @@ export function encodeOutcome(outcome: JobOutcome): Uint8Array {
   return record === undefined ? encode(undefined) : encodeErrorRecord(record, encode)
 }
 
-/** Undefined when the bytes are malformed or of a later release. */
+/** Returns undefined if the bytes are malformed or were written by a newer release. */
 export function decodeOutcome(stored: Uint8Array): JobOutcome | undefined {
   const [, isDone, peer, attempt, ...rest] = decodeRecordFields(stored)
   if (typeof peer !== 'string' || !isCount(attempt)) return undefined
@@ -136,16 +147,17 @@ export function decodeOutcome(stored: Uint8Array): JobOutcome | undefined {
   return { isDone, peer, attempt, code, message, record: record === undefined ? undefined : readErrorRecord(record) }
 }
 
-/** Decodes an input or a result. `blob` holds its bytes if they are stored as one. */
+/** Decodes an input or result. If the value is stored as a blob, pass the blob's bytes as `blob`. */
 export function decodeStoredValue({ form, bytes }: StoredValue, blob: Uint8Array | undefined): unknown {
-  // programs may read all of the value's `buffer`, so it must not be that of the record
+  // Copy raw bytes, because user code may read the value's entire `buffer`, which must not be the record's buffer.
   const source = blob ?? (form === PayloadForm.encoded ? bytes : Buffer.from(bytes))
   return decodePayload(source, form, 0, source.length)
 }
 
-/** The error that users get for a failed job. */
+/** Creates the error that users receive for a failed job. */
 export function jobError({ code, message, peer, record, attempt }: JobFailure): TelepathineError {
-  // a discarded job was a dead letter, so it was begun; a denied job was begun only if it had an earlier attempt
+  // A discarded job was a dead letter, so it has run. A denied job is considered executed only if it had an earlier
+  // attempt.
   const hasStarted = code === 'ERR_HANDLER' || code === 'ERR_PEER_LOST' || code === 'ERR_ABORTED'
   return new CallError(code, message, {
     peer,
@@ -154,13 +166,13 @@ export function jobError({ code, message, peer, record, attempt }: JobFailure): 
   })
 }
 
-/** @param latest the latest version that the caller understands */
+/** @param latest the newest format version that the caller understands */
 function decodeRecordFields(stored: Uint8Array, latest = version): readonly unknown[] {
   try {
     const fields = decodeViews(stored)
     if (Array.isArray(fields) && (fields[0] === version || fields[0] === latest)) return fields
   } catch {
-    // malformed
+    // The bytes are malformed.
   }
   return []
 }

@@ -6,7 +6,7 @@ import { isSuccess } from '../../queue/dependencies.js'
 import type { ServiceRegistry } from '../routing/service-registry.js'
 import { confirmDelayMs } from './unreachable-worker-check.js'
 
-/** What the queue reveals about the jobs of a name. */
+/** Whether the jobs with a given name are being consumed, as far as the queue can tell. */
 type Verdict = 'consumed' | 'waiting' | 'unknown'
 
 /**
@@ -17,9 +17,9 @@ export class MissingConsumerCheck {
   readonly #port: PeerPort
   readonly #registry: ServiceRegistry
   readonly #engine: Engine
-  /** For each name, the job that is due first. */
+  /** The scheduled check for each job name, which follows the job that is due first. */
   readonly #pending = new Map<string, { readonly token: string; readonly dueAt: number; cancel(): void }>()
-  /** Names that have caused the warning, or that have a worker outside the cluster. */
+  /** Job names that have already caused a warning, or that have a worker outside the cluster. */
   readonly #decided = new Set<string>()
 
   constructor(port: PeerPort, registry: ServiceRegistry, engine: Engine) {
@@ -43,7 +43,7 @@ export class MissingConsumerCheck {
     this.#pending.set(name, { token, dueAt, cancel })
   }
 
-  /** Drops the pending checks. Running them early would delay shutdown, and give a worker no time to take the job. */
+  /** Cancels the pending checks. Running them early would delay shutdown and leave workers no time to claim the job. */
   cancel(): void {
     for (const { cancel } of this.#pending.values()) cancel()
     this.#pending.clear()
@@ -60,7 +60,7 @@ export class MissingConsumerCheck {
       this.#decided.add(name)
       if (verdict === 'waiting') this.#warn(name)
     }
-    // The queue reports its own failures.
+    // Ignore errors, because queue failures are reported elsewhere.
     this.#checkQueue(name, token)
       .then(decide)
       .catch(() => undefined)
@@ -74,14 +74,14 @@ export class MissingConsumerCheck {
     ])
     const { state, outcome, attempts = 0, dueAt = Infinity } = job ?? {}
     if (hasWorker || attempts > 0 || (outcome !== undefined && isSuccess(outcome))) return 'consumed'
-    // A due job stays delayed while no process consumes jobs.
+    // A job that is due remains in the delayed state as long as no process is consuming jobs.
     const isWaiting = state === 'waiting' || (state === 'delayed' && dueAt <= this.#port.clock.wall())
     return isWaiting && rules?.paused.has(name) !== true ? 'waiting' : 'unknown'
   }
 
   async #find(token: string): Promise<Partial<FoundJob> | undefined> {
     if (this.#engine.lists !== undefined) return this.#engine.find(token)
-    // Without lists, a lookup can be expensive, and reveals no more than the outcome does.
+    // If the engine can't list jobs, a lookup can be expensive and reveals no more than the outcome does.
     const outcome = await this.#engine.outcome(token)
     return outcome === undefined ? { state: 'waiting' } : { state: 'finished', outcome }
   }

@@ -9,12 +9,12 @@ import { checkToken, outcomeSettings } from '../options.js'
 import { withFailureInfo } from '../../queue/failures.js'
 import { deferred } from '../../common/async/wait.js'
 
-/** Reads the outcomes of jobs, and waits for them. */
+/** Reads job outcomes, and waits for jobs to finish. */
 export class JobOutcomes {
   readonly #clock: Clock
   readonly #store: JobStorage
   readonly #cancellations: Cancellations
-  /** Functions that reject a wait for an outcome, and the owner of each. */
+  /** Maps the reject function of each pending wait to the owner of that wait. */
   readonly #waits = new Map<(why: Error) => void, object>()
 
   constructor(clock: Clock, store: JobStorage, cancellations: Cancellations) {
@@ -23,7 +23,7 @@ export class JobOutcomes {
     this.#cancellations = cancellations
   }
 
-  /** Waits for the outcome of a job. {@link Outcomes.stop} ends the waits of an owner. */
+  /** Waits for a job's outcome. Pass the same `owner` to {@link JobOutcomes.stop} to end the wait early. */
   async wait(givenToken: string, options: OutcomeOptions, owner: object): Promise<unknown> {
     const token = checkToken(givenToken)
     const { timeoutMs, signal } = outcomeSettings(options)
@@ -59,7 +59,7 @@ export class JobOutcomes {
     this.#waits.set(reject, owner)
     try {
       const watching = engine.watch(token, onNotified)
-      // the wait may end before the watch has begun
+      // The wait may end before the watch has been set up.
       unwatch = () =>
         void watching.then(
           (end) => end(),
@@ -67,7 +67,8 @@ export class JobOutcomes {
         )
       watching.catch(reject)
       const stored = await promise.catch(maybeExecuted)
-      // the job has ended in time, so only the signal ends the reading of a large result
+      // The job finished in time, so the timeout no longer applies. Only the signal can interrupt reading a large
+      // result.
       return await new Promise((resolveResult, rejectResult) => {
         fail = rejectResult
         this.#store
@@ -83,7 +84,7 @@ export class JobOutcomes {
     }
   }
 
-  /** Fails the waits of one owner, or all. */
+  /** Rejects the waits that belong to `owner`, or all waits if `owner` is undefined. */
   stop(owner: object | undefined, why: TelepathineError): void {
     for (const [reject, each] of this.#waits) if (owner === undefined || each === owner) reject(why)
   }
@@ -99,7 +100,7 @@ export class JobOutcomes {
   }
 }
 
-/** A wait for an outcome failed. The job may have been executed all the same. */
+/** Rethrows the error from a failed wait with `maybeExecuted` set, because the job may have run anyway. */
 function maybeExecuted(error: unknown): never {
   if (!(error instanceof TelepathineError)) throw error
   throw new CallError(error.code, error.message, { maybeExecuted: true, cause: error.cause })

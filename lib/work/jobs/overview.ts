@@ -1,10 +1,10 @@
-/** Joins the counts of a queue with the workers of the cluster. */
+/** Combines a queue's job counts with information about the cluster's workers. */
 import type { JobCounts } from '../../queue/engine.js'
 import type { ServiceRegistry } from '../routing/service-registry.js'
 import type { QueueInfo, QueueOverview } from '../types.js'
 import { decodeJob } from './job.js'
 
-/** The live peers that take jobs, by name. */
+/** Returns the live peers that consume jobs, by job name. */
 export function durableWorkers(registry: ServiceRegistry): Map<string, string[]> {
   const workers = new Map<string, string[]>()
   for (const name of new Set(registry.summary().map(({ service }) => service))) {
@@ -15,7 +15,7 @@ export function durableWorkers(registry: ServiceRegistry): Map<string, string[]>
   return workers
 }
 
-/** @param peers those that take jobs of this name, from any queue */
+/** @param peers the peers that consume jobs with this name, from any queue */
 export function buildOverview(
   info: QueueInfo,
   survey: JobCounts | undefined,
@@ -36,13 +36,13 @@ export function buildOverview(
 }
 
 function needsWorker({ waiting, delayed, running = 0 }: QueueInfo): boolean {
-  // JetStream counts a job as running from its first delivery on, even when it is back in the queue and overdue.
+  // JetStream reports a job as running from its first delivery onward, even if it is back in the queue and overdue.
   if (delayed === undefined) return waiting + running > 0
-  // A running job shows a worker that shares the queue but not the cluster.
+  // A running job proves that there is a worker, which shares the queue but isn't in this cluster.
   return waiting > 0 && running === 0
 }
 
-/** The counts of a name that RabbitMQ does not report, as this peer has not used it. */
+/** Returns placeholder counts for a job name that RabbitMQ doesn't report because this peer hasn't used it. */
 export function createUnknownCounts(service: string): JobCounts {
   return { service, waiting: 0, delayed: undefined, running: undefined, dead: undefined, atLeast: ['waiting'] }
 }

@@ -17,7 +17,7 @@ import { warnOnce } from '../../common/warnings.js'
 
 type Settings = ReturnType<typeof enqueueSettings>
 
-/** Enqueues jobs: checks the options, stores the input, and adds the record to the queue. */
+/** Enqueues jobs: validates the options, stores the input, and adds the job record to the queue. */
 export class JobProducer {
   /** Outcomes of `enqueue`, for metrics. */
   readonly enqueued = new OutcomeCounts()
@@ -25,7 +25,10 @@ export class JobProducer {
   readonly #store: JobStorage
   readonly #health: QueueHealth
   readonly #durableCheck: MissingConsumerCheck
-  /** For each id of `dedupe` with a blob under way: resolves when its last call has gone to the engine. */
+  /**
+   * For each `dedupe` ID with a blob upload in flight, a promise that resolves once the latest job with that ID has
+   * been sent to the engine.
+   */
   readonly #uploads = new Map<string, Promise<unknown>>()
 
   constructor(port: PeerPort, store: JobStorage, health: QueueHealth, durableCheck: MissingConsumerCheck) {
@@ -52,7 +55,7 @@ export class JobProducer {
     } catch (error) {
       const code = error instanceof TelepathineError ? error.code : 'ERR_QUEUE'
       this.enqueued.add(name, code)
-      // A failure in the user's transaction may have causes of its own, so it does not count against the queue's
+      // An error in the user's transaction may be unrelated to the queue, so it doesn't count against the queue's
       // health.
       if (code === 'ERR_QUEUE' && settings.client === undefined) this.#health.failed(error)
       throw error
@@ -68,14 +71,17 @@ export class JobProducer {
     const stored = this.#store.put(value, 'input')
     const input = stored instanceof Promise ? await stored : stored
     const job = this.#newJob(service, input, settings, trace)
-    // keep the blob after an error, as the job may be stored all the same
+    // If this throws, keep the blob, because the job may have been stored anyway.
     const result = await this.#store.engine.add(job)
     if (result === 'dropped') this.#store.dropBlob(input)
     else if (typeof result === 'object') warnUnknownDependency(service, job.token, result.unknown)
     return job.token
   }
 
-  /** A call waits for the blobs of earlier calls with its id. Otherwise an older input could replace a newer one. */
+  /**
+   * Waits for the blob uploads of earlier jobs with the same ID, because an older input could otherwise replace a newer
+   * one.
+   */
   #addDeduped(
     id: string,
     service: string,
@@ -96,7 +102,10 @@ export class JobProducer {
     return sent.then(({ token }) => token)
   }
 
-  /** Nothing is awaited before the statement, so it precedes a commit that the caller sends without waiting. */
+  /**
+   * Sends the SQL statement without awaiting anything first, so that it precedes a commit that the caller sends without
+   * waiting.
+   */
   async #addInTransaction(
     client: DatabaseClient,
     service: string,
@@ -115,7 +124,7 @@ export class JobProducer {
       const cause = `the client for ${describeValue(service)} is not in a transaction, so a rollback cannot remove the job`
       warnOnce(`client ${service}`, `${cause}: ${remedy}`)
     }
-    // The job is already added, so a failure of this check must not fail `enqueue`.
+    // The job has already been added, so a failure in this check must not cause `enqueue` to fail.
     if (unknown.length > 0) this.#warnIfPredecessorUnknown(job, unknown).catch(() => undefined)
     return token
   }

@@ -2,12 +2,15 @@ import type { Clock } from '../../common/time/clock.js'
 import type { Delivery } from '../../queue/engine.js'
 import { QuarantineSlot } from '../../queue/quarantine.js'
 
-/** The peers of one process share a clock, and each simulated process has its own. */
+/**
+ * One queue per process. The clock identifies the process, because its peers share a clock and each simulated process
+ * has its own.
+ */
 const queuesByClock = new WeakMap<Clock, QuarantineQueue>()
 
 /**
- * Lets the quarantined jobs of a process begin one at a time. An engine delivers only one at a time, but a process may
- * have several queues open, and a delivered job may begin late.
+ * Ensures that a process starts quarantined jobs one at a time. Each engine delivers only one at a time, but a process
+ * may have several queues open, and a delivered job may start late.
  */
 export class QuarantineQueue {
   readonly #slot: QuarantineSlot<Delivery>
@@ -23,7 +26,7 @@ export class QuarantineQueue {
     this.#slot = new QuarantineSlot(clock, () => this.#startNext())
   }
 
-  /** Calls `proceed` when it is this job's turn, perhaps at once. */
+  /** Calls `proceed` once this job may start, which can happen synchronously. */
   enter(delivery: Delivery, proceed: () => void): void {
     this.#waiting.set(delivery, proceed)
     if (this.#slot.isFree) this.#startNext()
@@ -33,7 +36,7 @@ export class QuarantineQueue {
     this.#slot.startTimeout(delivery)
   }
 
-  /** Ends the wait or the turn of a job. */
+  /** Removes a waiting or running job, so that the next one can start. */
   leave(delivery: Delivery): void {
     this.#waiting.delete(delivery)
     this.#slot.release(delivery)

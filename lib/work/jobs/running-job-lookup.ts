@@ -2,13 +2,16 @@ import type { Gathered, GatherOptions, JobInfo } from '../types.js'
 import type { PeerPort } from '../../peer/port.js'
 import type { ServiceRegistry } from '../routing/service-registry.js'
 
-/** The internal service by which peers ask each other whether they hold a job. */
+/** The name of the internal service that peers use to ask each other whether they hold a job. */
 export const jobLookupService = '\0holders'
 
-/** How long peers have to answer a question about a job. */
+/** How long peers have to respond to a query about a job. */
 const queryTimeoutMs = 2_000
 
-/** Asks a worker for its first running jobs of a service behind a token. Release 1.1.0 gives no details. */
+/**
+ * Asks a worker for a page of its running jobs for a service, starting after the token `after`. Release 1.1.0 ignores
+ * `details`.
+ */
 export interface RunningJobsQuery {
   readonly want: 'running'
   readonly service: string
@@ -17,12 +20,12 @@ export interface RunningJobsQuery {
   readonly details?: boolean
 }
 
-/** A question to the peers that run jobs. Peers of 1.0.0 answer false. */
+/** A query sent to the peers that run jobs. Peers on release 1.0.0 respond with `false`. */
 export type JobQuery =
   | { readonly want: 'progress'; readonly token: string }
-  /** Releases up to 1.3.0 answer as for `progress`. */
+  /** Releases up to 1.3.0 treat this like a `progress` query. */
   | { readonly want: 'status'; readonly token: string }
-  /** `isStored`: whether the engine has the outcome already. */
+  /** `isStored` is true if the cancellation outcome has already been stored in the queue. */
   | { readonly want: 'cancel'; readonly token: string; readonly isStored?: boolean }
   | RunningJobsQuery
 
@@ -33,12 +36,12 @@ export interface JobQueryResponse {
   readonly running?: readonly JobInfo[]
 }
 
-/** The calls of a dispatcher. */
+/** The part of a dispatcher's caller that is used to send queries. */
 interface GatherCaller {
   gather<T>(name: string, input: unknown, options: GatherOptions): Gathered<T>
 }
 
-/** Asks the peers with a queue about the jobs that they hold, by the calls of one dispatcher. */
+/** Asks the peers that have a queue about the jobs they hold, using one dispatcher to make the calls. */
 export class RunningJobLookup {
   readonly #port: PeerPort
   readonly #registry: ServiceRegistry
@@ -50,7 +53,7 @@ export class RunningJobLookup {
     this.#caller = caller
   }
 
-  /** Asks all peers, this one included. */
+  /** Queries all peers, including this one. */
   async queryAll(query: JobQuery): Promise<readonly JobQueryResponse[]> {
     const gathered = this.#caller.gather<JobQueryResponse | false>(jobLookupService, query, {
       ttl: queryTimeoutMs,
@@ -60,14 +63,14 @@ export class RunningJobLookup {
     return [...results.values()].filter((response) => response !== false)
   }
 
-  /** Resolves to the answer of the peer that holds the job. */
+  /** Resolves to the response from the peer that holds the job, or undefined if no peer does. */
   async queryHolder(query: JobQuery): Promise<JobQueryResponse | undefined> {
     return (await this.queryAll(query)).find(({ isHeld }) => isHeld)
   }
 
   /**
-   * Whether another live peer holds a job. A peer that does not answer may hold it. Resolves to undefined when no other
-   * peer with the queue is known.
+   * Resolves to whether another live peer holds a job. A peer that doesn't respond is assumed to hold it. Resolves to
+   * undefined if no other peer with a queue is known.
    */
   async isHeldElsewhere(token: string, withinMs: number): Promise<boolean | undefined> {
     const asked = this.#otherPeers()

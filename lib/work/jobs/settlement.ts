@@ -25,14 +25,14 @@ import type { FailedJob } from '../../peer/types.js'
 
 const log = createDebug('telepathine:work')
 
-/** Delay of a job that is put back because it was not begun. */
+/** The delay for a job that is requeued without having started. */
 const unstartedRequeueDelayMs = 500
 
 /**
- * Settles deliveries: stores the outcome of a job, or puts the job back for another attempt.
+ * Settles deliveries, either by storing the job's outcome or by requeuing the job for another attempt.
  *
- * A job is acknowledged after its handler has finished, so it runs at least once. It runs again when its worker dies
- * before the outcome is stored. `lib/queue/attempts.ts` has the rule by which attempts are counted.
+ * A job is acknowledged only after its handler has finished, so it runs at least once. It runs again if its worker dies
+ * before the outcome is stored. See `lib/queue/attempts.ts` for how attempts are counted.
  */
 export class JobSettlement {
   readonly #port: PeerPort
@@ -40,7 +40,7 @@ export class JobSettlement {
   readonly #stacks: boolean
   readonly #unreadable = new UnreadableJobs()
 
-  /** @param stacks whether outcomes contain the stacks of errors */
+  /** @param stacks whether to include stack traces in stored errors */
   constructor(port: PeerPort, store: JobStorage, stacks: boolean) {
     this.#port = port
     this.#store = store
@@ -63,7 +63,7 @@ export class JobSettlement {
     return this.#finish(delivery, job, this.#failure(delivery, 'ERR_TIMEOUT', 'the job expired before it started'))
   }
 
-  /** @param job undefined if it cannot be read */
+  /** @param job the job's record, or undefined if it can't be decoded */
   cancelled(delivery: Delivery, job: JobRecord | undefined): Promise<void> {
     const input = job?.input ?? { form: 0, bytes: new Uint8Array(0), blob: undefined }
     return this.#finish(delivery, { input }, this.#failure(delivery, 'ERR_ABORTED', cancelledMessage))
@@ -74,7 +74,10 @@ export class JobSettlement {
     return this.#moveToDeadLetters(delivery, this.#failure(delivery, 'ERR_PEER_LOST', message))
   }
 
-  /** The handler threw: retries the job, or makes it a dead letter after its last attempt, or if it is refused. */
+  /**
+   * Handles an error thrown by the handler. The job is retried, unless it has no attempts left, was denied or has
+   * invalid input, in which case it becomes a dead letter.
+   */
   async handleError(service: string, delivery: Delivery, job: JobRecord, thrown: unknown): Promise<void> {
     const rejection = toRejection(thrown)
     if (rejection === RejectionReason.draining) return this.requeueUnstarted(delivery)
@@ -106,7 +109,9 @@ export class JobSettlement {
     )
   }
 
-  /** The outcome cannot be stored although the engine works. The job must not be held for ever. */
+  /**
+   * Settles a job whose outcome can't be stored even though the engine is working, so that the job isn't held forever.
+   */
   async handleUnstorable({ delivery, job, phase }: JobCall, cause: unknown): Promise<void> {
     const hasSucceeded = phase === 'succeeded'
     const what = hasSucceeded
@@ -115,7 +120,7 @@ export class JobSettlement {
     const error = new Error(`${what}: ${toErrorRecord(cause).message}`, { cause })
     const failure = this.#handlerFailure(delivery, error)
     try {
-      // A job that succeeded is finished, because a dead letter could be retried and run twice.
+      // Mark a successful job as finished, because a dead letter could be retried and would then run twice.
       if (hasSucceeded) return await this.#finish(delivery, job, failure)
     } catch (finishError) {
       log('%s %s: %O', delivery.service, delivery.token, finishError)
@@ -123,7 +128,7 @@ export class JobSettlement {
     await this.#moveToDeadLetters(delivery, failure, error).catch((buryError: unknown) => log('%O', buryError))
   }
 
-  /** A later release stored the job. Leaves it to a worker that can read it. */
+  /** Requeues a job that was stored by a newer release, so that a worker that can read it will run it. */
   unreadable(delivery: Delivery): Promise<void> {
     const delayMs = this.#unreadable.add(delivery.token, delivery.service, this.#port.clock.now())
     return this.#requeue(delivery, delayMs, 'uncounted')
@@ -133,18 +138,18 @@ export class JobSettlement {
     return this.#unreadable.counts(this.#port.clock.now())
   }
 
-  /** @param token of the failed job that this one waits for */
+  /** @param token the token of the predecessor that failed */
   predecessorFailed(delivery: Delivery, token: string): Promise<void> {
     const message = `the job ${token} failed, and this job depends on it`
     return this.#moveToDeadLetters(delivery, this.#failure(delivery, 'ERR_ABORTED', message))
   }
 
-  /** Puts a job back that was not begun. The delay gives other workers a chance to take it. */
+  /** Requeues a job that hasn't started. The delay gives other workers a chance to claim it. */
   requeueUnstarted(delivery: Delivery): Promise<void> {
     return this.#requeue(delivery, unstartedRequeueDelayMs, 'uncounted')
   }
 
-  /** Gives a job back at once. If the engine fails, closing it does the same. */
+  /** Requeues a job without a delay. If the engine fails, the job is requeued when the engine closes. */
   async release(delivery: Delivery): Promise<void> {
     try {
       await this.#requeue(delivery, 0, 'uncounted')
@@ -160,7 +165,7 @@ export class JobSettlement {
   }
 
   async #moveToDeadLetters(delivery: Delivery, failure: JobFailure, thrown?: Error): Promise<void> {
-    // A large input is read first, because discarding the dead letter deletes it.
+    // Read a large input first, because it is deleted if the dead letter is discarded.
     const isWanted = this.#port.announcer.isWanted('job', 'dead')
     const input = isWanted ? await this.#readInput(decodeJob(delivery.bytes)) : undefined
     await this.#store.withRetry(() => this.#store.engine.bury(delivery, encodeOutcome(failure)))
@@ -181,12 +186,15 @@ export class JobSettlement {
     })
   }
 
-  /** Decodes the input anew, as the handler may have changed its copy. A failure must not hold up the settlement. */
+  /**
+   * Decodes the input again, because the handler may have modified its copy. Errors are only logged, so that they don't
+   * prevent the job from being settled.
+   */
   async #readInput(job: JobRecord | undefined): Promise<unknown> {
     return job && this.#store.value(job.input).catch((error: unknown) => log('%O', error))
   }
 
-  /** Returns whether the event has a listener. */
+  /** Emits a job event on the peer, and returns whether it had a listener. */
   #emitEvent(
     event: 'failed' | 'dead',
     { service: name, token }: Delivery,
@@ -216,18 +224,21 @@ export class JobSettlement {
   }
 }
 
-/** How long a job is left to other workers, doubled each time from the first to the second. */
+/**
+ * How long an unreadable job is left for other workers. The delay starts at `initialUnreadableDelayMs` and doubles up
+ * to `maxUnreadableDelayMs`.
+ */
 const initialUnreadableDelayMs = 1_000
 const maxUnreadableDelayMs = 60_000
-/** A job that has not come back for so long was taken by another worker. */
+/** If a job isn't redelivered within this time of becoming due, another worker is assumed to have claimed it. */
 const assumeTakenAfterMs = 10_000
 const maxUnreadableJobs = 10_000
 
-/** Jobs of a later release that were delivered here and cannot be read. */
+/** Tracks the jobs that were delivered to this peer but can't be read because a newer release stored them. */
 export class UnreadableJobs {
   readonly #jobs = new Map<string, { readonly service: string; readonly delayMs: number; readonly dueAt: number }>()
 
-  /** Returns how long to leave the job to other workers, in milliseconds. */
+  /** Records a delivery, and returns how long to leave the job for other workers, in milliseconds. */
   add(token: string, service: string, now: number): number {
     const known = this.#jobs.get(token)
     const delayMs = known === undefined ? initialUnreadableDelayMs : Math.min(2 * known.delayMs, maxUnreadableDelayMs)
@@ -237,7 +248,7 @@ export class UnreadableJobs {
     return delayMs
   }
 
-  /** The number of unreadable jobs by service. */
+  /** Returns the number of unreadable jobs for each job name. */
   counts(now: number): Map<string, number> {
     const counts = new Map<string, number>()
     for (const [token, { service, dueAt }] of this.#jobs) {

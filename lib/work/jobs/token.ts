@@ -1,27 +1,27 @@
-/** The token that identifies a job: random, or derived from its key. */
+/** Creates job tokens, which are either random or derived from the job's key. */
 import { createHash, randomFillSync } from 'node:crypto'
 import type { Random } from '../../common/pure/random.js'
 
-/** The digits are in the order of their character codes, so that encoded times sort like the times. */
+/** The digits are in ASCII order, so that encoded timestamps sort chronologically. */
 const digits = '-0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz'
 const timeDigits = 8
-/** Makes the first digit `0`, as commands would take a token that begins with `-` for an option. */
+/** Makes the first digit `0`, because the CLI would mistake a token that starts with `-` for an option. */
 const timeOffset = 64 ** (timeDigits - 1)
-/** 96 random bits in each token. */
+/** Each token contains 96 random bits. */
 const randomBytes = 12
-/** Random bytes for many tokens, as each request to the system has its price. */
+/** A pool of random bytes for many tokens, because each request for randomness has a fixed overhead. */
 const pool = Buffer.alloc(randomBytes * 256)
 let poolBytesLeft = 0
 let lastMs = -1
 let lastPrefix = ''
 
 /**
- * Creates the token of a job: 24 letters, digits, `-` and `_`, which cannot be guessed.
+ * Creates an unguessable job token of 24 characters: letters, digits, `-` and `_`.
  *
- * It begins with the time, so that tokens sort by age. Jobs enqueued together are then neighbours in a sorted store,
- * which changes a few pages at its end instead of one anywhere for each job.
+ * The token starts with a timestamp, so tokens sort by age. Jobs that are enqueued together are then adjacent in a
+ * sorted store, which only has to write a few pages at the end instead of a random page for each job.
  *
- * @param random of a simulation, in place of the system's
+ * @param random a simulation's random number generator, to use instead of the system's
  */
 export function newToken(nowMs: number, random?: Random): string {
   if (random !== undefined) {
@@ -33,12 +33,15 @@ export function newToken(nowMs: number, random?: Random): string {
   return timePrefix(nowMs) + pool.toString('base64url', poolBytesLeft, poolBytesLeft + randomBytes)
 }
 
-/** The token of a job with a key: the same for the same service and key. */
+/** Returns the token for a job with an idempotency key. The same job name and key always produce the same token. */
 export function keyedToken(service: string, key: string): string {
   return createHash('sha256').update(`${service}\0${key}`).digest('base64url').slice(0, 24)
 }
 
-/** Hashes a service and an id of `dedupe`. The length prevents collisions between names that contain a NUL. */
+/**
+ * Hashes a job name and a `dedupe` ID. The length prefix prevents collisions between names that contain a NUL
+ * character.
+ */
 export function dedupeId(service: string, id: string): string {
   return keyedToken(`${service.length} ${service}`, id)
 }

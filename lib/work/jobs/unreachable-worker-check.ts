@@ -6,9 +6,12 @@ import type { JobClaims } from './claims.js'
 import type { JobConsumers } from './consumers.js'
 import type { JobStorage } from './job-storage.js'
 
-/** Time for a job to get from the queue to its worker, and for a new worker to join. */
+/** The time allowed for a job to get from the queue to its worker, and for a new worker to join the cluster. */
 export const confirmDelayMs = 2_000
-/** Keeps a queue outage from blocking `progress()`, which otherwise doesn't need the queue. */
+/**
+ * How long to wait for a lookup. This keeps a queue outage from blocking `progress()`, which otherwise doesn't need the
+ * queue.
+ */
 const lookupTimeoutMs = 100
 
 interface Deps {
@@ -25,9 +28,12 @@ interface Deps {
 export class UnreachableWorkerCheck {
   readonly #deps: Deps
   #pending: { readonly job: FoundJob; readonly mayBeLocal: boolean; cancel(): void } | undefined
-  /** A lookup reads the whole job and delays other statements, so polling must not cause one per call. */
+  /** Rate limits the lookups, because each one reads the whole job and delays other queue operations. */
   #nextLookupAt = -Infinity
-  /** A random token of those polled since the last lookup. Taking the first could skip the same jobs in every round. */
+  /**
+   * A token chosen at random from those polled since the last lookup. Always choosing the first could skip the same
+   * jobs in every round.
+   */
   readonly #sample = { token: '', polls: 0 }
   readonly #random: Random
   #hasWarned = false
@@ -45,10 +51,10 @@ export class UnreachableWorkerCheck {
     return this.#deps.port.isRunning && !this.#deps.store.isEnded
   }
 
-  /** Like {@link check}, given only a token. Never rejects. */
+  /** Like {@link check}, but looks the job up by its token. Never rejects. */
   async checkToken(token: string): Promise<void> {
     const { port, store } = this.#deps
-    // An engine without lists doesn't know which jobs are running.
+    // An engine that can't list jobs doesn't know which jobs are running.
     if (!this.#isIdle || store.engine.lists === undefined) return
     const sample = this.#sample
     if (randomChance(this.#random, 1 / ++sample.polls)) sample.token = token
@@ -60,7 +66,7 @@ export class UnreachableWorkerCheck {
     await settledWithin(port.clock, lookupTimeoutMs, [ended])
   }
 
-  /** Checks a job that no worker has reported. */
+  /** Schedules a check for a job that no worker has reported. */
   check(job: FoundJob): void {
     if (!this.#isIdle || job.state !== 'running') return
     const { port, consumers } = this.#deps
@@ -71,7 +77,10 @@ export class UnreachableWorkerCheck {
     this.#pending = { job, mayBeLocal: consumers.serves(job.service), cancel }
   }
 
-  /** Ends the delay. A peer that has met no other needs no confirmation, so a short script is warned at shutdown. */
+  /**
+   * Ends the pending check's delay. A peer that hasn't discovered any others needs no confirmation, so even a short
+   * script gets the warning at shutdown.
+   */
   flush(): void {
     if (this.#pending === undefined) return
     const { port } = this.#deps

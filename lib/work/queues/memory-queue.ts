@@ -15,7 +15,7 @@ export function openMemory({ keepMs }: EngineSettings): MemoryQueue {
 interface MemoryDeps {
   readonly store: MemoryQueueState
   readonly clock: DelegatingClock
-  /** The queue that this one was made from. */
+  /** The queue that this per-peer view was created from. */
   readonly parent: MemoryQueue | undefined
   readonly peer: QueuePeer | undefined
 }
@@ -70,7 +70,7 @@ export class MemoryQueue extends Queue {
 
   /** Closes the queue for all peers. On a view from {@link MemoryQueue.of}, closes it only for that peer. */
   override async close(): Promise<void> {
-    // functions that held its locks will never end
+    // After a simulated crash, the functions that held locks will never return, so don't wait for them.
     if (this.#isCrashed) return
     this.#isClosed = true
     await Promise.all([...this.#children.values()].map((child) => child.close()))
@@ -97,7 +97,7 @@ export class MemoryQueue extends Queue {
   }
 }
 
-/** The clock of a queue, which is opened before its peers are known. */
+/** A clock that forwards to a replaceable clock, because a queue is opened before its peers are known. */
 class DelegatingClock implements Clock {
   delegate: Clock
 

@@ -3,20 +3,23 @@ import { formatReport } from '../../common/warnings.js'
 import { type Finding, shortErrorMessage } from '../../peer/health/problems.js'
 import type { Queue } from '../../queue/queue.js'
 
-/** Interval of the probes, and the time that each has. */
+/** The interval between probes, which is also the time that each probe has to complete. */
 const probeIntervalMs = 5_000
-/** How long the problem lasts after a failure. */
+/** How long a problem remains active after a failure. */
 const problemDurationMs = 2.5 * probeIntervalMs
-/** No job has this token. */
+/** A token that no job can have, so probes always look up a missing job. */
 const probeToken = 'probe'
 
-/** Reports a queue that fails as a problem of the peer. It probes the engine, because an idle worker calls nothing. */
+/**
+ * Reports queue failures as problems on the peer. It also probes the engine periodically, because an idle worker makes
+ * no calls that could fail.
+ */
 export class QueueHealth {
   readonly #port: PeerPort
   readonly #queue: Queue
   readonly #unobserve: () => void
   #cancel: (() => void) | undefined
-  /** For how many intervals the probe has had no answer; undefined: none is under way. */
+  /** The number of intervals for which the current probe has had no response, or undefined if no probe is in flight. */
   #overdueIntervals: number | undefined
   /** Whether the current problem was logged only as a missing response. */
   #lacksCause = false
@@ -28,7 +31,7 @@ export class QueueHealth {
     this.#unobserve = port.observe({ started: () => this.#scheduleProbe(), stopping: () => this.#cancel?.() })
   }
 
-  /** A call of the engine has failed. */
+  /** Reports a failed engine operation. */
   readonly failed = (error: unknown): void => {
     if (this.#isEnded) return
     const { problems } = this.#port
@@ -52,13 +55,15 @@ export class QueueHealth {
   #probe(): void {
     this.#scheduleProbe()
     if (this.#overdueIntervals !== undefined) {
-      // after a stall of this process, the answer may wait to be read
+      // Allow one extra interval, because after this process stalls, the response may have arrived but not been read
+      // yet.
       if (++this.#overdueIntervals > 1) this.#reportNoResponse(this.#overdueIntervals * probeIntervalMs)
       return
     }
     this.#overdueIntervals = 0
     const { engine } = this.#queue
-    // RabbitMQ, the engine without records, answers for outcomes from memory. Counts are expensive on JetStream.
+    // RabbitMQ, the only engine without `records`, serves outcomes from memory, so probe its job counts instead. Other
+    // engines look up an outcome, because counts are expensive on JetStream.
     const response = engine.records === undefined ? engine.depths() : engine.outcome(probeToken)
     void response.catch(this.failed).finally(() => (this.#overdueIntervals = undefined))
   }
@@ -74,7 +79,7 @@ export class QueueHealth {
     return {
       kind: 'queue',
       subject: '',
-      // further servers and the query may contain a password
+      // Strip any additional servers and the query string, because they may contain a password.
       cause: `the queue ${url.replace(/[,?].*/s, '')} is failing`,
       detail,
       remedy: url.startsWith('file:')

@@ -11,41 +11,50 @@ import type { ServiceRegistry } from '../routing/service-registry.js'
 
 const version = 1
 export const identityName = '\0identity'
-/** The advert has the identity, the names that the peer wants to lead, and its database in a list, if known. */
+/**
+ * The advertisement contains the queue's identity, the names of the peer's leader elections and, if known, its database
+ * ID wrapped in a list.
+ */
 const advertName = 'wq'
 const advertKey = systemKey(advertName)
 const maxAdvertisedElections = 50
 const maxBytes = 16_384
-/** A difference counts when it has lasted this long. Peers read a new identity within five seconds of each other. */
+/**
+ * A mismatch is reported only after it has lasted this long, because peers may read a new identity up to five seconds
+ * apart.
+ */
 const mismatchDelayMs = 6_000
 
-/** The queue of another peer. */
+/** The queue that another peer has advertised. */
 interface OtherQueue {
   readonly identity: string
-  /** Empty if it is unknown, as in release 1.2.0. */
+  /** The database ID. Empty if it is unknown, as it is for peers on release 1.2.0. */
   readonly database: string
   readonly elections: readonly unknown[]
-  /** When the identity was first seen; monotonic. */
+  /** When this identity was first seen, on the monotonic clock. */
   readonly seenAt: number
 }
 
 /**
- * Finds peers that serve or lead the same name from another queue. Each of them runs every schedule and leads.
+ * Detects peers that consume the same job name or join the same leader election through a different queue. That is a
+ * misconfiguration, because each queue runs its own schedules and elects its own leaders.
  *
- * The identity of a queue comes from a random record in it, and from its place. Each peer advertises it. Peers of 1.1.0
- * and earlier do not, and are not compared.
+ * A queue's identity is derived from a random record stored in the queue and from the queue's location. Each peer
+ * advertises it, except for peers on release 1.1.0 or earlier, which aren't compared.
  */
 export class QueueIdentity implements PeerObserver {
   readonly #port: PeerPort
   readonly #queue: Queue
   readonly #registry: ServiceRegistry
-  /** The queues of other peers, by peer. Bounded by the members. */
+  /** The queues of other peers, by peer name. There is at most one entry per cluster member. */
   readonly #others = new Map<string, OtherQueue>()
-  /** The names of the peer's leaders; a name may have several. */
+  /** The names of the leader elections that this peer has joined. A name can occur more than once. */
   readonly #elections: string[] = []
   readonly #unobserve: () => void
   #identity: string | undefined
-  /** Tells a database from its copies, which have the same identity. Empty if the engine cannot tell. */
+  /**
+   * Distinguishes a database from its copies, which have the same identity. Empty if the engine can't distinguish them.
+   */
   #database = ''
   #seenAt = 0
   #isAdvertised = false
@@ -61,15 +70,16 @@ export class QueueIdentity implements PeerObserver {
   }
 
   /**
-   * Takes over the stored identity, or stores one. Resolves to it; to undefined if another peer was faster and the
-   * record is gone again.
+   * Adopts the stored identity, or creates one if there is none. Resolves to the stored identity, or to undefined if
+   * another peer created it first and the record has since disappeared.
    *
-   * @param found see {@link identityIn}
+   * @param found the result of {@link findIdentity}
    */
   async update(found: string | undefined): Promise<string | undefined> {
     const stored = found ?? (await this.#create())
     const identity = stored && shortHash(`${stored} ${this.#queue.place}`)
-    // A database may move behind its address. A peer that started after the move would then seem to use a copy.
+    // Reread the database ID, because a database can move while keeping its address. A peer that started after the move
+    // would then appear to be using a copy.
     const mayHaveMoved = identity !== this.#identity || this.#findMismatchedPeers().size > 0
     const { values } = this.#queue.engine
     const database =
@@ -83,7 +93,7 @@ export class QueueIdentity implements PeerObserver {
     return stored
   }
 
-  /** Counts a name as led here. Returns a function that ends that. */
+  /** Advertises that this peer has joined a leader election. Returns a function that undoes this. */
   lead(name: string): () => void {
     this.#elections.push(name)
     this.#advertise()
@@ -93,7 +103,7 @@ export class QueueIdentity implements PeerObserver {
     }
   }
 
-  /** The live peers that take the jobs of a name from another queue, by name. */
+  /** Returns the live peers that consume jobs from a different queue, by job name. */
   peersOnOtherQueues(): Map<string, string[]> {
     const peersOnOtherQueues = new Map<string, string[]>()
     for (const peer of this.#findMismatchedPeers().keys()) {
@@ -164,7 +174,7 @@ export class QueueIdentity implements PeerObserver {
     try {
       this.#isAdvertised = this.#port.advertise(advertName, advert)
     } catch {
-      // The peer's state is full. The next update retries the advert.
+      // The peer's state is full. The next update retries the advertisement.
       this.#isAdvertised = false
     }
     this.#scheduleComparison()
@@ -182,7 +192,9 @@ export class QueueIdentity implements PeerObserver {
     )
   }
 
-  /** Compares the names again and again while a live peer has another queue. */
+  /**
+   * Schedules a comparison of job and election names, which repeats for as long as a live peer has a different queue.
+   */
   #scheduleComparison(): void {
     if (this.#cancelTimer !== undefined || !this.#port.isRunning) return
     this.#cancelTimer = this.#port.clock.after(0, () => this.#compareAll())
@@ -216,7 +228,7 @@ export class QueueIdentity implements PeerObserver {
   }
 }
 
-/** The stored identity. It changes when a queue loses its data. */
+/** Returns the queue's stored identity, which changes if the queue loses its data. */
 export function findIdentity(records: readonly EngineRecord[]): string | undefined {
   const bytes = records.find(({ name }) => name === identityName)?.bytes
   return bytes && Buffer.from(bytes).toString('base64url')

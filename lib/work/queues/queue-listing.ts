@@ -3,12 +3,12 @@ import type { EngineDirectory } from '../../queue/engine.js'
 
 const retryMs = 1_000
 
-/** Lists a running peer in the directory of its queue, where `queue.peers()` of other processes finds it. */
+/** Registers a running peer in its queue's peer directory, so that other processes can find it with `queue.peers()`. */
 export class QueueListing {
   readonly #port: PeerPort
   readonly #directory: EngineDirectory
   readonly #unobserve: () => void
-  /** Rises at each stop, so that a late answer has no effect. */
+  /** Incremented on each shutdown, so that a late response is ignored. */
   #stopCount = 0
   #cancelTimer: (() => void) | undefined
 
@@ -28,12 +28,15 @@ export class QueueListing {
     this.#cancelTimer?.()
   }
 
-  /** Each peer looks again after it is listed. Of two that start together, at least one then sees the other. */
+  /**
+   * Registers this peer and then refreshes its seeds. If two peers start at the same time, at least one of them
+   * therefore sees the other.
+   */
   async #announce(): Promise<void> {
     const stopCount = this.#stopCount
     const isListed = await this.#directory.announce(this.#port.name).then(
       () => true,
-      // `QueueHealth` reports a queue that fails
+      // Ignore the error, because `QueueHealth` reports queue failures.
       () => false,
     )
     if (stopCount !== this.#stopCount) return

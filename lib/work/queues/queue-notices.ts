@@ -1,10 +1,13 @@
 /**
- * Carries the notices of an engine between peers, so that they need not poll. A frame is one byte and a list:
+ * Forwards a queue engine's change notifications between peers, so that they don't have to poll. A frame consists of
+ * one type byte followed by this list:
  *
- *     services, tokens, locks, whether a held job was cancelled
+ * ```
+ * job names, tokens, lock names, whether a held job was canceled
+ * ```
  *
- * Frames go only to peers with the advert `wn`, which has the id of their engine's process, and their site. Releases
- * before 1.2.0 have none.
+ * Frames are sent only to peers with a `wn` advertisement, which contains their engine's process ID and their listener
+ * ID. Releases before 1.2.0 don't advertise it.
  */
 import { decodeValue, encodeValue, toOwnedBytes } from '../../common/codec/values.js'
 import type { Notice } from '../../gossip/effects.js'
@@ -19,27 +22,39 @@ const frameByte = 0x6e
 const advertName = 'wn'
 const advertKey = systemKey(advertName)
 const maxFrameBytes = 64 * 1024
-/** Most tokens in a frame, and most names of each kind, which have some 200 bytes. */
+/**
+ * `maxTokens` limits the tokens in a frame. `maxNames` limits the job names and the lock names separately, and each
+ * name can be about 200 bytes long.
+ */
 const maxTokens = 800
 const maxNames = 80
-/** Notices are batched for 1 ms per this many receivers, which bounds the frames sent in a large cluster. */
+/**
+ * Notifications are batched for 1 ms for every this many receivers, which limits the number of frames sent in a large
+ * cluster.
+ */
 const receiversPerMs = 4
 
-/** One for each peer. It outlives the queue, as frames may still arrive. */
+/**
+ * Sends and receives queue notifications for one peer. It outlives the queue, because frames may still arrive after the
+ * queue has closed.
+ */
 export class QueueNotices implements PeerObserver {
   readonly frameByte = frameByte
   readonly #port: PeerPort
-  /** The processes of other peers, by peer. Bounded by the members, like the next two fields. */
+  /**
+   * The engine processes of other peers, by peer name. Like `#live` and `#failed`, it has at most one entry per cluster
+   * member.
+   */
   readonly #processes = new Map<string, { readonly id: string; readonly site: string }>()
   readonly #live = new Set<string>()
-  /** Peers that have failed and whose ports have not refused yet, with their processes. */
+  /** The engine process IDs of peers that were declared dead but whose ports haven't refused a connection yet. */
   readonly #failed = new Map<string, string>()
   #engine: EngineNotices | undefined
   #advertised: string | undefined
   #unsent: QueueNotice[] = []
   #cancelTimer: (() => void) | undefined
 
-  /** Connects an engine with those of other peers. Returns a function that ends that. */
+  /** Connects an engine to the engines of other peers. Returns a function that disconnects it. */
   static connect(port: PeerPort, engine: EngineNotices): () => void {
     const own = port.getOrCreate(QueueNotices, () => new QueueNotices(port))
     const unlisten = engine.listen((notice) => own.#collect(notice))
@@ -104,7 +119,10 @@ export class QueueNotices implements PeerObserver {
     else this.#engine?.receive(notice)
   }
 
-  /** A peer also counts as failed when its event loop is blocked. Only a new connection shows whether it has ended. */
+  /**
+   * Tries to connect to a peer that was declared dead. Its event loop may only be blocked, and only a new connection
+   * shows whether the process has exited.
+   */
   #probe(peer: string): void {
     const found = this.#processes.get(peer)
     if (found === undefined || this.#engine === undefined || mayDialWrongSocket(this.#port, peer, found.site)) return
@@ -113,7 +131,7 @@ export class QueueNotices implements PeerObserver {
   }
 
   #collect(notice: QueueNotice): void {
-    // The advert is renewed, because the engine's process id changes when its thread is replaced.
+    // Refresh the advertisement, because the engine's process ID changes when its thread is replaced.
     this.#advertise()
     if (this.#processes.size === 0) return
     this.#unsent.push(notice)
@@ -135,7 +153,7 @@ export class QueueNotices implements PeerObserver {
       const lists = [services.splice(0, maxNames), tokens.splice(0, maxTokens), locks.splice(0, maxNames)]
       const frame = encodeFrame([...lists, hasCancelled])
       for (const peer of this.#processes.keys()) {
-        // A lagging peer is skipped. It finds the changes at its next look.
+        // Skip a peer that is lagging. It will find the changes the next time it polls.
         if (this.#live.has(peer) && port.backlog(peer) < highWaterBytes) port.send(peer, frame)
       }
     }
@@ -149,7 +167,7 @@ export class QueueNotices implements PeerObserver {
         id === undefined ? undefined : toOwnedBytes(encodeValue([id, listenerId(this.#port)], maxFrameBytes))
       if (this.#port.advertise(advertName, advert)) this.#advertised = id
     } catch {
-      // The peer's state is full. The next notice retries the advert.
+      // The peer's state is full. The next notification retries the advertisement.
     }
   }
 }
@@ -158,7 +176,7 @@ function encodeFrame(fields: readonly unknown[]): Uint8Array[] {
   return [Uint8Array.of(frameByte), toOwnedBytes(encodeValue(fields, maxFrameBytes))]
 }
 
-/** Undefined if the frame is malformed. Later releases may add fields. */
+/** Returns undefined if the frame is malformed. Extra fields are ignored, because newer releases may add some. */
 function readFrame(bytes: Uint8Array): QueueNotice | undefined {
   const isStringArray = (list: unknown): list is string[] =>
     Array.isArray(list) && list.every((it) => typeof it === 'string')

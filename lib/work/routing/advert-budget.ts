@@ -1,35 +1,41 @@
-/** Load adverts of the whole cluster in a second, on average. Each costs every peer two messages. */
+/** The average rate of load advertisements for the whole cluster. Each one costs every peer two messages. */
 const advertsPerMs = 5 / 1_000
-/** This many adverts may exceed the rate before any advert is held back. */
+/** The number of advertisements that may exceed the rate before any are held back. */
 const advertBurst = 12
-/** A change of the load raises an advert's priority by at most as much as this many seconds of age. */
+/** The maximum priority that a change in load can add to an advertisement. One unit equals one second of age. */
 const maxChangePriority = 64
-/** Mean time between two calls that probe their workers for lack of adverts. Each costs four messages. */
+/**
+ * The average interval between calls that probe their workers because advertisements are being held back. Each such
+ * call costs four messages.
+ */
 const probeIntervalMs = 600
 const probeBurst = 3
 
-/** What a worker has to advertise. */
+/** A load update that a worker wants to advertise. */
 export interface LoadUpdate {
-  /** The worker's number of calls now, and in its last advert. */
+  /**
+   * `inflight` is the worker's current number of calls, and `previousInflight` is the number in its last advertisement.
+   */
   readonly inflight: number
   readonly previousInflight: number
-  /** Time since the worker's last advert. */
+  /** The time since the worker's last advertisement. */
   readonly ageMs: number
-  /** The largest change of the worker's status since its last advert; see `server/status-change-detector.ts`. */
+  /** The largest change in the worker's status since its last advertisement; see `server/status-change-detector.ts`. */
   readonly statusChange: number
 }
 
 /**
- * Keeps the load adverts of a cluster to a fixed rate. Every advert reaches every peer, so without a limit the traffic
- * would grow with the square of the cluster.
+ * Limits a cluster's load advertisements to a fixed rate. Every advertisement reaches every peer, so without a limit,
+ * traffic would grow quadratically with the cluster size.
  *
- * All peers hear the same adverts, and so count the same **debt**: the adverts beyond the rate. A worker advertises
- * when its news is worth more than the debt, so large changes and old adverts go first. Meanwhile the loads that
- * callers know are older, and some calls ask their two candidates first.
+ * All peers receive the same advertisements, so they all compute the same **debt**: the number of advertisements in
+ * excess of the rate. A worker advertises only if the priority of its update is at least the debt, so large changes and
+ * long-delayed updates go first. While updates are held back, callers have stale load information, so some calls probe
+ * their two candidate workers first.
  */
 export class AdvertBudget {
   readonly #peerCount: () => number
-  /** When the debt of all adverts so far reaches zero. */
+  /** The time at which all advertisements so far will have been paid off at the allowed rate. */
   #debtFreeAt = -Infinity
   #probeDebtFreeAt = -Infinity
 
@@ -37,21 +43,24 @@ export class AdvertBudget {
     this.#peerCount = peerCount
   }
 
-  /** A load advert was sent or heard. */
+  /** Records a load advertisement that was sent or received. */
   count(now: number): void {
-    // Workers of earlier releases keep to no budget. Without a bound they would silence the others.
+    // Cap the debt, because workers on older releases ignore the budget and could otherwise silence all other workers.
     const maxDebt = advertBurst + maxChangePriority + this.#peerCount() / 4
     this.#debtFreeAt = Math.min(Math.max(this.#debtFreeAt, now) + 1 / advertsPerMs, now + maxDebt / advertsPerMs)
   }
 
-  /** Whether a worker may advertise its news. */
+  /** Whether a worker may advertise its update now. */
   allows({ inflight, previousInflight, ageMs, statusChange }: LoadUpdate, now: number): boolean {
-    // Chance alone moves a load by about its square root.
+    // Random variation alone changes a load by about its square root, so normalize the change by that.
     const change = (inflight - previousInflight) ** 2 / (1 + Math.min(inflight, previousInflight))
     return ageMs / 1_000 + Math.min(maxChangePriority, 4 * change + statusChange ** 2 / 2) >= this.#debt(now)
   }
 
-  /** Whether the next call may probe its candidates: adverts are held back, and few calls have done so. */
+  /**
+   * Whether the next call should probe its candidates. It should if advertisements are being held back and few calls
+   * have probed recently.
+   */
   wantsProbe(now: number): boolean {
     return this.#debt(now) > 1 && this.#probeDebtFreeAt - now <= probeBurst * probeIntervalMs
   }

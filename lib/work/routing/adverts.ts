@@ -1,9 +1,9 @@
-/** The format of adverts: what a worker publishes of its services and its load. */
+/** The format of the advertisements in which a worker publishes its services and its load. */
 import { decodeValue, encodeValue } from '../../common/codec/values.js'
 import { type ServiceStats, statsToAdvert } from '../stats.js'
 import type { AdvertisedEntities } from './entity-stats.js'
 
-/** What a worker advertises of a service. */
+/** The information that a worker advertises about a service. */
 export interface Offer {
   readonly version: string | undefined
   readonly concurrency: number
@@ -12,11 +12,14 @@ export interface Offer {
   readonly durable: boolean
 }
 
-/** Adverts are named `ws` and the service's name, or `wl` for the load. */
+/** A service's advertisement is named `ws` followed by the service name. The load advertisement is named `wl`. */
 export const offerPrefix = 'ws'
 export const loadAdvertName = 'wl'
 
-/** Tags a worker that is still starting. It gets calls, which then wait, only while there is no other worker. */
+/**
+ * Marks a worker that is still starting. It receives calls only if there is no other worker, and they wait until it has
+ * started.
+ */
 export const startingTag = 'telepathine:starting'
 /** Tags a starting worker that will consume durable jobs once it has started. */
 export const durableLaterTag = 'telepathine:durable-later'
@@ -44,7 +47,7 @@ function encodeAdvert(fields: readonly unknown[]): Uint8Array {
   return Uint8Array.from(encodeValue(fields, maxAdvertBytes))
 }
 
-/** The fields of an advert; undefined when it is malformed. */
+/** Decodes the fields of an advertisement. Returns undefined if it is malformed. */
 export function readAdvert(value: Uint8Array): readonly unknown[] | undefined {
   try {
     const fields = value.length <= maxAdvertBytes ? decodeValue(value) : undefined
@@ -54,7 +57,7 @@ export function readAdvert(value: Uint8Array): readonly unknown[] | undefined {
   }
 }
 
-/** The offer that an advert's fields describe; undefined when they are malformed. */
+/** Parses the fields of a service advertisement. Returns undefined if they are malformed. */
 export function readOffer(fields: readonly unknown[] | undefined): Offer | undefined {
   if (fields === undefined) return undefined
   const [version, concurrency, tags, durable] = fields

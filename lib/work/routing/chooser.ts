@@ -7,25 +7,25 @@ import type { Selector, WorkerInfo } from '../types.js'
 import type { TelepathineError } from '../../common/errors.js'
 import { mayEject, withoutEjected } from './health.js'
 
-/** How the endpoint of a call is chosen. */
+/** The options that determine which worker receives a call. */
 export interface Routing {
   readonly policy: Policy | { readonly key: string } | Selector
   readonly target: string | undefined
   readonly tags: TagFilter | undefined
-  /** Number of workers whose load is probed first; 0 for none. */
+  /** The number of workers to probe for their load first, or 0 to skip probing. */
   readonly probe: number
 }
 
-/** A call, as far as the choice of its endpoint goes. */
+/** The parts of a call that are needed to choose its endpoint. */
 export interface RoutedCall {
   readonly spec: { readonly service: string; readonly routing: Routing }
-  /** Peers of earlier attempts. */
+  /** The peers that earlier attempts were sent to. */
   readonly tried: ReadonlySet<string> | undefined
   /** Set when the user's selector throws. */
   selectorError: TelepathineError | undefined
 }
 
-/** Services whose round-robin turns are remembered. */
+/** The maximum number of services to keep round-robin counters for. */
 const maxRoundRobinServices = 1_024
 
 /** Chooses endpoints for calls, and avoids those that keep failing. */
@@ -33,9 +33,9 @@ export class EndpointChooser {
   readonly #registry: ServiceRegistry
   readonly #random: Random
   readonly #clock: Clock
-  /** Round-robin turns by service. */
+  /** The round-robin counter for each service. */
   readonly #roundRobinCounters = new Map<string, number>()
-  /** When the last ejection ends. */
+  /** The time at which the circuit breaker stops excluding the last ejected endpoint. */
   #ejectedUntil = -Infinity
 
   constructor(registry: ServiceRegistry, random: Random, clock: Clock) {
@@ -44,7 +44,7 @@ export class EndpointChooser {
     this.#clock = clock
   }
 
-  /** All endpoints that a call may go to, ejected ones included. */
+  /** Returns all endpoints that are eligible for a call, including those that the circuit breaker has ejected. */
   candidates(service: string, { target, tags }: Routing): readonly Endpoint[] {
     let endpoints = this.#registry.endpoints(service)
     if (target !== undefined) endpoints = endpoints.filter(({ peer }) => peer === target)
@@ -52,7 +52,7 @@ export class EndpointChooser {
     return endpoints
   }
 
-  /** The endpoint for the next attempt of a call; undefined when none is left. */
+  /** Returns the endpoint for a call's next attempt, or undefined if there are none left. */
   choose(call: RoutedCall): Endpoint | undefined {
     const {
       spec: { service, routing },
@@ -61,7 +61,7 @@ export class EndpointChooser {
     const { policy } = routing
     let endpoints = this.candidates(service, routing)
     if (tried !== undefined) endpoints = endpoints.filter(({ peer }) => !tried.has(peer))
-    // only the membership moves a key
+    // Sticky routing ignores the circuit breaker, because only membership changes may move a key.
     if (endpoints.length > 1 && typeof policy !== 'object') endpoints = this.healthy(endpoints)
     if (typeof policy === 'function') return runSelector(call, policy, endpoints)
     return choose(policy, endpoints, this.#random, () => this.#nextRoundRobinIndex(service))
@@ -72,7 +72,7 @@ export class EndpointChooser {
     return this.candidates(service, routing).length > 1
   }
 
-  /** The endpoints that are not ejected. */
+  /** Filters out the endpoints that the circuit breaker has ejected. */
   healthy(endpoints: readonly Endpoint[]): readonly Endpoint[] {
     if (this.#ejectedUntil === -Infinity) return endpoints
     const now = this.#clock.now()
@@ -81,7 +81,7 @@ export class EndpointChooser {
     return endpoints
   }
 
-  /** A call failed at an endpoint. Ejects it after several failures in a row. */
+  /** Records a failed call. After several consecutive failures, the circuit breaker ejects the endpoint. */
   failed(service: string, endpoint: Endpoint): void {
     if (!endpoint.health.failed()) return
     const now = this.#clock.now()
@@ -97,7 +97,10 @@ export class EndpointChooser {
   }
 }
 
-/** The endpoint that the user's function selects. When it throws, the call keeps the error. */
+/**
+ * Returns the endpoint chosen by the user's selector. If the selector throws, the error is stored in
+ * `call.selectorError`.
+ */
 function runSelector(call: RoutedCall, selector: Selector, endpoints: readonly Endpoint[]): Endpoint | undefined {
   try {
     const selected: unknown = selector(endpoints.map(workerInfo))
@@ -112,7 +115,7 @@ function runSelector(call: RoutedCall, selector: Selector, endpoints: readonly E
   return undefined
 }
 
-/** An endpoint as users see it. */
+/** Converts an endpoint to its public representation. */
 export function workerInfo({ peer, status, offer }: Endpoint): WorkerInfo {
   return { peer, load: status, tags: offer.tags, version: offer.version }
 }

@@ -1,4 +1,4 @@
-/** The counts of entities, and their form in the advert of a peer's load. */
+/** Entity statistics, and their encoding in a peer's load advertisement. */
 
 /** Statistics for one entity type on one peer. */
 export interface EntityStats {
@@ -12,13 +12,19 @@ export interface EntityStats {
   readonly shards: number
 }
 
-/** A host serves this name, followed by the type, until it has handed all entities over. */
+/**
+ * The prefix of a host's service name, which is followed by the entity type. The host serves this name until it has
+ * handed off all its entities.
+ */
 export const entityServicePrefix = '\0entity '
 
-/** Each type with the fields of its {@link EntityStats}, in their order. */
+/**
+ * One tuple per entity type, containing the type name followed by the fields of {@link EntityStats} in declaration
+ * order.
+ */
 export type AdvertisedEntities = readonly (readonly [type: string, ...counts: number[]])[]
 
-/** Types in one advert. */
+/** The maximum number of entity types in one advertisement. */
 const maxTypes = 64
 
 export function entitiesToAdvert(types: ReadonlyMap<string, () => EntityStats>): AdvertisedEntities {
@@ -28,7 +34,10 @@ export function entitiesToAdvert(types: ReadonlyMap<string, () => EntityStats>):
   })
 }
 
-/** Reads what another peer advertised. Ignores malformed entries. Undefined if the peer advertised none. */
+/**
+ * Parses the entity statistics that another peer advertised, ignoring malformed entries. Returns undefined if it
+ * advertised none.
+ */
 export function entitiesFromAdvert(advertised: unknown): ReadonlyMap<string, EntityStats> | undefined {
   if (!Array.isArray(advertised)) return undefined
   const types = new Map<string, EntityStats>()

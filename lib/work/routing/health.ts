@@ -1,14 +1,18 @@
-/** Which endpoints a caller avoids for a time, as their calls keep failing. */
+/** A circuit breaker that temporarily excludes (ejects) endpoints whose calls keep failing. */
 
-/** Failures in a row until an endpoint is ejected. */
+/** The number of consecutive failures after which an endpoint is ejected. */
 const maxFailures = 5
-/** Length of the first ejection; each further one is twice as long, up to the maximum. */
+/**
+ * An endpoint's first ejection lasts `initialEjectionMs`. Each subsequent one lasts twice as long, up to
+ * `maxEjectionMs`.
+ */
 const initialEjectionMs = 10_000
 const maxEjectionMs = 300_000
 
 /**
- * The health of an endpoint as this caller sees it. Errors, timeouts and losses are failures. A refusal as busy is not:
- * the load accounts for it already, and ejecting busy workers would take away the capacity that is missing.
+ * Tracks an endpoint's health from this caller's point of view. Errors, timeouts and lost calls are treated as
+ * failures. Busy rejections aren't, because the load estimate already reflects them, and ejecting busy workers would
+ * remove capacity when it is most needed.
  */
 export class EndpointHealth {
   #failures = 0
@@ -24,12 +28,12 @@ export class EndpointHealth {
     this.#ejections = 0
   }
 
-  /** Returns true when the endpoint should be ejected. */
+  /** Records a failure, and returns true if the endpoint should be ejected. */
   failed(): boolean {
     return ++this.#failures >= maxFailures
   }
 
-  /** Ejects the endpoint. Returns the end of the ejection. */
+  /** Ejects the endpoint, and returns the time at which the ejection ends. */
   eject(now: number): number {
     this.#ejectedUntil = now + Math.min(initialEjectionMs * 2 ** this.#ejections, maxEjectionMs)
     this.#ejections++
@@ -42,13 +46,16 @@ interface WithHealth {
   readonly health: EndpointHealth
 }
 
-/** The endpoints that are not ejected; or all of them when more than half are, as the cause lies elsewhere then. */
+/**
+ * Returns the endpoints that aren't ejected. If more than half are ejected, returns all of them, because the cause must
+ * then lie elsewhere.
+ */
 export function withoutEjected<E extends WithHealth>(endpoints: readonly E[], now: number): readonly E[] {
   const kept = endpoints.filter(({ health }) => !health.isEjected(now))
   return kept.length * 2 < endpoints.length ? endpoints : kept
 }
 
-/** Whether one more endpoint may be ejected: never more than half. */
+/** Whether another endpoint can be ejected without excluding more than half of them. */
 export function mayEject(endpoints: readonly WithHealth[], now: number): boolean {
   const ejected = endpoints.filter(({ health }) => health.isEjected(now)).length
   return (ejected + 1) * 2 <= endpoints.length

@@ -3,37 +3,44 @@ import type { Clock } from '../../common/time/clock.js'
 import type { ServiceStats } from '../stats.js'
 
 /**
- * How busy a worker is, as its caller estimates it: the latest report, from a reply or by gossip, plus the calls sent
- * there since.
+ * A caller's estimate of how busy a worker is: the latest load report, from a reply or from gossip, plus the calls sent
+ * to that worker since.
  *
- * The model: 20 callers and 20 workers at 80 % load. The less busy of two random workers by this estimate gives a p99
- * of 1.5 s, and by gossip alone 1.9 to 2.9 s. The least loaded of all by gossip gives 5.2 to 10.6 s, as all callers
- * crowd the same worker.
+ * In a model with 20 callers and 20 workers at 80% load, choosing the less busy of two random workers gives a p99
+ * latency of 1.5 s with this estimate, and 1.9 to 2.9 s with gossip alone. Choosing the least loaded of all workers
+ * from gossip gives 5.2 to 10.6 s, because all callers pick the same worker.
  */
 export class LoadEstimate {
-  /** Calls from this peer under way there. */
+  /** The number of calls in flight from this peer to the worker. */
   outstanding = 0
-  /** The worker's own measure of its load, for `least-loaded`; undefined when it gives none. */
+  /** The worker's own measure of its load, used by `least-loaded`. Undefined if it doesn't report one. */
   status: unknown
-  /** Recent statistics of its services; undefined when it advertises none. */
+  /** Recent statistics for the worker's services, or undefined if it doesn't advertise any. */
   stats: ReadonlyMap<string, ServiceStats> | undefined
-  /** Calls of all its services at the time of `stats`, also of those that `stats` leaves out. */
+  /** The worker's total number of calls when `stats` was advertised, including calls to services that `stats` omits. */
   #advertisedCalls = 0
   #stamp: number | undefined
   #statusStamp = 0
   #reported = 0
   #sentSince = 0
 
-  /** The worker reports how many calls run or wait there. A report with a lower stamp is outdated. */
+  /**
+   * Records the number of calls that are running or waiting on the worker. A report is ignored unless its stamp is
+   * newer than the last one.
+   */
   report(stamp: number, inflight: number): void {
-    // Stamps are compared modulo 2^32, because a busy worker's stamp wraps within hours. Adverts keep the gaps small.
+    // Compare stamps modulo 2^32, because a busy worker's stamp wraps around within hours. Advertisements keep the gaps
+    // small.
     if (this.#stamp !== undefined && ((stamp - this.#stamp) | 0) <= 0) return
     this.#stamp = stamp
     this.#reported = inflight
     this.#sentSince = 0
   }
 
-  /** Like `report`, with the worker's status. An older status is ignored: gossip can arrive after a direct message. */
+  /**
+   * Like `report`, but also records the worker's status. An outdated status is ignored, because gossip can arrive after
+   * a direct message.
+   */
   reportStatus(stamp: number, inflight: number, status: unknown): void {
     if (stamp < this.#statusStamp) return
     this.#statusStamp = stamp
@@ -41,19 +48,19 @@ export class LoadEstimate {
     this.report(stamp, inflight)
   }
 
-  /** Takes from an advert how the worker's calls are spread over its services. */
+  /** Records how the worker's calls are distributed across its services, according to its latest advertisement. */
   applyAdvert(inflight: number, stats: ReadonlyMap<string, ServiceStats>): void {
     this.#advertisedCalls = inflight
     this.stats = stats
   }
 
-  /** Calls of all services but one, by the latest advert. */
+  /** Returns the number of calls to all services other than `service`, according to the latest advertisement. */
   advertisedCallsExcept(service: string): number {
     const stats = this.stats?.get(service)
     return stats === undefined ? this.#advertisedCalls : this.#advertisedCalls - stats.running - stats.waiting
   }
 
-  /** Forgets the reports of a restarted worker, whose new stamps would otherwise count as outdated. */
+  /** Discards the reports from a worker that has restarted, because its new stamps would otherwise appear outdated. */
   reset(): void {
     this.#stamp = undefined
     this.#statusStamp = 0
@@ -70,13 +77,13 @@ export class LoadEstimate {
     this.outstanding--
   }
 
-  /** Estimated number of calls that run or wait there. */
+  /** The estimated number of calls that are running or waiting on the worker. */
   get inflight(): number {
     return Math.max(this.#reported + this.#sentSince, this.outstanding)
   }
 }
 
-/** How long to wait for answers to probes. A slower worker is a poor choice anyway. */
+/** How long to wait for probe responses. A slower worker is a poor choice anyway. */
 const probeTimeoutMs = 250
 
 interface ProbeGroup {
@@ -85,9 +92,9 @@ interface ProbeGroup {
 }
 
 /**
- * Probes for the load of workers, each group for one call that chooses among them. Fresh answers nearly halve the time
- * of calls, for a round trip: 201 ms on average instead of 382 in the model of {@link LoadEstimate}. Bounded by the
- * calls under way.
+ * Tracks load probes, in one group for each call that is choosing a worker. At the cost of a round trip, fresh load
+ * reports nearly halve call latency: from an average of 382 ms to 201 ms in the model described for
+ * {@link LoadEstimate}. There is at most one group per call in flight.
  */
 export class LoadProbes {
   readonly #clock: Clock
@@ -97,7 +104,7 @@ export class LoadProbes {
     this.#clock = clock
   }
 
-  /** Calls `answered` once all peers have answered, or after `msMax`. Returns a function that cancels. */
+  /** Calls `done` once all peers have responded, or after `maxMs`. Returns a function that cancels the wait. */
   start(peers: readonly string[], done: () => void, maxMs = probeTimeoutMs): () => void {
     const cancel = (): void => {
       cancelTimer()
@@ -116,7 +123,7 @@ export class LoadProbes {
     return cancel
   }
 
-  /** A peer has answered, which counts for all groups that wait for it; or it is lost and never will. */
+  /** Called when a peer has responded to a probe or has been lost. All groups stop waiting for that peer. */
   answered(peer: string): void {
     const groups = this.#byPeer.get(peer)
     if (groups === undefined) return

@@ -9,7 +9,7 @@ interface Waiter {
   settle(error?: TelepathineError): void
 }
 
-/** What a waiter waits for, and for how long. */
+/** A condition to wait for, with its timeout and abort signal. */
 export interface WaitCondition {
   /** Describes the wait in error messages. */
   readonly what: string
@@ -57,12 +57,12 @@ export class RegistryWaiters {
     })
   }
 
-  /** Settles the waiters whose condition is met now. */
+  /** Resolves the waiters whose conditions are now met. */
   check(): void {
     for (const waiter of this.#waiters) if (waiter.isMet()) waiter.settle()
   }
 
-  /** Fails the waiters of one owner, or all, with `ERR_STOPPED`. */
+  /** Rejects the waiters that belong to `owner` with `ERR_STOPPED`, or all waiters if `owner` is undefined. */
   stop(owner: object | undefined, why: string): void {
     for (const waiter of this.#waiters) {
       if (owner === undefined || waiter.owner === owner) waiter.settle(new TelepathineError('ERR_STOPPED', why))

@@ -1,61 +1,67 @@
-/** Decides which times of a schedule get jobs. All times are unix milliseconds. */
+/** Determines which of a schedule's runs are due. Timestamps are Unix time in milliseconds. */
 import type { Clock } from '../../common/time/clock.js'
 import type { Timetable } from '../../common/time/timetable.js'
 
-/** What happens to times that passed while no process could issue them. */
+/** How to handle runs whose time passed while no process could enqueue them. */
 export type MissedRunPolicy = 'last' | 'all' | 'none'
 
-/** A time that passed less than this before a peer began to run was not missed: it is only late. */
+/** A run that came due less than this long before a peer started is treated as late rather than missed. */
 const lateToleranceMs = 10_000
-/** A running peer issues its times up to this late. After a longer stall it counts as just started. */
+/** A running peer enqueues jobs up to this late. After a longer stall, it is treated as if it had just started. */
 const maxStallMs = 300_000
-/** A jump of the clock counts once it has lasted this long. */
+/** A forward jump of the clock is accepted only after it has persisted for this long. */
 const jumpConfirmMs = 5_000
-/** A schedule that is further ahead than this was advanced by another clock, and one of the two is wrong. */
+/**
+ * If a schedule's progress is more than this far in the future, a different clock advanced it, and one of the two
+ * clocks is wrong.
+ */
 const aheadToleranceMs = 60_000
 const maxGaps = 4
 
 /**
- * How far a schedule has come. `lastMs` never falls, so no time gets a second job, whichever clock is wrong. A clock
- * that was ahead leaves a gap behind it, and the schedule continues there when the clock is put right.
+ * How far a schedule has advanced. `lastMs` never decreases, so no run is enqueued twice, even if a clock is wrong. A
+ * clock that jumped ahead leaves a gap of skipped runs, and the schedule continues in that gap once the clock is
+ * corrected.
  */
 export interface ScheduleProgress {
-  /** The last time that has had its job, or gets none. */
+  /** The time of the last run that was enqueued or skipped. */
   readonly lastMs: number
-  /** The latest stretches before `lastMs` that were passed over. */
+  /** The most recent periods before `lastMs` that were skipped. */
   readonly gaps: readonly Gap[]
 }
 
-/** A stretch of time in which no time has had a job. Both ends are outside. */
+/** A period in which no run has been enqueued. Both bounds are exclusive. */
 export interface Gap {
   readonly afterMs: number
   readonly untilMs: number
-  /** Whether the schedule continues here. */
+  /** Whether the schedule is currently continuing within this gap. */
   readonly isOpen: boolean
 }
 
 export interface ClockReading {
   readonly nowMs: number
-  /** Earlier times were missed. */
+  /** Runs that were due before this time are treated as missed. */
   readonly missedBeforeMs: number
 }
 
-/** The times that are due, the earliest first, and the progress behind them. */
+/** The times of the due runs in ascending order, and the schedule's progress once they are enqueued. */
 export interface DueRuns {
   readonly times: readonly number[]
   readonly progress: ScheduleProgress
 }
 
-/** What a schedule does with times that have passed. */
+/** The rules for which past runs a schedule enqueues. */
 export interface DueRules {
   readonly missed: MissedRunPolicy
-  /** Earlier times get no job, as it would have expired. */
+  /** Runs before this time are skipped, because their jobs would have already expired. */
   readonly sinceMs: number
-  /** Most times; the rest is due afterwards. Undefined for only the latest one. */
+  /**
+   * The maximum number of runs to return, with the rest remaining due. If undefined, only the latest run is returned.
+   */
   readonly limit: number | undefined
 }
 
-/** Undefined if the progress stays as it is. */
+/** Returns the runs that are due, or undefined if the schedule's progress doesn't change. */
 export function dueTimes(
   timetable: Timetable,
   progress: ScheduleProgress,
@@ -88,7 +94,7 @@ export function dueTimes(
   return { times, progress: { lastMs: last, gaps: closeAndAddGap(progress, hasSkippedRuns ? first : afterMs) } }
 }
 
-/** The progress of a schedule whose times up to now get no jobs, as after a pause or a new definition. */
+/** Returns the schedule's progress after skipping all runs up to now, for example after a pause or a new definition. */
 export function skipUntilNow(progress: ScheduleProgress | undefined, nowMs: number): ScheduleProgress {
   progress ??= { lastMs: 0, gaps: [] }
   const gap = findGap(progress, nowMs)
@@ -96,25 +102,29 @@ export function skipUntilNow(progress: ScheduleProgress | undefined, nowMs: numb
   return nowMs > progress.lastMs ? { lastMs: nowMs, gaps: closeAndAddGap(progress, nowMs) } : progress
 }
 
-/** The first time after now that will get a job. */
+/** Returns the time of the next run that will be enqueued. */
 export function nextTime(timetable: Timetable, progress: ScheduleProgress, nowMs: number): number | undefined {
   const next = timetable.next(nowMs)
   if (next === undefined || next > progress.lastMs || findGap(progress, next) !== undefined) return next
   return timetable.next(progress.lastMs)
 }
 
-/** Whether a clock has advanced a schedule that was far ahead of this time. */
+/** Whether the schedule was advanced by a clock that was far ahead of `nowMs`. */
 export function isAhead({ lastMs }: ScheduleProgress, nowMs: number): boolean {
   return lastMs - nowMs > aheadToleranceMs
 }
 
 function findGap(progress: ScheduleProgress, nowMs: number): Gap | undefined {
   const gap = progress.gaps.find(({ afterMs, untilMs }) => afterMs <= nowMs && nowMs < untilMs)
-  // a clock that is only a little behind must not issue the times of a pause that has just ended
+  // Ignore a closed gap if this clock is only slightly behind, or it would enqueue runs from a pause that has just
+  // ended.
   return gap?.isOpen === true || isAhead(progress, nowMs) ? gap : undefined
 }
 
-/** The time after which jobs are due. A gap is not caught up when it opens: it may be a pause. */
+/**
+ * Returns the time after which runs are due. Earlier runs in a newly opened gap aren't caught up, because the gap may
+ * have been a pause.
+ */
 function getCatchUpStart({ lastMs }: ScheduleProgress, gap: Gap | undefined, nowMs: number): number {
   if (gap === undefined) return lastMs
   return gap.isOpen ? gap.afterMs : Math.max(gap.afterMs, nowMs - lateToleranceMs)
@@ -124,18 +134,21 @@ function openGap({ lastMs, gaps }: ScheduleProgress, gap: Gap, afterMs: number):
   return { lastMs, gaps: gaps.map((each) => (each === gap ? { ...gap, afterMs, isOpen: true } : each)) }
 }
 
-/** Closes the gaps, and adds the one from the last time until the given one. */
+/** Closes all gaps, and adds a new one from `lastMs` to `untilMs` if that period is longer than `aheadToleranceMs`. */
 function closeAndAddGap({ lastMs, gaps }: ScheduleProgress, untilMs: number): Gap[] {
   const added = untilMs - lastMs > aheadToleranceMs ? [{ afterMs: lastMs, untilMs }] : []
   return [...gaps, ...added].slice(-maxGaps).map((gap) => ({ ...gap, isOpen: false }))
 }
 
-/** The time of a scheduler. It knows since when the scheduler has run, and ignores short jumps ahead. */
+/**
+ * The scheduler's clock. It tracks how long the scheduler has been running, and ignores short-lived forward jumps of
+ * the system clock.
+ */
 export class ScheduleClock {
   readonly #clock: Clock
   /** Unix time minus monotonic time. */
   #offsetMs = 0
-  /** These times are monotonic. */
+  /** `#runningSince`, `#readAt` and `#jumpedAt` are on the monotonic clock. */
   #runningSince = 0
   #readAt = -Infinity
   #jumpedAt: number | undefined
@@ -144,12 +157,15 @@ export class ScheduleClock {
     this.#clock = clock
   }
 
-  /** The scheduler does not run until the next reading. */
+  /** Marks the scheduler as not running until the clock is next read. */
   interrupt(): void {
     this.#readAt = -Infinity
   }
 
-  /** `isTrusted`: whether a jump counts at once, as for a call of the program. */
+  /**
+   * Reads the current time. With `isTrusted`, which is used for calls from user code, a clock jump is accepted
+   * immediately.
+   */
   read({ isTrusted = false } = {}): ClockReading {
     const [now, wall] = [this.#clock.now(), this.#clock.wall()]
     const hasStalled = now - this.#readAt > maxStallMs

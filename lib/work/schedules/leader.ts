@@ -11,10 +11,10 @@ import { sleep } from '../../common/async/wait.js'
 
 const log = createDebug('telepathine:work')
 
-/** Pause after a leader's function has ended or the engine has failed, so that another peer gets its turn. */
+/** The delay after a leader function returns or the engine fails, which gives another peer a chance to take over. */
 const retryDelayMs = 1_000
 
-/** The functions that this peer runs as leader. It campaigns for leadership whenever it is running. */
+/** The leader elections that this peer has joined. The peer campaigns for leadership whenever it is running. */
 export class LeaderElections {
   readonly #port: PeerPort
   readonly #queue: Queue
@@ -28,9 +28,9 @@ export class LeaderElections {
   }
 
   /**
-   * Returns a function that removes the leader, and resolves when `act` has ended.
+   * Joins an election. Returns a function that leaves it, and resolves once `act` has finished.
    *
-   * @throws TelepathineError `ERR_OPTION` if the engine has no locks
+   * @throws TelepathineError `ERR_OPTION` if the engine doesn't support locks
    */
   add(name: string, act: CandidateDeps['act'], failed: CandidateDeps['failed']): () => Promise<void> {
     const { engine, locks } = this.#queue
@@ -49,7 +49,7 @@ export class LeaderElections {
     for (const leader of this.#leaders) leader.start()
   }
 
-  /** Ends all campaigns until the next start. */
+  /** Stops all campaigns until {@link start} is called again. */
   stop(why: string): void {
     for (const leader of this.#leaders) void leader.stop(why)
   }
@@ -60,14 +60,14 @@ interface CandidateDeps {
   readonly act: (hold: LockHold) => unknown
   readonly locks: Locks
   readonly clock: Clock
-  /** Called with what the function throws, except once its signal has aborted. */
+  /** Called with any error that `act` throws, unless its signal has already been aborted. */
   readonly failed: (thrown: unknown) => void
 }
 
 /** Runs a function while this peer is the leader. Each name has one leader in the cluster at a time. */
 class LeaderCandidate {
   readonly #deps: CandidateDeps
-  /** Ends the current campaign; undefined between two. */
+  /** Aborts the current campaign. Undefined while no campaign is running. */
   #controller: AbortController | undefined
   #ended: Promise<void> = Promise.resolve()
 
@@ -75,15 +75,15 @@ class LeaderCandidate {
     this.#deps = deps
   }
 
-  /** Waits for its turn, runs the function, and so on until {@link Leader.stop}. */
+  /** Repeatedly waits for leadership and runs the function, until {@link LeaderCandidate.stop} is called. */
   start(): void {
     if (this.#controller !== undefined) return
     const { signal } = (this.#controller = new AbortController())
-    // A new campaign waits for the previous campaign, whose leader function may still run.
+    // Wait for the previous campaign, because its leader function may still be running.
     this.#ended = this.#ended.then(() => this.#campaign(signal))
   }
 
-  /** Resolves when the function has ended and another peer can lead. */
+  /** Stops campaigning. Resolves once the function has finished and another peer can take over. */
   stop(why: string): Promise<void> {
     this.#controller?.abort(new TelepathineError('ERR_STOPPED', why))
     this.#controller = undefined

@@ -16,10 +16,10 @@ import {
 
 const log = createDebug('telepathine:work')
 
-/** A schedule as it was read. */
+/** A decoded schedule, as it was read from the queue. */
 export interface Schedule extends ScheduleRecord {
   readonly id: string
-  /** The name of its jobs. */
+  /** The name of the jobs that the schedule enqueues. */
   readonly name: string
   readonly revision: number
   readonly bytes: Uint8Array
@@ -27,22 +27,25 @@ export interface Schedule extends ScheduleRecord {
   readonly timetable: Timetable
 }
 
-/** What {@link ScheduleStore.update} has read. */
+/** The result of {@link ScheduleStore.update}. */
 export interface RefreshResult {
-  /** The ids that were looked for; undefined for all. */
+  /** The IDs that were requested, or undefined if all records were read. */
   readonly ids: readonly string[] | undefined
-  /** Those that exist, and the queue's identity, which was read last. */
+  /** The records that were found, plus the queue's identity record, which was read last. */
   readonly records: readonly EngineRecord[]
 }
 
-/** Reads and writes the schedules of a queue. It remembers them, so that each change is decoded once. */
+/** Reads and writes a queue's schedules. It caches them, so that each change is decoded only once. */
 export class ScheduleStore {
   readonly #engine: Engine
   readonly #slices: ClockedSlices
   readonly #known = new Map<string, Schedule>()
-  /** Ids changed here since the last update began. The next one reads them again: answers overtake each other. */
+  /**
+   * The IDs that this peer has changed since the last update started. The next update rereads them, because responses
+   * can arrive out of order.
+   */
   #changedLocally = new Set<string>()
-  /** See `EngineRecords.changes`. */
+  /** The cursor to pass to `EngineRecords.changes`. */
   #changeCursor: string | undefined
 
   constructor(engine: Engine, slices: ClockedSlices) {
@@ -50,12 +53,12 @@ export class ScheduleStore {
     this.#slices = slices
   }
 
-  /** The schedules as they were last read or written. An object stays the same until its schedule changes. */
+  /** The schedules as they were last read or written. Each object keeps its identity until that schedule changes. */
   get known(): ReadonlyMap<string, Schedule> {
     return this.#known
   }
 
-  /** All schedules of the queue. */
+  /** Reads all schedules from the queue. */
   async all(): Promise<Schedule[]> {
     const schedules = await this.#slices.map(await this.#records.all(), (record) => this.#decode(record))
     return schedules.filter((schedule) => schedule !== undefined)
@@ -64,7 +67,7 @@ export class ScheduleStore {
   /** Brings {@link ScheduleStore.known} up to date. Calls must not overlap. */
   async update(): Promise<RefreshResult> {
     const [mark, changedLocally] = [this.#changeCursor, this.#changedLocally]
-    // after a failure, the next update reads all
+    // Reset the cursor, so that the next update reads all records if this one fails.
     this.resetChangeCursor()
     this.#changedLocally = new Set()
     const changes = await this.#records.changes?.(mark)
@@ -81,7 +84,7 @@ export class ScheduleStore {
     return { ids, records }
   }
 
-  /** Has the next update read all records. */
+  /** Makes the next update read all records. */
   resetChangeCursor(): void {
     this.#changeCursor = undefined
   }
@@ -92,7 +95,7 @@ export class ScheduleStore {
     return [...records, await this.#records.get(identityName)].filter((record) => record !== undefined)
   }
 
-  /** @throws TelepathineError `ERR_QUEUE` by rejection if a later release stored it */
+  /** @throws Rejects with a `TelepathineError`: `ERR_QUEUE` if a newer release stored the schedule. */
   async read(id: string): Promise<Schedule | undefined> {
     const record = await this.#records.get(id)
     const schedule = record && (await this.#decode(record))
@@ -101,7 +104,7 @@ export class ScheduleStore {
     throw new TelepathineError('ERR_QUEUE', `a later release of telepathine stored the schedule ${describeValue(id)}`)
   }
 
-  /** Stores a schedule and adds its jobs. Resolves to false if it has changed since that revision. */
+  /** Atomically stores a schedule and adds its jobs. Resolves to false if the schedule has changed since `revision`. */
   async write(id: string, revision: number, record: ScheduleRecord, jobs: readonly NewJob[] = []): Promise<boolean> {
     const bytes = encodeSchedule(record)
     const next = await this.#records.replace({ name: id, revision, bytes }, jobs)
@@ -109,11 +112,11 @@ export class ScheduleStore {
     return next !== undefined
   }
 
-  /** Also removes a schedule of a later release. Resolves to false if there is none. */
+  /** Removes a schedule, even one that a newer release stored. Resolves to false if it doesn't exist. */
   async remove(id: string): Promise<boolean> {
     for (;;) {
       const record = await this.#records.get(id)
-      // the queue's own records begin with NUL
+      // Names that start with NUL are the queue's internal records, which must not be removed.
       if (record === undefined || (id.startsWith('\0') && (await parseSchedule(record)) === undefined)) return false
       if ((await this.#records.replace({ ...record, bytes: undefined }, [])) === undefined) continue
       this.#updateCache(id, undefined)
@@ -128,7 +131,7 @@ export class ScheduleStore {
   async #decode(record: EngineRecord): Promise<Schedule | undefined> {
     const { name, revision, bytes } = record
     const known = this.#known.get(name)
-    // revisions begin again when a server has lost its data
+    // Compare the bytes too, because revisions start over if the server loses its data.
     const isSame = known?.revision === revision && bytes !== undefined && Buffer.compare(known.bytes, bytes) === 0
     return isSame ? known : parseSchedule(record)
   }
@@ -145,7 +148,7 @@ function setOrDelete(schedules: Map<string, Schedule>, id: string, schedule: Sch
   else schedules.set(id, schedule)
 }
 
-/** Undefined for a record of another kind, and for a schedule that this process cannot read. */
+/** Resolves to undefined if the record isn't a schedule, or is a schedule that this process can't read. */
 async function parseSchedule({ name: id, revision, bytes }: EngineRecord): Promise<Schedule | undefined> {
   const record = bytes && decodeSchedule(bytes)
   const parts = record && decodeDefinition(record.definition)

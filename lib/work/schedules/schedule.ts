@@ -1,6 +1,6 @@
 /**
- * What the queue stores about a schedule, under its id. Release 1.1.0 ignores fields behind those that it knows. It
- * keeps them in a definition, and drops them from a record.
+ * The storage format for schedules, which the queue stores by ID. Release 1.1.0 ignores any trailing fields that it
+ * doesn't know. It preserves them in a definition, but drops them from a record.
  */
 import type { ScheduleSpec } from '../../common/time/timetable.js'
 import { decodeValue, encodeValue, toOwnedBytes } from '../../common/codec/values.js'
@@ -9,17 +9,20 @@ import type { JobSettings } from '../jobs/job.js'
 import { PayloadForm } from '../wire/payload.js'
 
 const version = 1
-/** The version of schedules with an id of their own. 1.1.0 leaves them alone, as it would take the id for a name. */
+/**
+ * The format version for schedules with an explicit ID. Release 1.1.0 skips this version, because it would mistake the
+ * ID for a job name.
+ */
 const versionWithId = 2
-/** Largest encoded schedule. */
+/** Maximum size of an encoded schedule, in bytes. */
 const maxBytes = 96 << 10
-/** Largest input, as each job has a copy of it. */
+/** Maximum size of a schedule's input, in bytes. It is limited because every job gets a copy. */
 export const maxScheduledInputBytes = 64 << 10
 
 export const missedChoices: readonly MissedRunPolicy[] = ['last', 'all', 'none']
 export const overlapChoices = ['allow', 'skip'] as const
 
-/** What a user defined. */
+/** The parts of a schedule that the user specifies. */
 export interface ScheduleDefinition {
   readonly when: ScheduleSpec
   readonly missed: MissedRunPolicy
@@ -28,18 +31,18 @@ export interface ScheduleDefinition {
   readonly form: PayloadForm
   readonly input: Uint8Array
   readonly overlap: (typeof overlapChoices)[number]
-  /** How long after its time a job may begin. */
+  /** How long after its scheduled time a job can still start. */
   readonly expiresAfterMs: number | undefined
 }
 
 /** A schedule, as the queue stores it. */
 export interface ScheduleRecord extends ScheduleProgress {
-  /** The name of its jobs, unless that is its id. */
+  /** The job name, or undefined if it is the same as the schedule's ID. */
   readonly service: string | undefined
-  /** Encoded, so that two of them can be compared. */
+  /** The definition, kept in encoded form so that two definitions can be compared. */
   readonly definition: Uint8Array
   readonly isPaused: boolean
-  /** Token of the last job, and when it was issued. */
+  /** `token` identifies the most recent job, and `issuedAt` is the time of that run. */
   readonly token: string | undefined
   readonly issuedAt: number
 }
@@ -47,7 +50,8 @@ export interface ScheduleRecord extends ScheduleProgress {
 export function encodeDefinition(definition: ScheduleDefinition): Uint8Array {
   const { when, missed, job, priority, form, input, overlap, expiresAfterMs } = definition
   const fields: unknown[] = [when, missed, job.attempts, job.backoffMs, priority, form, input, job.timeoutMs]
-  // otherwise the bytes equal those of 1.1.0, so that the releases do not replace each other's definitions
+  // Omit default values so that the bytes match those of release 1.1.0. Otherwise, the releases would keep replacing
+  // each other's definitions.
   if (overlap !== 'allow' || expiresAfterMs !== undefined) fields.push(overlap, expiresAfterMs)
   return toOwnedBytes(encodeValue(fields, maxBytes))
 }
@@ -59,7 +63,7 @@ export function encodeSchedule(record: ScheduleRecord): Uint8Array {
   return toOwnedBytes(encodeValue([service === undefined ? version : versionWithId, ...fields], maxBytes))
 }
 
-/** Undefined if the bytes are malformed or of a later release. */
+/** Returns undefined if the bytes are malformed or were written by a newer release. */
 export function decodeSchedule(stored: Uint8Array): ScheduleRecord | undefined {
   const [storedVersion, definition, lastMs, isPaused, token, issuedAt, gaps, service] = decodeList(stored)
   if (service !== undefined && typeof service !== 'string') return undefined
@@ -77,7 +81,7 @@ function decodeGap(fields: unknown): Gap[] {
   return [{ afterMs, untilMs, isOpen: isOpen === true }]
 }
 
-/** Undefined if the bytes are malformed. */
+/** Returns undefined if the bytes are malformed. */
 export function decodeDefinition(bytes: Uint8Array): ScheduleDefinition | undefined {
   const [when, missed, attempts, backoffMs, priority, form, input, timeoutMs, overlap, expiresAfterMs] =
     decodeList(bytes)

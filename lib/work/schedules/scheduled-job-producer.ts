@@ -10,22 +10,28 @@ import { encodeJob, encodeOutcome } from '../jobs/job.js'
 import { keyedToken } from '../jobs/token.js'
 import type { Schedule, ScheduleStore } from './schedule-store.js'
 
-/** Most jobs of a schedule that are issued in one step, and most of their bytes. */
+/**
+ * `maxBatchJobs` and `maxBatchBytes` limit the number and total size of the jobs that a schedule enqueues in one
+ * operation.
+ */
 const maxBatchJobs = 100
 const maxBatchBytes = 256 << 10
-/** How long schedules share a count of running jobs. Counting takes time for each name in the queue. */
+/**
+ * How long the counts of running jobs are cached for all schedules, because counting takes time for every job name in
+ * the queue.
+ */
 const runningCacheMs = 1_000
 
 /**
- * Issues the jobs of a schedule. Its record contains the last time that has had a job. A peer raises that time and adds
- * the jobs in one step, which succeeds for one peer only.
+ * Enqueues a schedule's jobs. The schedule's record contains the time of its last run. A peer advances that time and
+ * adds the jobs in one atomic operation, which succeeds for only one peer.
  */
 export class ScheduledJobProducer {
   readonly #port: PeerPort
   readonly #engine: Engine
   readonly #store: ScheduleStore
   readonly #durableCheck: MissingConsumerCheck | undefined
-  /** The names with jobs that consumers hold, and when they were requested; unix milliseconds. */
+  /** The job names that have running jobs, and when they were requested, as Unix time in milliseconds. */
   #runningCache: { readonly atMs: number; readonly names: Promise<ReadonlySet<string>> } | undefined
 
   constructor(port: PeerPort, engine: Engine, store: ScheduleStore, durableCheck?: MissingConsumerCheck) {
@@ -35,7 +41,9 @@ export class ScheduledJobProducer {
     this.#durableCheck = durableCheck
   }
 
-  /** Issues jobs that are due. Resolves to whether there were any; the schedule has to be read again then. */
+  /**
+   * Enqueues the jobs that are due. Resolves to whether any were due, in which case the schedule must be read again.
+   */
   async enqueueDue(schedule: Schedule, reading: ClockReading): Promise<boolean> {
     const {
       id,
@@ -57,13 +65,15 @@ export class ScheduledJobProducer {
       return this.job(schedule, keyedToken(name, key), key, at)
     })
     const last = { token: jobs.at(-1)?.token ?? schedule.token, issuedAt: times.at(-1) ?? schedule.issuedAt }
-    // A conflict needs no retry: the peer that wrote first has issued these jobs.
+    // There is no need to retry after a conflict, because the peer that wrote first has enqueued these jobs.
     await this.#store.write(id, revision, { ...schedule, ...due.progress, ...last }, jobs)
     if (jobs[0] !== undefined) this.#durableCheck?.enqueued(name, jobs[0].token)
     return true
   }
 
-  /** The token of the job that waits or runs, if the schedule allows no further one beside it. */
+  /**
+   * If the schedule doesn't allow overlap and its last job is still waiting or running, resolves to that job's token.
+   */
   async findOverlappingJob({ token, parts: { overlap } }: Schedule): Promise<string | undefined> {
     return overlap === 'skip' && token !== undefined && (await isUnfinished(this.#engine, token)) ? token : undefined
   }
@@ -76,18 +86,19 @@ export class ScheduledJobProducer {
     for (let at = timetable.next(lastMs - afterMs); at !== undefined && at <= untilMs; at = timetable.next(at)) {
       if (times.set(keyedToken(name, getRunKey(schedule, at)), at).size === maxBatchJobs) break
     }
-    // The last job may come from `runSchedule`. If it stayed, it would block a schedule that allows no overlap.
+    // The last job may have come from `runSchedule`. If it stayed, it would block a schedule that doesn't allow
+    // overlap.
     if (token !== undefined && issuedAt <= nowMs - afterMs) times.set(token, issuedAt)
     return this.#cancelUnclaimed(name, [...times.keys()], Math.max(...times.values()) + afterMs)
   }
 
-  /** Cancels expired jobs that no worker has taken. `expiredAt` is when the last of the jobs expired. */
+  /** Cancels expired jobs that no worker has claimed. `expiredAt` is when the last of the jobs expired. */
   async #cancelUnclaimed(name: string, tokens: readonly string[], expiredAt: number): Promise<void> {
     const states = await Promise.all(tokens.map((token) => isUnfinished(this.#engine, token)))
     const left = tokens.filter((_, at) => states[at])
-    // a job that began in time may finish. If none was held after the expiry, none can begin
+    // A job that started in time is allowed to finish. If no job was running after the expiry, none can start anymore.
     if (left.length === 0 || (await this.#getRunningNames(expiredAt)).has(name)) return
-    // the job may have had attempts, so the outcome must not say that it was never executed
+    // The job may have had earlier attempts, so the outcome must not claim that it was never executed.
     const outcome = encodeOutcome({
       isDone: false,
       peer: this.#port.name,
@@ -111,7 +122,7 @@ export class ScheduledJobProducer {
     return names
   }
 
-  /** @param atMs the time of the job */
+  /** @param atMs the time that the job is scheduled for */
   job({ name: service, parts }: Schedule, token: string, key: string | undefined, atMs: number): NewJob {
     const { job: settings, priority, form, input: bytes, expiresAfterMs = Infinity } = parts
     const { name: from, clock } = this.#port
@@ -122,9 +133,9 @@ export class ScheduledJobProducer {
   }
 }
 
-/** Whether a job waits, runs, or waits for its next attempt. */
+/** Resolves to whether a job is waiting, running or awaiting a retry. */
 async function isUnfinished(engine: Engine, token: string): Promise<boolean> {
-  // The outcome is read last, so that a job that ends between the two reads counts as finished.
+  // Read the outcome last, so that a job that ends between the two reads is treated as finished.
   return (
     (await requireCapability(engine, 'control', 'a schedule').has(token)) && (await engine.outcome(token)) === undefined
   )

@@ -28,11 +28,11 @@ const log = createDebug('telepathine:work')
 /** Maximum number of schedules processed concurrently. Their disk writes are batched. */
 const maxConcurrentSchedules = 250
 
-/** Longest time until this peer notices a schedule that another one has defined. */
+/** The maximum time before this peer notices a schedule that another peer has defined. */
 const pollIntervalMs = 5_000
-/** Jitter that staggers the peers' checks, so that usually only one of them issues a job. */
+/** Jitter that staggers the peers' checks, so that usually only one of them tries to enqueue a job. */
 const jitterMs = 50
-/** Pause before a schedule is tried again after an error. */
+/** The delay before a schedule is retried after an error. */
 const retryDelayMs = 1_000
 
 export interface SchedulerDeps {
@@ -42,7 +42,7 @@ export interface SchedulerDeps {
   readonly durableCheck?: MissingConsumerCheck
 }
 
-/** A stretch of unix time in which a schedule has nothing to issue. */
+/** A period in which a schedule has no runs due, as Unix time in milliseconds. */
 interface IdlePeriod {
   readonly fromMs: number
   readonly untilMs: number
@@ -53,7 +53,7 @@ interface Change {
   readonly jobs?: readonly NewJob[]
 }
 
-/** Changes schedules, and issues their jobs in time. Every peer with the queue does this. */
+/** Manages schedules, and enqueues their jobs when they come due. Every peer with a queue runs a scheduler. */
 export class Scheduler {
   readonly #deps: SchedulerDeps
   readonly #slices: ClockedSlices
@@ -61,15 +61,21 @@ export class Scheduler {
   readonly #producer: ScheduledJobProducer
   readonly #clock: ScheduleClock
   readonly #idlePeriods = new WeakMap<Schedule, IdlePeriod>()
-  /** The schedules that this process has defined, as it saw them last, and the identity of their queue. */
+  /**
+   * `#localSchedules` has the last seen state of the schedules that this process defined. `#knownQueueIdentity`
+   * identifies the queue that they were stored in.
+   */
   readonly #localSchedules = new Map<string, Schedule>()
   #knownQueueIdentity: string | undefined
-  /** When the changes of other peers are read again, and when the timer ends; both monotonic. */
+  /**
+   * `#updateAt` is when to next poll for other peers' changes, and `#wakeAt` is when the timer fires. Both are on the
+   * monotonic clock.
+   */
   #updateAt = 0
   #wakeAt = Infinity
   #cancelTimer: (() => void) | undefined
   #isRunning = false
-  /** The last round; one runs at a time. */
+  /** The most recent round of checking schedules. Rounds run one at a time. */
   #round: Promise<void> = Promise.resolve()
 
   constructor(deps: SchedulerDeps) {
@@ -94,9 +100,9 @@ export class Scheduler {
     this.#cancelTimer?.()
   }
 
-  // ---- definitions
+  // ---- Definitions
 
-  /** Checks the arguments of `Dispatcher.schedule`, and defines the schedule. */
+  /** Validates the arguments to `Dispatcher.schedule`, and defines the schedule. */
   add(name: string, times: unknown, value: unknown, options: ScheduleOptions): Promise<void> {
     const { engine } = this.#deps
     encodeName('name', name, 'ERR_KEY')
@@ -104,7 +110,7 @@ export class Scheduler {
     return this.define(name, times, value, scheduleSettings(options, engine.maxPriority))
   }
 
-  /** Stores a schedule, unless there is an equal one. */
+  /** Stores a schedule, unless an identical one already exists. */
   async define(name: string, times: unknown, value: unknown, settings: Settings): Promise<void> {
     const { id = name, timeZone, ...rules } = settings
     const form = getPayloadForm(value)
@@ -129,25 +135,28 @@ export class Scheduler {
     if (schedule !== undefined) this.#localSchedules.set(id, schedule)
   }
 
-  /** Resolves to false if there is no such schedule. */
+  /** Removes a schedule. Resolves to false if it doesn't exist. */
   async remove(id: string): Promise<boolean> {
     this.#localSchedules.delete(id)
     return isValidId(id) && this.#store.remove(id)
   }
 
-  /** Pauses or resumes a schedule. Resolves to false if there is none. */
+  /** Pauses or resumes a schedule. Resolves to false if it doesn't exist. */
   async set(id: string, { isPaused }: { readonly isPaused: boolean }): Promise<boolean> {
     return (
       isValidId(id) &&
       this.#change(id, (known, { nowMs }) => {
         if (known === undefined || known.isPaused === isPaused) return undefined
-        // Times that passed during the pause do not count as missed, so they get no jobs.
+        // Runs that came due during the pause are skipped rather than treated as missed.
         return { record: { ...known, ...(!isPaused && skipUntilNow(known, nowMs)), isPaused } }
       })
     )
   }
 
-  /** Issues a job now, unless it would overlap. Resolves to the token; to undefined if there is no such schedule. */
+  /**
+   * Enqueues a job immediately, unless it would overlap with an unfinished one. Resolves to the token of the new or
+   * unfinished job, or to undefined if the schedule doesn't exist.
+   */
   async trigger(id: string): Promise<string | undefined> {
     if (!isValidId(id)) return undefined
     const own = newToken(this.#deps.port.clock.wall(), this.#deps.engine.random)
@@ -200,7 +209,7 @@ export class Scheduler {
   /**
    * Updates a schedule, retrying if another peer changes it concurrently.
    *
-   * @param change returns undefined to leave it as it is
+   * @param change returns the update, or undefined to leave the schedule unchanged
    * @returns whether the schedule already existed
    */
   async #change(
@@ -211,7 +220,7 @@ export class Scheduler {
       const known = await this.#store.read(id)
       if (!this.#isRunning) this.#clock.interrupt()
       const reading = this.#clock.read({ isTrusted: true })
-      // a new definition must not lose a job that is due under the old one
+      // Enqueue any due jobs first, so that a new definition doesn't drop a job that is due under the old one.
       if (known !== undefined && (await this.#producer.enqueueDue(known, reading))) continue
       const changed = await change(known, reading)
       if (changed && !(await this.#store.write(id, known?.revision ?? 0, changed.record, changed.jobs))) continue
@@ -226,7 +235,7 @@ export class Scheduler {
     }
   }
 
-  // ---- rounds
+  // ---- Rounds
 
   /** Schedules a round to start within `ms`, plus jitter. */
   #wakeIn(ms: number): void {
@@ -243,7 +252,9 @@ export class Scheduler {
     this.#round = this.#round.then(() => this.#run())
   }
 
-  /** Never rejects. */
+  /**
+   * Runs one round: polls for changes if necessary, enqueues the due jobs and schedules the next round. Never rejects.
+   */
   async #run(): Promise<void> {
     const { clock } = this.#deps.port
     if (this.#isRunning && clock.now() >= this.#updateAt) {
@@ -264,7 +275,7 @@ export class Scheduler {
     this.#wakeIn(Math.min(startedAt + nextMs - nowMs, this.#updateAt) - clock.now())
   }
 
-  /** Issues a schedule's due jobs. Resolves to the time at which more may be due. Never rejects. */
+  /** Enqueues a schedule's due jobs. Resolves to the time at which more may be due. Never rejects. */
   async #enqueueDue(id: string): Promise<number> {
     try {
       const schedule = this.#isRunning ? await this.#store.read(id) : undefined
@@ -302,7 +313,7 @@ export class Scheduler {
     }
   }
 
-  /** The queue has lost its records: stores the schedules of this process again. */
+  /** Stores this process's schedules again after the queue has lost its data. */
   async #restore(): Promise<void> {
     this.#store.resetChangeCursor()
     const cause =
@@ -317,7 +328,7 @@ export class Scheduler {
     })
     const { nowMs } = this.#clock.read()
     await this.#slices.map([...this.#localSchedules.values()], (schedule) => {
-      // Past times are skipped, because another peer may have issued them. A schedule's final time is kept: repeating
+      // Skip past runs, because another peer may have enqueued them. A schedule's final run is kept, because repeating
       // it is better than losing it.
       const progress = schedule.timetable.next(nowMs) === undefined ? {} : skipUntilNow(schedule, nowMs)
       return this.#store.write(schedule.id, 0, { ...schedule, ...progress })
@@ -327,7 +338,10 @@ export class Scheduler {
 
 type Settings = ReturnType<typeof scheduleSettings>
 
-/** A new definition starts now, or just before its final time if that has passed, so that `missed` applies once. */
+/**
+ * Returns the progress for a new definition. It starts now or, if its final run is in the past, just before that run,
+ * so that `missed` applies to it once.
+ */
 function initialProgress(
   known: Schedule | undefined,
   when: ScheduleSpec,
@@ -340,12 +354,12 @@ function initialProgress(
   return skipUntilNow('atMs' in when ? undefined : known, nowMs)
 }
 
-/** The times of a schedule as its user gave them. */
+/** Returns a schedule's cron expression, interval or date in the form that the user specified. */
 function formatWhen(when: ScheduleSpec): string | number {
   return 'cron' in when ? (when.written ?? when.cron) : 'everyMs' in when ? when.everyMs : toISOTime(when.atMs)
 }
 
-/** Whether a schedule can have this id. Engines limit the size of a name. */
+/** Whether `id` is a valid schedule ID. Queue engines limit the length of record names. */
 function isValidId(id: unknown): boolean {
   return typeof id === 'string' && id !== '' && Buffer.byteLength(id) <= maxNameBytes
 }

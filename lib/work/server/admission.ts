@@ -1,21 +1,22 @@
-/** What {@link AdmissionQueue.admit} decides. */
+/** The result of {@link AdmissionQueue.admit}. */
 export type Admission = 'run' | 'wait' | 'full'
 
 /** Weight of the latest duration in the moving average. */
 const smoothingFactor = 0.1
 
 /**
- * Admits the calls of a service. `concurrency` calls run at a time, each in a slot. `queueMax` more wait in the order
- * they came, and the rest are refused. The worker alone decides: what callers know of its load is a hint.
+ * Admission control for one service. Up to `concurrency` calls run at a time, each in a slot. Up to `maxQueue` more
+ * wait in arrival order, and the rest are rejected. Only the worker makes this decision, and callers use its load
+ * merely as a hint.
  *
- * `server.ts` asks for each call whose input is complete. The caller's own limit is in `client/pending-limit.ts`.
+ * `server.ts` submits each call once its input is complete. The caller's own limit is in `client/pending-limit.ts`.
  */
 export class AdmissionQueue<T> {
   readonly concurrency: number
   readonly maxQueue: number
   running = 0
   readonly #queue = new Set<T>()
-  /** Items of the queue that go before the others. */
+  /** The queued items that take priority over the others. */
   readonly #urgent = new Set<T>()
   #wasUrgent = false
   #meanMs = 0
@@ -34,9 +35,9 @@ export class AdmissionQueue<T> {
   }
 
   /**
-   * Takes a slot, or a place in the queue, or neither.
+   * Gives the item a slot or a place in the queue, or returns `full` if neither is available.
    *
-   * @param mayWait false while the waiting inputs of all services exceed `maxHeldBytes`
+   * @param mayWait false if the queued inputs of all services exceed `maxHeldBytes`
    */
   admit(item: T, mayWait = true): Admission {
     return this.hasRoom(mayWait) ? this.enter(item) : 'full'
@@ -47,9 +48,9 @@ export class AdmissionQueue<T> {
   }
 
   /**
-   * Like {@link admit}, without a bound to the queue. For items that are bounded elsewhere.
+   * Like {@link admit}, but ignores the queue limit. Use it for items whose number is limited elsewhere.
    *
-   * @param isUrgent whether the item gets every second free slot, however many items came before it
+   * @param isUrgent if true, the item skips ahead, because urgent items get every second slot that becomes free
    */
   enter(item: T, isUrgent = false): Exclude<Admission, 'full'> {
     if (this.running < this.concurrency) {
@@ -62,9 +63,9 @@ export class AdmissionQueue<T> {
   }
 
   /**
-   * Frees a slot. Returns the next item in the queue, which takes it.
+   * Frees a slot. If an item is queued, it takes over the slot and is returned.
    *
-   * @param tookMs how long the item ran; undefined leaves the average as it is
+   * @param tookMs how long the finished item ran, or undefined to leave the average duration unchanged
    */
   release(tookMs: number | undefined): T | undefined {
     if (tookMs !== undefined) this.#meanMs += (tookMs - this.#meanMs) * smoothingFactor
@@ -75,13 +76,13 @@ export class AdmissionQueue<T> {
     return next
   }
 
-  /** Removes an item from the queue. Returns false when it is not there. */
+  /** Removes an item from the queue. Returns false if it wasn't queued. */
   leave(item: T): boolean {
     if (this.#urgent.size > 0) this.#urgent.delete(item)
     return this.#queue.delete(item)
   }
 
-  /** Milliseconds until a slot or a place in the queue may be free, estimated; from 1 to 10,000. */
+  /** The estimated time until a slot or a place in the queue becomes free, from 1 to 10,000 ms. */
   get retryAfterMs(): number {
     const ms = (this.#meanMs * (this.#queue.size + 1)) / this.concurrency
     return Math.min(Math.max(1, Math.ceil(ms)), 10_000)

@@ -3,19 +3,19 @@ import { TelepathineError } from '../../common/errors.js'
 import { CallError } from '../errors.js'
 import { RejectionReason } from '../wire/frame.js'
 
-/** The call or job that a handler serves. Calls that the handler makes are nested in it. */
+/** The context of the call or job that a handler is processing. Any calls that the handler makes are nested in it. */
 export interface HandlerContext {
-  /** The deadline, on the peer's clock; Infinity for none. */
+  /** The deadline on the peer's monotonic clock, or `Infinity` if there is none. */
   readonly dueAt: number
-  /** Whether the handler has finished. Calls that its leftover code makes are independent. */
+  /** Whether the handler has finished. Calls made later from its async context aren't treated as nested. */
   readonly isFinished: boolean
-  /** Calls under way that end with this one. */
+  /** The nested calls in flight, which are aborted along with this handler. */
   nestedCalls: Set<{ abort(reason: unknown): void }> | undefined
 }
 
 const storage = new AsyncLocalStorage<HandlerContext>()
 
-/** The context of the running code; undefined outside of handlers and once the handler has finished. */
+/** Returns the current handler's context, or undefined outside a handler or after the handler has finished. */
 export function currentHandler(): HandlerContext | undefined {
   const context = storage.getStore()
   return context?.isFinished === false ? context : undefined
@@ -28,14 +28,15 @@ export function runHandler<R>(context: HandlerContext, run: () => R): R {
 
 const noHandler: HandlerContext = { dueAt: Infinity, isFinished: true, nestedCalls: undefined }
 
-/** Runs code whose calls are independent of the handler that runs now. */
+/** Runs code outside the current handler's context, so that its calls aren't nested in that handler. */
 export function outsideHandler<R>(run: () => R): R {
   return currentHandler() === undefined ? run() : storage.run(noHandler, run)
 }
 
 /**
- * The refusal that a handler throws as a `TelepathineError`: this caller is denied, another worker may take the call,
- * or the call is lost as if with its worker. Undefined for other errors, also those of calls that the handler made.
+ * Converts a `TelepathineError` thrown by a handler into a rejection: the caller is denied, another worker should take
+ * the call, or the call should be treated as lost. Returns undefined for other errors, including errors from the
+ * handler's nested calls.
  */
 export function toRejection(thrown: unknown): RejectionReason | undefined {
   try {
@@ -45,7 +46,7 @@ export function toRejection(thrown: unknown): RejectionReason | undefined {
     if (code === 'ERR_DRAINING') return RejectionReason.draining
     return code === 'ERR_PEER_LOST' ? RejectionReason.lost : undefined
   } catch {
-    // a proxy or a getter may throw when it is read
+    // Reading a proxy or a getter can throw.
     return undefined
   }
 }

@@ -1,20 +1,23 @@
 import { PayloadForm } from '../wire/payload.js'
 
-/** Bounds of the cache: calls, bytes of results, and their age. */
+/**
+ * Limits on the cache: the number of calls (`maxCalls`), the total size of their results (`maxBytes`) and the age of a
+ * result (`maxAgeMs`).
+ */
 const maxCalls = 10_000
 const maxBytes = 64 << 20
 const maxAgeMs = 10 * 60_000
 
 interface CachedCall<C> {
   readonly inputHash: string
-  /** Undefined once the call has finished. */
+  /** The running call, or undefined once it has finished. */
   running: C | undefined
   result: Uint8Array | undefined
   form: PayloadForm
   expiresAt: number
 }
 
-/** What the cache knows of a key; `other`: it was used with another input. */
+/** The result of looking up a key. `other` means that the key was already used with a different input. */
 export type CacheEntry<C> =
   | { readonly kind: 'new' }
   | { readonly kind: 'other' }
@@ -22,8 +25,8 @@ export type CacheEntry<C> =
   | { readonly kind: 'done'; readonly result: Uint8Array; readonly form: PayloadForm }
 
 /**
- * Calls of one service by idempotency key. A repeated call joins the first while that runs, and gets its result
- * afterwards. A call that failed is forgotten, so that it can be retried.
+ * Caches one service's calls by idempotency key. A duplicate call waits for the original while it is running, and gets
+ * the cached result afterward. Failed calls are removed, so that they can be retried.
  */
 export class IdempotencyCache<C> {
   readonly #calls = new Map<string, CachedCall<C>>()
@@ -66,7 +69,9 @@ export class IdempotencyCache<C> {
     if (this.#calls.get(key)?.running === call) this.#calls.delete(key)
   }
 
-  /** Removes the oldest results. Running calls stay; the slots of the service bound them. */
+  /**
+   * Evicts the oldest results. Running calls are never evicted, because the service's slots already limit their number.
+   */
   #evict(): void {
     for (const [key, cached] of this.#calls) {
       if (this.#calls.size <= maxCalls && this.#bytes <= maxBytes) return

@@ -16,33 +16,36 @@ import type { HasSerial } from '../wire/serials.js'
 /** Flow control window: bytes of chunks that may be in flight or unread by the caller, including per-chunk overhead. */
 export const creditBytes = 256 * 1024
 const chunkOverheadBytes = 512
-/** Bytes of chunks that may wait here for a slow caller. */
+/** The maximum number of bytes of chunks to buffer for a slow caller. */
 const maxQueuedBytes = 16 << 20
-/** After this many values without a reader, other work gets a turn. An endless source would block its own deadline. */
+/**
+ * After this many values are emitted without a reader, the handler yields to other work. An infinite source would
+ * otherwise prevent its own deadline from firing.
+ */
 export const maxUnreadValues = 4_096
 
-/** The credit that a chunk takes. */
+/** Returns the flow control credit that a chunk uses. */
 export function chunkCost(bytes: number): number {
   return bytes + chunkOverheadBytes
 }
 
-/** A service of this peer, with the calls that it has admitted. */
+/** A service on this peer, together with the calls that it has admitted. */
 export type LocalService = Service<IncomingCall>
 
-/** A session as the worker sees it. */
+/** A session with a caller, from the worker's point of view. */
 export type CallerSession = PeerSession<HasSerial, IncomingCall>
 
-/** What an incoming call needs of the server. */
+/** The dependencies of an incoming call, which the server provides. */
 export interface IncomingDeps {
-  /** Sends a chunk; calls `sent` once it has left, for a large one when all of it has arrived. */
+  /** Sends a chunk. Calls `sent` once a small chunk has been posted, or all of a large chunk has arrived. */
   sendChunk(call: IncomingCall, chunk: Uint8Array, form: PayloadForm, sent: () => void): void
-  /** Encodes a value into memory of its own. */
+  /** Encodes a value into a buffer that isn't shared. */
   encode(value: unknown, form: PayloadForm): Uint8Array
   /** Converts a time on the peer's clock to Unix time. */
   toUnixTime(at: number): number
-  /** A handler has emitted a value that no caller waits for. */
+  /** Called when a handler emits a value that no caller is waiting for. */
   onUnreadValue(call: IncomingCall): void
-  /** Resolves in a later turn of the event loop. */
+  /** Resolves in a later event loop iteration. */
   nextIteration(): Promise<void>
   /** Yields if handlers have blocked the event loop, so that values can be sent and cancellations received. */
   yieldIfBlocked(): Promise<void> | undefined
@@ -51,11 +54,11 @@ export interface IncomingDeps {
 interface QueuedChunk {
   readonly bytes: Uint8Array
   readonly form: PayloadForm
-  /** Resolves the promise of `emit`. */
+  /** Resolves the promise returned by `emit`. */
   readonly sent: () => void
 }
 
-/** A call to this peer, from its arrival until no caller waits for its outcome. */
+/** A call received by this peer, from its arrival until no caller is waiting for its outcome. */
 export class IncomingCall implements Timed, HandlerContext, Indexed {
   readonly service: LocalService
   readonly session: CallerSession
@@ -69,41 +72,52 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
   readonly arrivedAt: number
   unreadMs = 0
   dueAt: number
-  /** Whether the call is a push without a timeout. Its deadline is set when the handler begins. */
+  /** Whether the call is a push without an explicit timeout, whose deadline is set when the handler starts. */
   readonly hasDefaultDeadline: boolean
   previousTimed: Timed | undefined
   nextTimed: Timed | undefined
   index = -1
-  /** Holds the encoded input from `inputAt` on; undefined once the handler runs. An offset is cheaper than a view. */
+  /**
+   * The buffer that contains the encoded input, starting at `inputAt`. An offset is cheaper than a view. Undefined once
+   * the handler is running.
+   */
   input: Uint8Array | undefined
   inputAt = 0
   inputBytes = 0
-  /** Collects an input that arrives in pieces. */
+  /** Reassembles an input that arrives in fragments. */
   fragments: FragmentReceiver | undefined
-  /** The call's share of `ServerCounts.heldBytes`. */
+  /** The number of bytes that this call contributes to `ServerCounts.heldBytes`. */
   heldBytes = 0
-  /** `starting`: has a slot. `joined`: gets the result of another call with the same idempotency key. */
+  /**
+   * `starting` means that the call has a slot but its handler hasn't started. `joined` means that it shares the result
+   * of another call with the same idempotency key.
+   */
   state: 'arriving' | 'waiting' | 'starting' | 'running' | 'joined' | 'done' = 'arriving'
   /** Delays a push's handler until its accept message has been sent. */
   gate: Gate | undefined
-  /** Whether the caller waits for messages about this call. */
+  /** Whether the caller is still waiting for messages about this call. */
   isAwaited = true
-  /** Whether the call has ended. Its handler may still run. */
+  /** Whether the call has ended. Its handler may still be running. */
   hasEnded = false
-  /** Whether the call's handler has begun, has returned a source of values, and has finished. */
+  /**
+   * Whether the handler has started (`hasStarted`), has returned a generator or stream (`hasSource`), and has finished
+   * (`isFinished`).
+   */
   hasStarted = false
   hasSource = false
   isFinished = false
   /** The number of values sent to the caller or, for a non-streaming call, the number emitted. */
   chunks = 0
-  /** When the handler began, on the peer's clock, and how long it ran. */
+  /** `startedAt` is when the handler started, on the peer's monotonic clock, and `tookMs` is how long it ran. */
   startedAt = 0
   tookMs = 0
-  /** The calls that share this call's result, and the call whose result this call shares. */
+  /**
+   * `followers` are the duplicate calls that share this call's result. In a duplicate, `leader` is the original call.
+   */
   followers: Set<IncomingCall> | undefined
   leader: IncomingCall | undefined
   nestedCalls: Set<{ abort(reason: unknown): void }> | undefined
-  /** The last emitted value, which is the result for a caller that does not stream. */
+  /** The last emitted value, which becomes the result for a caller that isn't streaming. */
   lastChunk: unknown
   readonly #deps: IncomingDeps
   #controller: AbortController | undefined
@@ -112,7 +126,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
   #unread = 0
   readonly #queue: QueuedChunk[] = []
   #queuedBytes = 0
-  /** The chunk that is on its way in pieces. */
+  /** The chunk that is currently being sent in fragments. */
   #sending: QueuedChunk | undefined
   #onFlushed: (() => void) | undefined
 
@@ -159,7 +173,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
     return this.dueAt === Infinity ? undefined : Math.round(this.#deps.toUnixTime(this.dueAt))
   }
 
-  /** Created when the handler asks for it. */
+  /** The handler's abort signal, which is created on first access. */
   get signal(): AbortSignal {
     if (this.#controller === undefined) {
       this.#controller = new AbortController()
@@ -168,7 +182,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
     return this.#controller.signal
   }
 
-  /** Aborts the handler and the calls that it made. */
+  /** Aborts the handler and its nested calls. */
   abort(reason: TelepathineError): void {
     if (this.#abortReason !== undefined) return
     this.#abortReason = reason
@@ -196,7 +210,7 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
       return ++this.chunks % maxUnreadValues === 0 ? this.#deps.nextIteration() : this.#deps.yieldIfBlocked()
     }
     if (!this.isAwaited) {
-      // A handler may finish without its caller, but an endless handler must not keep its slot.
+      // A handler may finish without its caller, but one that emits forever must not keep its slot.
       if (++this.#unread <= maxUnreadValues) return
       throw new TelepathineError('ERR_PEER_LOST', `the caller ${this.session.name} was lost`)
     }
@@ -216,13 +230,13 @@ export class IncomingCall implements Timed, HandlerContext, Indexed {
     if (this.#abortReason !== undefined) throw this.#abortReason as Error
   }
 
-  /** The caller has read chunks and has room for `bytes` more bytes. */
+  /** Adds flow control credit after the caller has read chunks and has room for `bytes` more bytes. */
   addCredit(bytes: number): void {
     this.#credit = Math.min(this.#credit + bytes, creditBytes)
     this.#sendQueuedChunks()
   }
 
-  /** Calls `run` once all chunks have left; never when the call is aborted first. */
+  /** Calls `run` once all chunks have been sent. It is never called if the call is aborted first. */
   whenFlushed(run: () => void): void {
     if (this.#queue.length === 0 && this.#sending === undefined) run()
     else this.#onFlushed = run
@@ -286,7 +300,7 @@ export class ServedCall implements Call {
   emit(chunk: unknown): Promise<void> {
     const call = this.#call
     const sent: Promise<void> = call.emit(chunk).catch((error: unknown) => {
-      // If the handler does not await `emit`, a caller that leaves would cause an unhandled rejection.
+      // If the handler doesn't await `emit`, the caller going away would otherwise cause an unhandled rejection.
       if (!call.isAwaited) sent.catch(() => undefined)
       throw error
     })

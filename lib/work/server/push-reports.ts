@@ -5,7 +5,7 @@ import type { IncomingCall } from './incoming.js'
 import { isInvalidInput } from './validation.js'
 import { shutdownRemedy } from '../../peer/shutdown/aborted.js'
 
-/** Reports accepted pushes that did not succeed. Their callers cannot learn of the failure. */
+/** Reports accepted pushes that didn't succeed, because their callers have no way to learn of the failure. */
 export class PushFailureReporter {
   readonly #port: PeerPort
   readonly #counts: { dropped: number }
@@ -15,7 +15,7 @@ export class PushFailureReporter {
     this.#counts = counts
   }
 
-  /** A deadline or a stop has ended a push, before its handler began or while it ran. */
+  /** Reports a push that a deadline or a shutdown ended, either before or while its handler ran. */
   lost({ service, session, hasStarted }: IncomingCall, { code, message }: TelepathineError): void {
     if (!hasStarted) this.#counts.dropped++
     const outcome = hasStarted ? 'aborted in its handler' : 'dropped before it ran'
@@ -35,7 +35,7 @@ export class PushFailureReporter {
     this.#port.reporter.report({
       code: isInvalid ? 'ERR_VALUE' : 'ERR_HANDLER',
       reportLostMessages: 'pushes',
-      // the handler is the program's own code
+      // Don't print a process warning, because the error came from the application's own code.
       isHandled: true,
       subject: service.name,
       cause: isInvalid

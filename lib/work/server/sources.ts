@@ -4,19 +4,22 @@ import type { Timers } from '../../common/async/timers.js'
 import { raceTimeout } from '../../common/async/wait.js'
 import { warnOnce } from '../../common/warnings.js'
 
-/** How long a closing source keeps its slot: `closeMs` for its clean-up, and `readMs` for a pending read. */
+/**
+ * How long a closing source may keep its slot: `closeTimeoutMs` for its cleanup, and `pendingReadTimeoutMs` for a
+ * pending read.
+ */
 const closeTimeoutMs = 1_000
 const pendingReadTimeoutMs = 50
 
-/** The values of a handler. */
+/** A common interface for the generators, streams and async iterables that a handler can return. */
 export interface Source {
-  /** Whether the source is a stream of Node.js or of the web, whose chunks are parts of one result. */
+  /** Whether the source is a Node.js or web stream, whose chunks are parts of a single result. */
   readonly isReadable: boolean
   next(): ReadResult | Promise<ReadResult>
   close(): unknown
 }
 
-/** The call that the values are for. */
+/** The call that receives the values. */
 export interface SourceSink {
   readonly signal: AbortSignal
   emit(value: unknown): unknown
@@ -29,10 +32,10 @@ interface ReadResult {
   readonly value?: unknown
 }
 
-/** The source that a handler returned; undefined for a plain value. */
+/** Wraps a handler's return value as a source, or returns undefined if it is a plain value. */
 export function toSource(value: unknown): Source | undefined {
   if (typeof value !== 'object' || value === null) return undefined
-  // Uses a reader, because `return` on a stream's iterator waits for the pending read, which may never end.
+  // Use a reader, because calling `return` on a stream's iterator waits for the pending read, which may never finish.
   if (Symbol.asyncIterator in value && value instanceof ReadableStream) {
     const reader = value.getReader()
     return { isReadable: true, next: () => reader.read(), close: () => reader.cancel() }
@@ -41,7 +44,7 @@ export function toSource(value: unknown): Source | undefined {
   if (iterator === undefined) return undefined
   const next = (): ReadResult | Promise<ReadResult> => iterator.next()
   if (!isReadable(value)) return { isReadable: false, next, close: () => iterator.return?.() }
-  // A stream that was never read has no error listener, so an error in `destroy` would end the process.
+  // A stream that was never read has no error listener, so an error in `destroy` would crash the process.
   return { isReadable: true, next, close: () => value.on('error', ignore).destroy() }
 }
 
@@ -54,7 +57,10 @@ function isReadable(value: Partial<Readable>): value is Readable {
   return typeof value.pipe === 'function' && typeof value.destroy === 'function' && typeof value.on === 'function'
 }
 
-/** Emits the values of a source, and resolves to its return value. Rejects when the call ends, even amid a read. */
+/**
+ * Emits the values from a source, and resolves to its return value. Rejects as soon as the call is aborted, even in the
+ * middle of a read.
+ */
 export async function emitSource(call: SourceSink, source: Source, timers: Timers): Promise<unknown> {
   const { signal } = call
   let read: Promise<ReadResult> | undefined
@@ -75,7 +81,7 @@ export async function emitSource(call: SourceSink, source: Source, timers: Timer
   } catch (error) {
     const closed = new Promise((resolve) => resolve(source.close()))
     closed.catch(ignore)
-    // a generator does not begin to close before its pending read has ended
+    // A generator doesn't start closing until its pending read has finished.
     const isClosing =
       read === undefined || source.isReadable || (await raceTimeout(timers, pendingReadTimeoutMs, read)) !== undefined
     if (isClosing) await raceTimeout(timers, closeTimeoutMs, closed)

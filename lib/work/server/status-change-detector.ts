@@ -1,14 +1,15 @@
 import { types } from 'node:util'
 
-/** Weight of the latest step in the moving average of steps. */
+/** The weight of the latest change in the moving average of changes. */
 const smoothingFactor = 0.2
 
 /**
- * Measures how much a worker's status has changed. A status has no scale, so each step counts as a multiple of the
- * average step: any change of a constant status is large, and the noise of a fluctuating status is small.
+ * Measures how much a worker's status has changed. A status has no fixed scale, so each change is measured relative to
+ * the average change. As a result, any change in a constant status is large, whereas the noise in a fluctuating status
+ * is small.
  */
 export class StatusChangeDetector {
-  /** The largest step since the last advert, in usual steps. */
+  /** The largest change since the last advertisement, as a multiple of the average change. */
   largestChange = 0
   #last: unknown
   #averageChange: number | undefined
@@ -23,7 +24,10 @@ export class StatusChangeDetector {
   }
 }
 
-/** Numbers differ by a share of their size, lists and objects by their parts, and all else by 0 or 1. */
+/**
+ * Measures the difference between two values. For numbers, it is the relative difference. For arrays and objects, it is
+ * the sum over their elements. For anything else, it is 0 or 1.
+ */
 function distance(a: unknown, b: unknown): number {
   if (Object.is(a, b)) return 0
   if (typeof a === 'number' && typeof b === 'number') {

@@ -1,9 +1,12 @@
-/** An item that knows its index in an {@link UnorderedList}; -1 while it is in none. */
+/** An item that stores its own index in an {@link UnorderedList}. The index is -1 while the item isn't in a list. */
 export interface Indexed {
   index: number
 }
 
-/** An array without order: adding and removing take constant time and, unlike in a Set, leave no garbage. */
+/**
+ * An unordered collection backed by an array. Adding and removing take constant time and, unlike with a `Set`, create
+ * no garbage.
+ */
 export class UnorderedList<T extends Indexed> {
   readonly #items: T[] = []
 
@@ -16,7 +19,7 @@ export class UnorderedList<T extends Indexed> {
     this.#items.push(item)
   }
 
-  /** Returns false when the item is not there. */
+  /** Removes an item. Returns false if it wasn't in the list. */
   delete(item: T): boolean {
     const { index } = item
     if (index < 0) return false
@@ -29,7 +32,7 @@ export class UnorderedList<T extends Indexed> {
     return true
   }
 
-  /** A copy of the items. */
+  /** Returns the items as a new array. */
   values(): T[] {
     return [...this.#items]
   }

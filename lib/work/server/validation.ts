@@ -1,20 +1,25 @@
-/** The option `input` of `serve`: checks the input of each call and job before its handler runs. */
+/** Implements the `input` option of `serve`, which validates the input of each call and job before its handler runs. */
 import { isThenable } from '../../common/arguments.js'
 import type { StandardIssue, StandardResult, StandardSchema } from '../../common/standard-schema.js'
 import type { Call, Handler } from '../types.js'
 
-/** Most mistakes that the caller learns of, most keys in the path of one, and the longest key or message. */
+/**
+ * Limits on a validation error: the number of issues reported (`maxIssues`), the depth of each path (`maxDepth`), and
+ * the length of each key or message (`maxChars`).
+ */
 const maxIssues = 10
 const maxDepth = 32
 const maxChars = 200
 
-/** A mistake in an input, as the caller gets it. */
+/** A validation issue, in the form that the caller receives. */
 interface InputIssue {
   readonly path: readonly (string | number)[]
   readonly message: string
 }
 
-/** Takes the place of a handler's error if the handler did not run. Users cannot throw it. */
+/**
+ * Thrown instead of running the handler if the input is invalid. The class isn't public, so user code can't throw it.
+ */
 export class InvalidInput extends Error {
   readonly code = 'ERR_VALUE'
   readonly data: { readonly issues: readonly InputIssue[] }
@@ -33,12 +38,14 @@ export function isInvalidInput(thrown: unknown): thrown is InvalidInput {
   try {
     return thrown instanceof InvalidInput
   } catch {
-    // a proxy may throw when it is read
+    // `instanceof` can throw for a proxy.
     return false
   }
 }
 
-/** A handler that passes on what the schema makes of its input, and throws {@link InvalidInput} for the rest. */
+/**
+ * Wraps a handler so that it receives the schema's parsed output. Invalid input throws {@link InvalidInput} instead.
+ */
 export function withValidation(service: string, schema: StandardSchema, handler: Handler): Handler {
   const handle = (result: StandardResult<unknown>, call: Call): unknown => {
     if (result.issues) throw new InvalidInput(service, result.issues)
@@ -48,7 +55,7 @@ export function withValidation(service: string, schema: StandardSchema, handler:
     const result = schema['~standard'].validate(input)
     if (!isThenable(result)) return handle(result, call)
     return Promise.resolve(result).then((resolved) => {
-      // a job that was given back meanwhile may be running elsewhere
+      // A job that was requeued in the meantime may already be running on another worker.
       call.signal.throwIfAborted()
       return handle(resolved, call)
     })
@@ -57,7 +64,7 @@ export function withValidation(service: string, schema: StandardSchema, handler:
 
 function toInputIssue({ path = [], message }: StandardIssue): InputIssue {
   const keys = path.slice(0, maxDepth).map((step) => (typeof step === 'object' && step !== null ? step.key : step))
-  // `Array.from`, as some libraries have a class of their own for paths
+  // Use `Array.from` to get a plain array, because some libraries use an array subclass for paths.
   return {
     path: Array.from(keys, (key) => (typeof key === 'number' ? key : truncate(key))),
     message: truncate(message),
@@ -65,11 +72,11 @@ function toInputIssue({ path = [], message }: StandardIssue): InputIssue {
 }
 
 function truncate(text: PropertyKey | object | null): string {
-  // the keys of a Map can be objects
+  // The keys of a `Map` can be objects.
   return (typeof text === 'object' ? '?' : String(text)).slice(0, maxChars)
 }
 
-/** A path as in JavaScript: `input.items[0]["unit price"]`. */
+/** Formats a path as a JavaScript expression, such as `input.items[0]["unit price"]`. */
 function formatPath(path: InputIssue['path']): string {
   const steps = path.map((key) => (/^[a-z_$][\w$]*$/i.test(String(key)) ? `.${key}` : `[${JSON.stringify(key)}]`))
   return `input${steps.join('')}`

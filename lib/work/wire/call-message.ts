@@ -2,42 +2,53 @@ import type { BorrowedBytes } from '../../common/pure/borrowed.js'
 import { messageHeadBytes, MessageKind, newMessage, readU32, writeU32 } from './frame.js'
 
 /**
- * The message that makes a call:
+ * The format of the message that starts a call:
  *
- *     flags u8 | attempt u8 | budget u32, ms | length u8, service | length u8, key | length u16, trace context | input
+ * ```
+ * flags u8 | attempt u8 | budget u32, ms | length u8, service | length u8, key | length u16, trace context | input
+ * ```
  *
- * The key is there with `CallFlag.keyed`, the trace context with `CallFlag.traced`, and the input without
- * `CallFlag.pieces`.
+ * The key is present only with `CallFlag.keyed`, and the trace context only with `CallFlag.traced`. With
+ * `CallFlag.fragmented`, the input is omitted and sent separately.
  */
 
-/** Flags of a call. The bits above them hold the `Form` of its input. */
+/** The flags of a call message. The higher bits contain the `PayloadForm` of its input. */
 export const CallFlag = { push: 1, stream: 2, keyed: 4, fragmented: 8, traced: 16 } as const
 export const callFormShift = 5
 
-/** Largest encoded trace context; see `encodeTrace`. */
+/** Maximum size of an encoded trace context, in bytes; see `encodeTrace`. */
 export const maxTraceBytes = 537
 
 const fixedBytes = 7
-/** Some 49 days. A longer budget is sent as no limit, and the caller cancels the call at its deadline. */
+/**
+ * The longest timeout that can be sent, about 49 days. A longer one is sent as unlimited, and the caller cancels the
+ * call at its deadline.
+ */
 const maxBudgetMs = 2 ** 32 - 2
-/** The budget of a push without a timeout. Earlier releases read it as 49 days, so they do not drop the push either. */
+/**
+ * The `budgetMs` value for a push without an explicit timeout. Older releases read it as 49 days, so they don't drop
+ * the push either.
+ */
 export const defaultTimeoutMarker = maxBudgetMs + 1
 
 /** A call message without its input. */
 export interface CallHead {
   readonly flags: number
   readonly attempt: number
-  /** Milliseconds until the deadline; 0 for no limit. */
+  /** The time remaining until the deadline in milliseconds, or 0 for no limit. */
   readonly budgetMs: number
   readonly service: string
   readonly key: string | undefined
-  /** The encoded trace context, in memory of its own. */
+  /** The encoded trace context, copied out of the frame. */
   readonly trace: Uint8Array | undefined
   /** Offset of the input in the frame. */
   readonly inputAt: number
 }
 
-/** Creates a call message; {@link addressAttempt} completes it. Copies `input`; undefined when it follows in pieces. */
+/**
+ * Creates a call message, which {@link writeAttemptFields} must complete. `input` is copied into the message. Pass
+ * undefined if it is sent in fragments.
+ */
 export function callMessage(
   flags: number,
   service: Uint8Array,
@@ -68,7 +79,7 @@ export function callMessage(
   return message
 }
 
-/** Writes into a call message what differs between attempts. `budgetMs` is Infinity for no limit. */
+/** Writes the fields that differ between attempts into a call message. Pass `Infinity` as `budgetMs` for no limit. */
 export function writeAttemptFields(
   message: Buffer,
   serial: number,
@@ -81,7 +92,7 @@ export function writeAttemptFields(
   else writeU32(message, messageHeadBytes + 2, budgetMs > maxBudgetMs ? 0 : Math.max(1, budgetMs))
 }
 
-/** Reads a call message that lies between `at` and `end`; undefined when it is malformed. */
+/** Parses the call message between `at` and `end`. Returns undefined if it is malformed. */
 export function readCall(frame: Buffer, at: number, end: number): CallHead | undefined {
   if (end - at < fixedBytes) return undefined
   const flags = frame[at]!
@@ -113,7 +124,10 @@ export function readCall(frame: Buffer, at: number, end: number): CallHead | und
   return { flags, attempt, budgetMs, service, key, trace, inputAt }
 }
 
-/** The name that was read last. Most calls repeat it, and a comparison costs less than decoding and hashing it. */
+/**
+ * The most recently decoded service name. Most calls repeat it, and comparing it is cheaper than decoding and hashing
+ * it again.
+ */
 let lastService = ''
 
 function readService(frame: Buffer, at: number, end: number): string {

@@ -9,26 +9,33 @@ import type { ServiceRegistry } from '../routing/service-registry.js'
 import type { RPCServer } from '../server/server.js'
 import { UnresponsivePeerMonitor } from './unresponsive-peer-monitor.js'
 
-/** A peer that has left closes its connections within this time. */
+/** A peer that has left the cluster closes its connections within this time. */
 const leaveTimeoutMs = 1_000
 
-/** A session with the calls of both directions. */
+/** A session that has both outgoing and incoming calls. */
 export type Session = PeerSession<OutgoingCall, IncomingCall>
 
-/** Notices lost connections, lost peers and restarts, and has the client and the server end the calls concerned. */
+/** Detects lost connections, lost peers and restarts, and tells the client and the server to end the affected calls. */
 export class ConnectionLossHandler {
   readonly #port: PeerPort
   readonly #sessions: PeerSessions<OutgoingCall, IncomingCall>
   readonly #registry: ServiceRegistry
   readonly #client: RPCClient
   readonly #server: RPCServer
-  /** Sessions with peers that have left, while results may still arrive, and functions that cancel their timers. */
+  /**
+   * Sessions with peers that have left but whose results may still arrive, each with a function that cancels its timer.
+   */
   readonly #leaving = new Map<Session, () => void>()
-  /** Dead or unreachable peers that may still run, by name. Bounded by the sessions. */
+  /**
+   * Monitors for dead or unreachable peers that may still be running, by peer name. There is at most one per session.
+   */
   readonly #monitors = new Map<string, UnresponsivePeerMonitor>()
-  /** The incarnation of each member that stopped last, which outlives its session. Bounded by the members. */
+  /**
+   * The incarnation in which each member last stopped, which is kept after its session ends. There is at most one entry
+   * per member.
+   */
   readonly #endedIncarnations = new Map<string, number>()
-  /** The own incarnation in which the calls of the sessions were last verified. */
+  /** This peer's incarnation at the time when the sessions' calls were last verified. */
   #incarnation = 0
 
   constructor(
@@ -59,12 +66,15 @@ export class ConnectionLossHandler {
     this.#endedIncarnations.delete(peer)
   }
 
-  /** The watch over a peer that is silent. */
+  /** Returns the monitor for an unresponsive peer, or undefined if the peer isn't being monitored. */
   getMonitor(peer: string): UnresponsivePeerMonitor | undefined {
     return this.#monitors.size === 0 ? undefined : this.#monitors.get(peer)
   }
 
-  /** Keeps the connection to a dead peer that may have calls with this one, for as long as its process may run. */
+  /**
+   * Returns whether to keep the connection to a peer that was declared dead. If the two peers may have calls in flight,
+   * it is kept for as long as that process may be running.
+   */
   keepsLink(peer: string): boolean {
     const port = this.#port
     const mayHaveCalls = this.#sessions.find(peer) !== undefined || this.#server.services.size > 0
@@ -73,20 +83,23 @@ export class ConnectionLossHandler {
     return true
   }
 
-  /** Lets the calls of a session wait for as long as the other process may run. */
+  /**
+   * Monitors an unresponsive peer, so that the session's calls keep waiting for as long as its process may be running.
+   */
   #startMonitoring(session: Session): void {
     const port = this.#port
     const peer = session.name
     if (this.#monitors.has(peer)) return
     const monitor = new UnresponsivePeerMonitor(port, peer, {
-      // An idle session sends no greeting, because the other peer may have no dispatcher and would reject the frame.
+      // An idle session sends no empty frame, because the other peer may have no dispatcher and would reject it.
       ping: () => !session.isIdle && session.scheduleFrame(),
       hasCalls: () => !session.isIdle || port.backlog(peer) > 0,
       lost: () => {
         this.#stopMonitoring(peer)
         if (port.isConnected(peer)) return
         if (!this.#isLive(peer)) return this.#endSession(session)
-        // Only sent calls are lost. Unsent calls wait for a dial, and go to another worker if the dial fails.
+        // Only calls that were sent are lost. Unsent calls wait for a connection attempt, and go to another worker if
+        // it fails.
         this.#server.callerLost(session)
         this.#client.workerLost(session, 'sent')
       },
@@ -94,7 +107,7 @@ export class ConnectionLossHandler {
     this.#monitors.set(peer, monitor)
   }
 
-  /** Ends the watch over a peer, and closes its connection unless it is alive again. */
+  /** Stops monitoring a peer, and closes its connection unless it is alive again. */
   #stopMonitoring(peer: string): void {
     const monitor = this.#monitors.get(peer)
     if (monitor === undefined) return
@@ -137,7 +150,10 @@ export class ConnectionLossHandler {
     this.#sessions.removeIfIdle(session)
   }
 
-  /** Handles an unanswered dial. Unsent calls go to other workers. Sent calls wait, as the peer may only be blocked. */
+  /**
+   * Handles a connection attempt that got no response. Unsent calls go to other workers. Sent calls keep waiting,
+   * because the peer may only be blocked.
+   */
   #handleUnreachable(session: Session): void {
     session.discard()
     const hasStartedCalls =
@@ -155,7 +171,7 @@ export class ConnectionLossHandler {
     this.#leaving.get(session)?.()
     this.#leaving.delete(session)
     const incarnation = this.#memberIncarnation(peer)
-    // a frame can bring a new incarnation before the membership does
+    // A frame can reveal a new incarnation before the membership protocol does.
     if (incarnation !== undefined && incarnation !== session.previousIncarnation) this.isCurrent(session, incarnation)
     // The other peer may have declared this peer dead too, and ended the calls between them.
     if (wasUnresponsive) this.#verify(session)
@@ -166,13 +182,13 @@ export class ConnectionLossHandler {
     if (session === undefined) return
     this.#endedIncarnations.set(peer, session.incarnation)
     if (!hasLeft && !session.isConnected) {
-      // Once the dial is given up, the calls that waited for it can safely go elsewhere.
+      // Abort the connection attempt, so that the calls that were waiting for it can safely go to other workers.
       this.#port.drop(peer)
       this.#handleUnreachable(session)
     }
     if (!hasLeft && this.#monitors.has(peer)) return this.#client.workerUnresponsive(session)
     if (!hasLeft || !session.isConnected || session.isIdle) return this.#endSession(session)
-    // The session stays open for a moment, because a peer's leave message can overtake its last results.
+    // Keep the session open for a moment, because a peer's leave message can overtake its last results.
     this.#leaving.set(
       session,
       this.#port.clock.after(leaveTimeoutMs, () => this.#endIfLeaving(session)),
@@ -197,14 +213,17 @@ export class ConnectionLossHandler {
     this.#sessions.removeIfIdle(session)
   }
 
-  /** The connection was lost or replaced, and messages with it. */
+  /** Called when the connection has been lost or replaced, in which case messages may have been lost too. */
   #connectionLost(session: Session): void {
     session.isInterrupted = true
     this.#client.connectionLost(session)
     this.#server.connectionLost(session)
   }
 
-  /** Both sides repeat their answers and list their calls, so that lost calls fail at once and running calls go on. */
+  /**
+   * Both sides resend their responses and list their calls, so that lost calls fail immediately and running calls
+   * continue.
+   */
   #reconnected(session: Session): void {
     session.isInterrupted = false
     this.#server.reconnected(session)
@@ -225,10 +244,12 @@ export class ConnectionLossHandler {
   }
 
   /**
-   * Whether an incarnation of the other peer is the current one. A new one ends the calls of its predecessor.
+   * Returns whether `incarnation` is the other peer's current incarnation. A new incarnation ends the calls of the
+   * previous one.
    *
-   * Their 32 bits cannot order incarnations. The connection does: that of a new process replaces the old one. Only the
-   * membership can be ahead of it, so the incarnation replaced last is refused unless the membership lists it.
+   * Incarnations can't be ordered by their 32-bit values, so the connection determines the order: a new process's
+   * connection replaces the old one. Only the membership list can be more recent than the connection, so the most
+   * recently replaced incarnation is rejected unless the membership list still has it.
    */
   isCurrent(session: Session, incarnation: number): boolean {
     const known = session.incarnation
@@ -249,8 +270,8 @@ export class ConnectionLossHandler {
   }
 
   /**
-   * Verifies all calls after this peer has begun a new incarnation while running. Other peers take the new incarnation
-   * for a restart, and drop their calls with this peer.
+   * Verifies all calls if this peer has started a new incarnation while running. Other peers interpret the new
+   * incarnation as a restart, and drop their calls to and from this peer.
    */
   checkOwnIncarnation(): void {
     if (this.#incarnation === this.#port.incarnation) return

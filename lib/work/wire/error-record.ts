@@ -18,22 +18,31 @@ export interface ErrorRecord {
   readonly errors?: readonly ErrorRecord[]
 }
 
-/** A further field of the record in a reply, if the schema refused the input. No thrown value can set it. */
+/**
+ * An extra field that is added to the error record in a reply if the schema rejected the input. A thrown value can't
+ * set it.
+ */
 export const invalidInputMark = { invalidInput: true } as const
 
 export function hasInvalidInputMark(decoded: unknown): boolean {
   return (decoded as Partial<typeof invalidInputMark> | null | undefined)?.invalidInput === true
 }
 
-/** Longest texts of an error and of its causes, in characters. */
+/**
+ * The maximum length of each string in an error (`maxStringLength`) and in its causes (`maxCauseStringLength`), in
+ * characters.
+ */
 const maxStringLength = 8_192
 const maxCauseStringLength = 1_024
-/** Most errors in one record, itself included. */
+/** The maximum number of errors in one record, including the top-level error. */
 const maxErrors = 16
 
-/** Records any thrown value. Without `withStack`, it leaves out each `stack`, but changes no text. Never throws. */
+/**
+ * Converts any thrown value to an error record. Unless `withStack` is true, it omits every `stack` property but leaves
+ * all other strings unchanged. Never throws.
+ */
 export function toErrorRecord(thrown: unknown, withStack = false): ErrorRecord {
-  // the errors above the current one, as causes may form a circle
+  // The ancestors of the current error, which are tracked because causes may form a cycle.
   const path = new Set<unknown>()
   let remaining = maxErrors
   const toLimitedString = (value: unknown, maxChars: number): string => describe(value, withStack).slice(0, maxChars)
@@ -43,7 +52,7 @@ export function toErrorRecord(thrown: unknown, withStack = false): ErrorRecord {
     try {
       if (isErrorLike(error)) return recordError(error, maxChars)
     } catch {
-      // a proxy or a getter may throw when it is read
+      // Reading a proxy or a getter can throw.
     }
     return {
       name: 'Error',
@@ -72,7 +81,7 @@ export function toErrorRecord(thrown: unknown, withStack = false): ErrorRecord {
   return record(thrown, maxStringLength)
 }
 
-/** Reads a decoded record. Missing or malformed fields get defaults. */
+/** Converts a decoded value to an error record, using defaults for missing or malformed fields. */
 export function readErrorRecord(decoded: unknown): ErrorRecord {
   let remaining = maxErrors
   const read = (value: unknown): ErrorRecord | undefined => {
@@ -90,7 +99,7 @@ export function readErrorRecord(decoded: unknown): ErrorRecord {
   return read(decoded) as ErrorRecord
 }
 
-/** The causes of an error, converted. Leaves out those for which `convert` returns undefined. */
+/** Converts an error's `cause` and `errors`, omitting any for which `convert` returns undefined. */
 function convertCauses(
   cause: unknown,
   errors: unknown,
@@ -104,15 +113,15 @@ function convertCauses(
 }
 
 /**
- * Encodes a record, reduced until `encode` accepts it: first without the data of its errors, then without causes, and
- * last with a short name and message only.
+ * Encodes a record, shrinking it until `encode` accepts it. It first drops the errors' `data`, then the causes, and
+ * finally keeps only a truncated name and message.
  */
 export function encodeErrorRecord<B>(record: ErrorRecord, encode: (record: ErrorRecord) => B): B {
   for (const reduced of [record, withoutData(record), withoutCauses(withoutData(record))]) {
     try {
       return encode(reduced)
     } catch {
-      // too large, or the data cannot be encoded
+      // The record is too large, or its data can't be encoded.
     }
   }
   const { name, message } = record
@@ -130,12 +139,15 @@ function withoutData(record: ErrorRecord): ErrorRecord {
   return { ...record, data: undefined, ...convertCauses(cause, errors, (each) => withoutData(each as ErrorRecord)) }
 }
 
-/** The fields that peers of the first release can read. */
+/** Returns only the fields that peers on the first release can read. */
 export function withoutCauses({ name, message, code, data, stack }: ErrorRecord): ErrorRecord {
   return { name, message, code, data, stack }
 }
 
-/** Errors of another realm, such as `node:vm`, are no instances of this realm's `Error`. */
+/**
+ * Also checks for a `message`, because errors from another realm, such as `node:vm`, aren't instances of this realm's
+ * `Error`.
+ */
 function isErrorLike(thrown: unknown): thrown is Error {
   if (thrown instanceof Error) return true
   return typeof thrown === 'object' && thrown !== null && typeof (thrown as Partial<Error>).message === 'string'

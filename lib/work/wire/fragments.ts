@@ -1,15 +1,20 @@
-/** Sends and collects the pieces of values that are too large for one message. */
+/** Splits values that are too large for one message into fragments, and reassembles them. */
 import type { Clock } from '../../common/time/clock.js'
 import { type MessageKind, maxFragmentBytes } from './frame.js'
 import { SendWindow } from './send-window.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
-/** Bytes of a value that a receiver acknowledges at the latest. Earlier releases wait for so many. */
+/**
+ * The maximum number of bytes that any receiver accumulates before acknowledging them. Older releases wait for this
+ * many.
+ */
 const maxAckBytes = 4 * maxFragmentBytes
-/** Bytes per acknowledgement: few enough that the window never runs dry. */
+/**
+ * The number of bytes per acknowledgment, which is low enough that the sender never has to wait for the window to open.
+ */
 const ackBytes = 2 * maxFragmentBytes
 
-/** Sends one piece of a large value. */
+/** Sends one fragment of a large value. */
 export type SendFragment = (
   kind: MessageKind,
   serial: number,
@@ -29,8 +34,8 @@ interface Transfer {
 }
 
 /**
- * Sends large values to one peer in pieces, one piece of each value in turn. Holds no more values than there are calls
- * between the peers.
+ * Sends large values to one peer in fragments, interleaving the values in round-robin order. It holds at most one value
+ * for each call between the two peers.
  */
 export class FragmentSender {
   readonly #send: SendFragment
@@ -44,9 +49,9 @@ export class FragmentSender {
   }
 
   /**
-   * Begins to send a value. Calls `onSent` when all of it has arrived.
+   * Starts sending a value. Calls `onSent` once all of it has arrived.
    *
-   * @param announce posts the message that precedes the pieces, also for each {@link restartAll}
+   * @param announce posts the message that precedes the fragments, and is called again by each {@link restartAll}
    */
   add(kind: MessageKind, serial: number, value: Uint8Array, onSent: () => void, announce?: () => void): void {
     this.#transfers.push({ kind, serial, value, onSent, announce, sentBytes: 0, ackedBytes: 0 })
@@ -54,7 +59,7 @@ export class FragmentSender {
     this.#sendPending()
   }
 
-  /** The receiver has acknowledged `bytes` more bytes. */
+  /** Records that the receiver has acknowledged `bytes` more bytes. */
   acked(kind: MessageKind, serial: number, bytes: number): void {
     const transfer = this.#find(kind, serial)
     if (transfer === undefined) return
@@ -78,14 +83,17 @@ export class FragmentSender {
     this.#sendPending()
   }
 
-  /** Stops sending all values of a kind, as pieces may be lost with their connection. Returns the calls' serials. */
+  /**
+   * Stops sending all values of the given kind, because fragments may have been lost with the connection. Returns the
+   * serials of their calls.
+   */
   cancelAll(kind: MessageKind): number[] {
     const cancelled = this.#transfers.filter((transfer) => transfer.kind === kind)
     for (const transfer of cancelled) this.#remove(transfer)
     return cancelled.map(({ serial }) => serial)
   }
 
-  /** Sends all values of a kind again from their beginning. */
+  /** Resends all values of the given kind from the start. */
   restartAll(kind: MessageKind): void {
     for (const transfer of this.#transfers) {
       if (transfer.kind !== kind) continue
@@ -96,7 +104,7 @@ export class FragmentSender {
     this.#sendPending()
   }
 
-  /** The values of a kind that are on their way, and whether all their pieces were posted. */
+  /** Returns the transfers of the given kind that are in flight, and whether all fragments of each have been posted. */
   inFlight(kind: MessageKind): { serial: number; isPosted: boolean }[] {
     const transfers = this.#transfers.filter((transfer) => transfer.kind === kind)
     return transfers.map(({ serial, sentBytes, value }) => ({ serial, isPosted: sentBytes === value.length }))
@@ -114,8 +122,8 @@ export class FragmentSender {
   #sendPending(): void {
     for (;;) {
       const { isOpen } = this.#window
-      // Sending stops only if an acknowledgement is due. A few pieces of many values could otherwise fill the window,
-      // and no receiver would ever acknowledge them.
+      // Stop sending only if an acknowledgment is due. Otherwise, a few fragments from each of many values could fill
+      // the window, and the receiver would never acknowledge them.
       if (!isOpen && this.#transfers.some(isAckDue)) return
       const unsent = this.#transfers.filter(({ sentBytes, value }) => sentBytes < value.length)
       const transfer = unsent[isOpen ? this.#roundRobinIndex++ % Math.max(1, unsent.length) : 0]
@@ -129,20 +137,23 @@ export class FragmentSender {
   }
 }
 
-/** Whether the receiver acknowledges more of a value once it has what was sent. */
+/** Whether the receiver will send an acknowledgment once it has received everything sent so far. */
 function isAckDue({ sentBytes, ackedBytes, value }: Transfer): boolean {
   return sentBytes === value.length || sentBytes - ackedBytes >= maxAckBytes
 }
 
-/** Collects the pieces of one large value. */
+/** Reassembles one large value from its fragments. */
 export class FragmentReceiver {
-  /** Bytes that have arrived. */
+  /** The number of bytes received so far. */
   bytes = 0
   isComplete = false
   readonly #fragments: Uint8Array[] = []
   #unackedBytes = 0
 
-  /** Takes a piece. Returns false when it does not continue the value, as an earlier piece was lost. */
+  /**
+   * Appends a fragment. Returns false if it doesn't start at the expected offset, which means that an earlier fragment
+   * was lost.
+   */
   append(offset: number, isLast: boolean, fragment: Uint8Array): boolean {
     if (offset !== this.bytes || this.isComplete) return false
     this.isComplete = isLast
@@ -152,19 +163,22 @@ export class FragmentReceiver {
     return true
   }
 
-  /** The number of bytes to acknowledge now, or 0. The last bytes are acknowledged once the value is assembled. */
+  /**
+   * Returns the number of bytes to acknowledge now, which may be 0. The last bytes are acknowledged only once the value
+   * has been assembled.
+   */
   ack(): number {
     return this.isComplete || this.#unackedBytes < ackBytes ? 0 : this.lastAck()
   }
 
-  /** All bytes that are not acknowledged yet. */
+  /** Returns the number of all remaining unacknowledged bytes, and marks them as acknowledged. */
   lastAck(): number {
     const count = this.#unackedBytes
     this.#unackedBytes = 0
     return count
   }
 
-  /** Joins the pieces over several turns of the event loop, so that other work does not wait for long. */
+  /** Concatenates the fragments over several event loop iterations, to avoid blocking other work. */
   assemble(clock: Clock, done: (value: Uint8Array) => void): void {
     const value = Buffer.allocUnsafeSlow(this.bytes)
     let at = 0

@@ -2,63 +2,74 @@ import { versions } from '../../gossip/capabilities.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
 /**
- * Frames of the call protocol. A frame holds the messages that one peer has for another at the end of a turn of its
- * event loop. Numbers are big endian.
+ * The frame format of the call protocol. A frame contains the messages that one peer has queued for another by the end
+ * of an event loop iteration. Numbers are big-endian.
  *
- *     frame:    magic u8 | version u8 | sender's incarnation u32 | receiver's incarnation u32, 0 for any | messages …
- *     message:  kind u8 | length u24 | serial u32 | as many bytes
+ * ```
+ * frame:    magic u8 | version u8 | sender's incarnation u32 | receiver's incarnation u32, 0 for any | messages …
+ * message:  kind u8 | length u24 | serial u32 | content of that length
+ * ```
  *
- * The incarnations, reduced to 32 bits, keep a restarted peer from taking messages for its predecessor. The serial
- * identifies a call among those of one caller in one incarnation.
+ * The incarnations, which are reduced to 32 bits, prevent a restarted peer from accepting messages meant for its
+ * previous incarnation. The serial identifies a call among all calls made by one incarnation of a caller.
  */
 
-/** The first byte of a frame. Gossip messages begin with another. */
+/** The first byte of a frame, which distinguishes it from gossip messages. */
 export const magic = 0x77
 const version = versions.calls[1]
 
 export const frameHeadBytes = 10
 export const messageHeadBytes = 8
 
-/** Largest frame. A connection takes it as one unit, so frames stay in order. */
+/** Maximum size of a frame, in bytes. A connection sends a frame of this size as one unit, so frames stay in order. */
 export const maxFrameBytes = 64 * 1024
 
-/** Largest value within its own message. A larger one follows in pieces of this size. */
+/**
+ * Maximum size of a value that is sent inside its message, in bytes. A larger value follows the message in fragments of
+ * this size.
+ */
 export const maxFragmentBytes = 48 * 1024
 
-/** Kinds of messages; the numbers are on the wire. Those below {@link firstFromWorker} come from the caller. */
+/**
+ * The message types. Their numbers are part of the wire format, and those below {@link firstWorkerMessageKind} are sent
+ * by the caller.
+ */
 export const MessageKind = {
   call: 1,
   cancel: 2,
-  /** The caller has room for this many more bytes of chunks. */
+  /** Grants flow control credit for this many more bytes of chunks. */
   credit: 3,
   inputFragment: 4,
-  /** This many bytes of output pieces have arrived. */
+  /** Acknowledges this many bytes of output fragments. */
   outputAck: 5,
-  /** After a lost connection: does the worker still have these calls? */
+  /** Asks whether the worker still has these calls, for example after a reconnect. */
   verifyRunning: 6,
   /** Asks for the worker's load. */
   probe: 7,
-  /** The worker has taken a push. Final. */
+  /** The worker has accepted a push. This is the call's final message. */
   accept: 16,
-  /** The worker has not begun the call and will not, for a {@link Refusal}. */
+  /** The worker has rejected the call, with a {@link RejectionReason}. */
   reject: 17,
-  /** Final. */
+  /** The handler's result. This is the call's final message. */
   result: 18,
-  /** The handler threw. Final. */
+  /** The error that the handler threw. This is the call's final message. */
   failure: 19,
-  /** One of several values. */
+  /** One value of a stream. */
   chunk: 20,
-  /** A piece of a result, a failure or a chunk. */
+  /** A fragment of a result, failure or chunk. */
   outputFragment: 21,
-  /** This many bytes of input pieces have arrived. */
+  /** Acknowledges this many bytes of input fragments. */
   inputAck: 22,
-  /** After a lost connection: does the caller still wait for these calls? */
+  /** Asks whether the caller is still waiting for these calls, for example after a reconnect. */
   verifyAwaited: 23,
-  /** Answers a probe. */
+  /** The response to a probe. */
   load: 24,
-  /** The number of a stream's chunks that were sent before the output that follows. */
+  /** The number of stream chunks that were sent before the output that follows this message. */
   position: 25,
-  /** A load advert without statistics, for a peer with the addition `loads`; see `server/advertiser.ts`. */
+  /**
+   * A load advertisement without statistics, sent only to peers that support the `loads` extension; see
+   * `server/advertiser.ts`.
+   */
   advert: 26,
 } as const
 
@@ -70,7 +81,10 @@ export function isFromWorker(kind: number): boolean {
   return kind >= firstWorkerMessageKind
 }
 
-/** Why a call is refused. The numbers are on the wire, the names in `telepathine:serve:refused`. */
+/**
+ * The reasons for rejecting a call. The numbers are part of the wire format, and the names are published on the
+ * `telepathine:serve:refused` channel.
+ */
 export const RejectionReason = {
   /** All slots are taken, and the queue is full. */
   busy: 1,
@@ -78,14 +92,14 @@ export const RejectionReason = {
   draining: 2,
   /** The worker has no such service. */
   unknown: 3,
-  /** The handler denies this caller. */
+  /** The handler denied this caller access. */
   denied: 4,
-  /** The idempotency key was used with another input. */
+  /** The idempotency key was already used with a different input. */
   keyReused: 5,
   tooLarge: 6,
-  /** The input is not an encoded value. */
+  /** The input can't be decoded. */
   malformed: 7,
-  /** The call was not begun: its deadline has passed, or is too near. */
+  /** The call wasn't started because its deadline has passed or is too close. */
   expired: 8,
   /** The worker has no record of the call, or lost part of it. It may have been executed. */
   lost: 9,
@@ -93,30 +107,30 @@ export const RejectionReason = {
 
 export type RejectionReason = (typeof RejectionReason)[keyof typeof RejectionReason]
 
-/** A worker's load, as each reply reports it. */
+/** A worker's load, which is included in every reply. */
 export interface LoadReport {
-  /** Rises with each report, so that the latest wins. */
+  /** A sequence number that increases with each report, so that the latest report wins. */
   readonly stamp: number
-  /** Calls that run or wait at the worker. */
+  /** The number of calls running or waiting on the worker. */
   readonly inflight: number
 }
 
-/** Flag of a reply: its value follows in pieces. The bits above it hold the value's `Form`. */
+/** A reply flag indicating that the value follows in fragments. The higher bits contain the value's `PayloadForm`. */
 export const replyFragmentedFlag = 1
 export const replyFormShift = 1
 
-/** A reply begins with flags and the load. */
+/** The size of a reply's header, which contains the flags and the load report. */
 export const replyHeadBytes = 9
 export const rejectionBytes = 13
 
 const maxU32 = 2 ** 32 - 1
 
-/** An incarnation reduced to 32 bits; never 0. */
+/** Reduces an incarnation to a nonzero 32-bit number. */
 export function incarnation32(incarnation: number): number {
   return (incarnation % maxU32) + 1
 }
 
-/** @param receiver 0 while its incarnation is unknown */
+/** @param receiver the receiver's incarnation, or 0 if it is unknown */
 export function frameHead(sender: number, receiver: number): Buffer {
   const head = Buffer.allocUnsafe(frameHeadBytes)
   head[0] = magic
@@ -126,7 +140,7 @@ export function frameHead(sender: number, receiver: number): Buffer {
   return head
 }
 
-/** A message with room for `bytes` bytes of content. */
+/** Allocates a message with room for `bytes` bytes of content. */
 export function newMessage(kind: MessageKind, serial: number, bytes: number): Buffer {
   const message = Buffer.allocUnsafe(messageHeadBytes + bytes)
   message[0] = kind
@@ -137,7 +151,7 @@ export function newMessage(kind: MessageKind, serial: number, bytes: number): Bu
   return message
 }
 
-/** A reply with room for `bytes` bytes after its head. */
+/** Allocates a reply with room for `bytes` bytes after its header. */
 export function replyMessage(
   kind: MessageKind,
   serial: number,
@@ -158,14 +172,14 @@ export function rejectionMessage(serial: number, load: LoadReport, why: Rejectio
   return message
 }
 
-/** A message whose content is one number. */
+/** Creates a message whose content is a single number. */
 export function countMessage(kind: MessageKind, serial: number, count: number): Buffer {
   const message = newMessage(kind, serial, 4)
   writeU32(message, messageHeadBytes, count)
   return message
 }
 
-/** Messages that list the serials of these calls, as many as it takes. */
+/** Creates as many messages as are needed to list the serials of these calls. */
 export function serialsMessages(kind: MessageKind, calls: readonly { readonly serial: number }[]): Buffer[] {
   const messages: Buffer[] = []
   const { maxListedSerials } = thresholds
@@ -185,7 +199,10 @@ export function readSerials(frame: Uint8Array, at: number, end: number): number[
   return serials
 }
 
-/** The head of a piece of a value; `bytes` bytes of the piece follow it. `offset` counts the bytes before them. */
+/**
+ * Creates the header for a fragment of `bytes` bytes, which must be sent right after it. `offset` is the fragment's
+ * position in the whole value.
+ */
 export function fragmentHead(
   kind: MessageKind,
   serial: number,
@@ -214,17 +231,17 @@ export function readU32(bytes: Uint8Array, at: number): number {
   return ((bytes[at]! << 24) | (bytes[at + 1]! << 16) | (bytes[at + 2]! << 8) | bytes[at + 3]!) >>> 0
 }
 
-/** The incarnations in a frame's head; undefined when the bytes are no frame of this protocol. */
+/** Returns the incarnations from a frame's header, or undefined if the bytes aren't a frame of this protocol. */
 export function readFrameHead(frame: Uint8Array): { sender: number; receiver: number } | undefined {
   if (frame.length < frameHeadBytes || frame[0] !== magic || frame[1] !== version) return undefined
   const sender = readU32(frame, 2)
   return sender === 0 ? undefined : { sender, receiver: readU32(frame, 6) }
 }
 
-/** A message that has arrived. Its content lies in the frame, between `at` and `end`. */
+/** A received message. Its content is the part of `frame` between `at` and `end`. */
 export interface Message {
   readonly frame: Buffer
-  /** A {@link MessageKind}, or a kind of a later release. */
+  /** A {@link MessageKind}, or an unknown kind from a newer release. */
   readonly kind: number
   readonly serial: number
   readonly at: number
@@ -232,8 +249,8 @@ export interface Message {
 }
 
 /**
- * Calls `take` for each message of a frame. Returns false when the rest is malformed or `take` returns false; earlier
- * messages have taken effect.
+ * Calls `handle` for each message in a frame. Stops and returns false if the rest of the frame is malformed or `handle`
+ * returns false. In that case, the earlier messages have already been handled.
  */
 export function readMessages(frame: Buffer, handle: (message: Message) => boolean): boolean {
   let at = frameHeadBytes

@@ -4,7 +4,10 @@ import { TelepathineError } from '../../common/errors.js'
 import { decodeValue, encodeValue, toOwnedBytes } from '../../common/codec/values.js'
 import { maxFragmentBytes } from './frame.js'
 
-/** How a value is written; the numbers are on the wire. Large `Buffer`s and `Uint8Array`s are sent without a copy. */
+/**
+ * How a value is represented. The numbers are part of the wire format. Large `Buffer`s and `Uint8Array`s are sent as
+ * is, without being copied.
+ */
 export const PayloadForm = { encoded: 0, buffer: 1, bytes: 2 } as const
 
 export type PayloadForm = (typeof PayloadForm)[keyof typeof PayloadForm]
@@ -19,7 +22,10 @@ export function getPayloadForm(value: unknown): PayloadForm {
       : PayloadForm.encoded
 }
 
-/** A value that was encoded earlier, so that later changes to it do not show. It can stand for an input or a result. */
+/**
+ * A value that has been encoded in advance, so that later mutations don't affect it. It can be used in place of an
+ * input or a result.
+ */
 export class EncodedValue {
   readonly bytes: Uint8Array
 
@@ -39,7 +45,8 @@ export class EncodedValue {
 }
 
 /**
- * Encodes a value. The bytes may lie in scratch memory, which the next encoding overwrites, or be the value itself.
+ * Encodes a value. The returned bytes may be the value itself, or may be in a shared scratch buffer that the next
+ * encoding overwrites.
  *
  * @throws TelepathineError `ERR_VALUE`, `ERR_TOO_LARGE`
  */

@@ -6,7 +6,7 @@ import type { ServiceRegistry } from '../routing/service-registry.js'
 import type { RPCServer } from '../server/server.js'
 import type { Session } from './connection-loss-handler.js'
 
-/** The parts of a peer that take messages. */
+/** The components of a peer that handle incoming messages. */
 export interface MessageReceivers {
   readonly port: PeerPort
   readonly client: RPCClient
@@ -14,7 +14,7 @@ export interface MessageReceivers {
   readonly registry: ServiceRegistry
 }
 
-/** Passes each message of a frame to the client or the server. Returns false when the frame is malformed. */
+/** Passes each message in a frame to the client or the server. Returns false if the frame is malformed. */
 export function receiveMessages(receivers: MessageReceivers, session: Session, frame: Buffer): boolean {
   return readMessages(frame, (message) =>
     isFromWorker(message.kind)
@@ -46,7 +46,7 @@ function handleCallerMessage({ port, server }: MessageReceivers, session: Sessio
       server.replies.respondToProbe(session)
       return at === end
     default:
-      // An unknown kind comes from a later release, so it is skipped and the frame stays valid.
+      // An unknown kind comes from a newer release, so skip the message and treat the frame as valid.
       port.counters.unknownFrames++
       return true
   }

@@ -1,13 +1,15 @@
 import type { Clock } from '../../common/time/clock.js'
 import { MessageKind, readU32 } from './frame.js'
 
-/** The caller is asked for a confirmation after this time, or at once for so many bytes. */
+/**
+ * The caller is asked to confirm receipt after `confirmDelayMs`, or immediately once `confirmBytes` have accumulated.
+ */
 const confirmDelayMs = 1_000
 const confirmBytes = 32 * 1024
-/** Beyond this size, the kept answers are dropped. A broken connection then ends their calls as lost. */
+/** If the buffer exceeds this size, its responses are dropped. Their calls are then lost if the connection breaks. */
 const maxBufferedBytes = 16 << 20
 
-/** A message, or two that must share a frame. */
+/** A single message, or a pair of messages that must be sent in the same frame. */
 type BufferedResponse = Uint8Array | readonly [Uint8Array, Uint8Array]
 
 interface ReplaySession {
@@ -16,17 +18,18 @@ interface ReplaySession {
 }
 
 /**
- * Keeps the answers to one caller until they have arrived, and repeats them on a new connection. A process that has
- * blocked writes its results before it can notice that the connection has broken.
+ * Buffers the responses to one caller until it has confirmed them, and resends them after a reconnect. This is
+ * necessary because a process whose event loop was blocked writes its results before it can notice that the connection
+ * has broken.
  *
- * The caller reads in order, so its answer to a probe confirms all that was posted before.
+ * The caller reads messages in order, so its response to a probe confirms everything that was posted before the probe.
  */
 export class ResponseReplayBuffer {
   readonly #clock: Clock
   readonly #session: ReplaySession
   #recent: BufferedResponse[] = []
   #recentBytes = 0
-  /** The answers that the pending probe will confirm. */
+  /** The responses that the pending probe will confirm. */
   #probed: BufferedResponse[] | undefined
   /** The number of pending probes that confirm at least `confirmBytes`, even if those responses were dropped since. */
   #backlogProbes = 0
@@ -46,7 +49,7 @@ export class ResponseReplayBuffer {
     return this.#backlogProbes > 0 || this.#recentBytes >= confirmBytes
   }
 
-  /** Posts an answer, and keeps it. */
+  /** Posts a response, and buffers it for replay. */
   post(message: Uint8Array, rest?: Uint8Array): void {
     this.#session.post(message, rest)
     this.#recent.push(rest === undefined ? message : [message, rest])
@@ -58,7 +61,7 @@ export class ResponseReplayBuffer {
     } else if (this.#probed === undefined) this.#confirmSoon()
   }
 
-  /** The serials of the calls whose last answer is kept. */
+  /** Returns the serials of the calls whose final response is in the buffer. */
   settledSerials(): Set<number> {
     const messages = this.#all().map((response) => (response instanceof Uint8Array ? response : response[1]))
     return new Set(messages.filter(([kind]) => kind !== MessageKind.chunk).map((message) => readU32(message, 4)))

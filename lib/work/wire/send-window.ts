@@ -2,10 +2,12 @@ import type { Clock } from '../../common/time/clock.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
 /**
- * Limits the unacknowledged bytes of pieces for one peer, as small messages wait behind them.
+ * Limits the number of unacknowledged fragment bytes in flight to one peer, because small messages have to wait behind
+ * them.
  *
- * Twice what arrives within the shortest round trip is enough to keep a connection busy; more would only wait in
- * buffers. BBR sizes its window in the same way. The round trip is measured anew whenever nothing is on its way.
+ * The window is twice the bandwidth-delay product, based on the shortest round trip. That is enough to keep a
+ * connection busy, and any more would only wait in buffers. BBR sizes its window in the same way. The shortest round
+ * trip is reset whenever nothing is in flight.
  */
 export class SendWindow {
   bytes = thresholds.minWindowBytes
@@ -13,7 +15,9 @@ export class SendWindow {
   readonly #clock: Pick<Clock, 'now'>
   #ackedBytes = 0
   #minRoundTripMs = Infinity
-  /** A piece whose round trip is being measured: it has arrived once `end` bytes are acknowledged. */
+  /**
+   * The fragment whose round trip is being measured. It has arrived once a total of `end` bytes have been acknowledged.
+   */
   #sample: { readonly sentAt: number; readonly ackedBefore: number; readonly end: number } | undefined
 
   constructor(clock: Pick<Clock, 'now'>) {
@@ -49,7 +53,7 @@ export class SendWindow {
     this.bytes = Math.min(Math.max(minWindowBytes, 2 * arrived), maxWindowBytes)
   }
 
-  /** These bytes will not be acknowledged, or long after their arrival. */
+  /** Removes bytes from the window without measuring them, because they will be acknowledged late or never. */
   discard(bytes: number): void {
     this.#sample = undefined
     this.unackedBytes -= bytes

@@ -1,20 +1,20 @@
 import { assert, checkAfterChange } from '../../common/pure/checks.js'
 import { crossings, thresholds } from '../../common/pure/thresholds.js'
 
-/** An item that a {@link SerialTable} finds by its serial. */
+/** An item that can be stored in a {@link SerialTable}. */
 export interface HasSerial {
   readonly serial: number
 }
 
-/** The table does not grow beyond this for an item whose slot is taken. */
+/** The maximum size to which the table grows to resolve a slot collision. */
 const maxSlots = 1 << 20
 
 /**
- * A table of calls by serial, 32 bits wide. The low bits of a serial are the index of its slot, so {@link next} skips
+ * A table of calls, keyed by their 32-bit serials. The low bits of a serial are its slot index, so {@link next} skips
  * serials whose slot is taken.
  *
- * A Map would cost more. Under churn it replaces its tables. An old table keeps the next one, and all the calls that
- * were in it, from being collected early.
+ * A `Map` would be more expensive, because it keeps replacing its internal tables as entries are added and removed. An
+ * old table prevents the next one, and all the calls that it contained, from being garbage collected early.
  */
 export class SerialTable<T extends HasSerial> {
   size = 0
@@ -26,7 +26,7 @@ export class SerialTable<T extends HasSerial> {
     return item?.serial === serial ? item : undefined
   }
 
-  /** The next serial after `last` whose slot is free. */
+  /** Returns the next serial after `last` whose slot is free. */
   next(last: number): number {
     if (this.size * 2 >= this.#slots.length) this.#resize(this.#slots.length * 2)
     let serial = last
@@ -35,7 +35,7 @@ export class SerialTable<T extends HasSerial> {
     return serial
   }
 
-  /** Adds an item. Returns false when it finds no slot, which never happens to serials from {@link next}. */
+  /** Adds an item. Returns false if no slot is available, which never happens for serials from {@link next}. */
   add(item: T): boolean {
     let { length } = this.#slots
     while (this.#slots[item.serial & (length - 1)] !== undefined) {
@@ -58,12 +58,12 @@ export class SerialTable<T extends HasSerial> {
     checkAfterChange(this)
   }
 
-  /** A copy of the items. */
+  /** Returns the items as a new array. */
   values(): T[] {
     return this.size === 0 ? [] : this.#slots.filter((item) => item !== undefined)
   }
 
-  /** See `CheckedTable`. */
+  /** Asserts the table's invariants; see `CheckedTable`. */
   check(): number {
     const { length } = this.#slots
     const items = this.#slots.filter((item) => item !== undefined)
@@ -76,7 +76,7 @@ export class SerialTable<T extends HasSerial> {
     return length
   }
 
-  /** Items with different slots keep different slots in a larger table. */
+  /** Growing can't cause collisions, because items in different slots are also in different slots in a larger table. */
   #resize(length: number): void {
     crossings.minSerialSlots++
     const slots = emptySlots<T>(length)

@@ -1,33 +1,48 @@
 import type { PeerPort } from '../../peer/port.js'
 
-/** Longest unbroken silence of a peer that calls wait for. */
+/** How long calls keep waiting for a peer that is continuously unresponsive. */
 export const maxSilenceMs = 300_000
-/** Longest silence of a peer without known calls. A blocked peer may have results to read, or a call to send. */
+/**
+ * How long to wait for an unresponsive peer that has no known calls. A blocked peer may still have results to read or a
+ * call to send.
+ */
 const maxIdleSilenceMs = 60_000
-/** Interval of the checks. It grows, as each check leaves a connection in the accept queue of a blocked process. */
+/**
+ * The interval between checks grows from `minCheckIntervalMs` to `maxCheckIntervalMs`, because each check leaves a
+ * connection in the accept queue of a blocked process.
+ */
 const minCheckIntervalMs = 1_000
 const maxCheckIntervalMs = 5_000
-/** How long frames wait for the membership to list their sender as alive, and how many frames may wait. */
+/**
+ * Frames are held for up to `maxFrameHoldMs` until their sender is listed as alive again. At most `maxHeldFrames`
+ * frames are held.
+ */
 const maxFrameHoldMs = 250
 const maxHeldFrames = 256
 
 export interface MonitorHandlers {
-  /** Sends the peer a frame, and dials if need be. Its machine shows that it is there by acknowledging the bytes. */
+  /**
+   * Sends the peer a frame, connecting first if necessary. If the bytes are acknowledged, the peer's machine is still
+   * up.
+   */
   ping(): void
   hasCalls(): boolean
-  /** The process has ended, its machine is out of reach, or the silence has lasted too long. */
+  /** Called when the process has exited, its machine is unreachable, or it has been unresponsive for too long. */
   lost(): void
 }
 
 /**
- * Watches a peer that is declared dead, or that answers no new connection. A process that computes sends neither
- * heartbeats nor a hello, but its machine still accepts connections for it.
+ * Monitors a peer that has been declared dead or doesn't respond on new connections. A process whose event loop is
+ * blocked sends neither heartbeats nor a handshake, but its machine still accepts connections for it.
  */
 export class UnresponsivePeerMonitor {
   readonly #port: PeerPort
   readonly #peer: string
   readonly #handlers: MonitorHandlers
-  /** The sum of the pauses, so that a stall of this process does not count. */
+  /**
+   * How long the peer has been unresponsive. This is the sum of the check intervals, so that a stall in this process
+   * isn't counted.
+   */
   #silentMs = 0
   #isOver = false
   #cancelCheck: () => void
@@ -42,8 +57,8 @@ export class UnresponsivePeerMonitor {
   }
 
   /**
-   * A frame has broken the silence. `take` waits for the heartbeat that follows it. Otherwise a program would get its
-   * result, call again, and find no worker.
+   * Called when the peer sends a frame. `deliver` is delayed until the heartbeat that follows the frame has marked the
+   * peer as alive. Otherwise, the application could get its result, make another call and find no worker.
    */
   holdFrame(deliver: () => void): void {
     this.#silentMs = 0
@@ -51,7 +66,7 @@ export class UnresponsivePeerMonitor {
     if (this.#held.push(deliver) >= maxHeldFrames) this.releaseFrames()
   }
 
-  /** Takes the frames that wait. */
+  /** Delivers the held frames. */
   releaseFrames(): void {
     this.#cancelRelease?.()
     this.#cancelRelease = undefined
@@ -75,7 +90,7 @@ export class UnresponsivePeerMonitor {
     if (this.#isOver) return
     if (!mayRun) return handlers.lost()
     const intervalMs = Math.min(Math.max(minCheckIntervalMs, this.#silentMs / 4), maxCheckIntervalMs, remainingMs)
-    // A check can hold its connection for seconds, which are part of the pause.
+    // A check can keep its connection open for seconds, and that time counts toward the interval.
     const checkMs = Math.min(clock.now() - startedAt, maxCheckIntervalMs)
     this.#silentMs += Math.max(intervalMs, checkMs)
     this.#cancelCheck = clock.after(Math.max(0, intervalMs - checkMs), () => void this.#check())

@@ -1,8 +1,11 @@
-/** Removes the `stack` of each error, or copy of one, from a thrown value. Other texts stay as they are. */
+/**
+ * Removes the `stack` property from every error, and every copy of an error, within a thrown value. Other strings are
+ * left unchanged.
+ */
 import { inspect, types } from 'node:util'
 import { decodeValue, encodeValue, toOwnedBytes } from '../../common/codec/values.js'
 
-/** The highest `maxPayloadBytes`. The sender of an error applies its own limit. */
+/** The highest allowed `maxPayloadBytes`. The code that sends the error applies the actual limit. */
 const maxDataBytes = 2 ** 30
 
 const stackFramePattern =
@@ -17,14 +20,17 @@ const inspectOptions = {
   customInspect: false,
 } as const
 
-/** The data of an error. Only its encoded form shows what would leave the process, as after a `toJSON`. */
+/**
+ * Removes stack traces from an error's `data`. It examines the encoded form, because only that shows what would leave
+ * the process, for example after `toJSON` is applied.
+ */
 export function withoutStacks(data: unknown): unknown {
   if (typeof data !== 'object' || data === null) return data
   let bytes: Uint8Array
   try {
     bytes = toOwnedBytes(encodeValue(data, maxDataBytes))
   } catch {
-    // such data cannot be sent at all
+    // Data that can't be encoded is never sent, so it can't leak a stack trace.
     return data
   }
   const hasFrames = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).includes('    at ')
@@ -35,7 +41,7 @@ export function withoutStacks(data: unknown): unknown {
   }
 }
 
-/** A decoded value is a tree of built-in types. */
+/** Removes stack traces from a decoded value, which is always a tree of built-in types. */
 function removeStacks(value: unknown): unknown {
   if (typeof value !== 'object' || value === null) return value
   if (Array.isArray(value)) return value.map(removeStacks)
@@ -52,17 +58,20 @@ function removeStackEntries(entries: [unknown, unknown][]): [unknown, unknown][]
     .map(([key, item]) => [removeStacks(key), removeStacks(item)])
 }
 
-/** A program's own field may be called `stack` too. */
+/** Also checks the content, because user data may have an unrelated field named `stack`. */
 function isStack(key: unknown, item: unknown): boolean {
   return key === 'stack' && typeof item === 'string' && stackFramePattern.test(item)
 }
 
-/** Describes an object by its content. */
+/** Formats an object's content as a string, without stack traces unless `withStack` is true. */
 export function inspectValue(value: unknown, withStack: boolean): string {
   return inspect(withStack ? value : toPrintable(value, 0), inspectOptions)
 }
 
-/** The value, or a copy of the part that `inspect` shows, in which that finds no stack to print. */
+/**
+ * Returns a version of the value in which `inspect` finds no stack traces. If necessary, it copies the part that
+ * `inspect` displays.
+ */
 function toPrintable(value: unknown, depth: number): unknown {
   if (!isObject(value) || ArrayBuffer.isView(value)) return value
   const isError = value instanceof Error || types.isNativeError(value)
@@ -76,7 +85,7 @@ function toPrintable(value: unknown, depth: number): unknown {
     return new Map(entries.map(([key, item], at) => [inner(key, at), inner(item, at)]))
   }
   const copy = isError ? toStacklessError(value) : (Object.create(Reflect.getPrototypeOf(value)) as object)
-  // Other objects stay if they can, as the copy of a date or a URL would be empty.
+  // Copy other objects only if necessary, because a copy of a `Date` or a `URL` would be empty.
   let needsCopy = isError || hasHiddenContent(value)
   for (const key of Reflect.ownKeys(value)) {
     const field = Reflect.getOwnPropertyDescriptor(value, key) ?? {}
@@ -96,7 +105,7 @@ function toStacklessError({ name, message }: Error): Error {
   return Object.assign(error, { stack: String(error) })
 }
 
-/** Whether `inspect` prints more of an object than its properties show. */
+/** Whether `inspect` prints content that isn't accessible through the object's properties. */
 function hasHiddenContent(value: object): boolean {
   const { isPromise, isProxy, isMapIterator, isSetIterator } = types
   return value instanceof WeakRef || [isPromise, isProxy, isMapIterator, isSetIterator].some((is) => is(value))

@@ -1,4 +1,4 @@
-// Returns the SHA-256 hash of a text, { text }, or of a file on this machine, { file }. Files are streamed.
+// Responds with the SHA-256 hash of a string, `{ text }`, or of a local file, `{ file }`. Files are streamed.
 'use strict'
 const { createHash } = require('node:crypto')
 const { createReadStream } = require('node:fs')

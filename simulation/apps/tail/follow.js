@@ -1,5 +1,6 @@
-// Sends the lines of a file, { file }, from the byte { from } on (default: its end), and all lines that follow later.
-// Without `process.send.signal`, as in a plain child process, it never stops.
+// Like `tail -f`: given `{ file, from }`, sends the file's lines from byte offset `from` (by default, the end of the
+// file), and then each line that is appended. In a plain child process, which has no `process.send.signal`, it never
+// stops.
 import { open, stat } from 'node:fs/promises'
 
 const pollMs = 100
@@ -10,13 +11,13 @@ process.on('message', ({ file, from }) => {
 
 async function follow(file, from, signal) {
   let at = from ?? (await stat(file)).size
-  // a chunk can end within a character
+  // A chunk can end in the middle of a character.
   const decoder = new TextDecoder()
   let rest = ''
   for (;;) {
     if (signal?.aborted) return
     const { size } = await stat(file)
-    // the file was truncated
+    // The file was truncated.
     if (size < at) at = 0
     if (size > at) {
       const handle = await open(file)

@@ -1,4 +1,4 @@
-// Counts the words of a text, and their different stems (Porter's algorithm).
+// Counts the words in a string, and their distinct stems (using Porter's algorithm).
 import { stemmer } from 'stemmer'
 
 process.on('message', (message) => {

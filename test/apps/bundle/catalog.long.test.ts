@@ -1,4 +1,4 @@
-/** Deploys through the command line, to hosts that fail, restart and join late. */
+/** Tests deploys through the CLI to hosts that fail, restart or join late. */
 import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
@@ -26,7 +26,7 @@ const broken = (tag: string): string => `throw new Error('${tag}')`
 const isRunning = ({ state }: Standing): boolean => state === 'running'
 const isFailed = ({ state }: Standing): boolean => state === 'failed'
 
-/** Runs `start --sign` with a program; resolves to all that it prints. */
+/** Deploys `program` with `start --sign`, and resolves to the command's stdout and stderr. */
 async function deploy(t: Test, { peer }: Hosted, program: string, ...more: string[]): Promise<string> {
   const cwd = await tempFolder(t)
   await writeFiles(cwd, { key: keys.privateKey, 'apps/zoo/w.js': program })
@@ -35,14 +35,14 @@ async function deploy(t: Test, { peer }: Hosted, program: string, ...more: strin
   return new Promise((done) => execFile(process.execPath, args, options, (_, out, err) => done(out + err)))
 }
 
-/** Deploys through the library; resolves to the order. */
+/** Deploys `program` through the API and starts it. Resolves to the ID of the start command. */
 async function order(t: Test, { host }: Hosted, version: number, program: string, name = app): Promise<string> {
   const source = await tempFolder(t)
   await writeFiles(source, { 'w.js': program, 'other.js': program })
   return host.run(name, { hash: await deployed(host, source, 'zoo', version, keys.privateKey) })
 }
 
-/** The answer of the app on this very peer, once it is offered. */
+/** Waits until this peer serves the app, then calls the app on this peer and returns the response. */
 async function answerOf({ peer }: Hosted, name = app): Promise<unknown> {
   await using work = new Dispatcher(peer)
   await until(() => work.workers(`apps/${name}`).some((worker) => worker.peer === peer.name))
@@ -54,7 +54,7 @@ async function end({ host, peer }: Hosted): Promise<void> {
   await peer.stop()
 }
 
-/** Another peer with the folders of one that has ended. */
+/** Starts a new host that reuses the directories of a stopped one. */
 function successor(t: Test, { folder }: Hosted, seeds: string[] = []): Promise<Hosted> {
   return hosted(t, { ...trusting, apps: join(folder, 'apps'), data: join(folder, 'data') }, seeds)
 }

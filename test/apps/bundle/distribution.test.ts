@@ -22,7 +22,10 @@ interface Depot {
   readonly work: Dispatcher
 }
 
-/** A peer with a store, and a supply unless another serves in its place. */
+/**
+ * Creates a peer with a store and a `Distribution`. The distribution isn't opened, so that a test can serve a fake one
+ * instead.
+ */
 async function depot(t: Test, seeds: readonly string[] = [], restMs = 200): Promise<Depot> {
   const peer = await served(t, {}, seeds)
   const work = new Dispatcher(peer)
@@ -31,7 +34,7 @@ async function depot(t: Test, seeds: readonly string[] = [], restMs = 200): Prom
   return { name: peer.name, store, supply: new AppDistributor(work, store, clock, restMs), work }
 }
 
-/** The first of them has an app, version 1. */
+/** Creates the first peer and stores version 1 of an app on it. */
 async function stocked(
   t: Test,
   bytes: number,
@@ -51,7 +54,7 @@ async function stocked(
 const never = new AbortController().signal
 
 long('eight peers receive an archive, and the first one sends only two copies', async (t) => {
-  // nobody gives again while this lasts, however busy the machine is
+  // Long enough that no peer's cooldown expires during the test, even on a busy machine.
   const restMs = 600_000
   const { first, kept, archive } = await stocked(t, 2 << 20, restMs)
   first.supply.open()

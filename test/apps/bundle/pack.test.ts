@@ -22,7 +22,7 @@ async function write(folder: string, files: Readonly<Record<string, string | Buf
   }
 }
 
-/** Packs a folder, and unpacks it as another peer would. */
+/** Packs a directory, then unpacks it as another peer would. */
 async function roundTrip(t: Test, folder: string, unpackIt = unpack) {
   const packed = await packApp(folder)
   t.teardown(() => packed[Symbol.asyncDispose]())
@@ -172,7 +172,10 @@ t.test('packages of a pnpm store find each other in the copy, even in a cycle', 
   t.equal(packed.files, 4, 'what is found above is not there again')
 })
 
-/** Names of frameworks, of editors, and those that Windows does not allow. */
+/**
+ * Unusual file names that frameworks and editors use. `local` adds names that don't work on every platform, such as
+ * Windows.
+ */
 const portable = ['@lib/helper.js', '@x.js', '[id].js', '+page.js', '$schema.js', '(group)/page.js', '#x.js', ' x', 'ü']
 const local = [
   'a:b',

@@ -24,7 +24,10 @@ const sources = {
 }
 const onLinux = { skip: process.platform !== 'linux' }
 
-/** Starts a process that claims an archive and begins a file. `held` says whether each of the two exists. */
+/**
+ * Starts a process that claims an archive and writes an unfinished file. `held()` reports whether each of the two files
+ * still exists.
+ */
 async function hostIn(t: Test, store: string, source: string) {
   await sweep(store)
   const file = await scriptFile(
@@ -100,7 +103,7 @@ for (const name of ['short', 'long'.repeat(40)]) {
     const store = join(await tempFolder(t), name)
     const { folder, kill } = await hostIn(t, store, sources.released)
     await kill()
-    // The name begins with a hash of the boot's id.
+    // Simulates a reboot, because the directory name starts with a hash of the boot ID.
     await rename(folder, join(store, 'hosts', '00000000-000000000000'))
     await sweep(store)
     await t.resolves(cp(store, await tempFolder(t), { recursive: true }))

@@ -112,7 +112,7 @@ t.test('opening removes leftovers of a crash, and keeps archives that a manifest
   await mkdir(join(folder, 'manifests', 'zoo', 'folder.json'))
   await writeFile(join(folder, 'manifests', 'stray'), 'x')
   await writeFile(join(folder, 'manifests', 'zoo', '7.json'), '{"text":"{')
-  // started without the key for once
+  // Simulates one start without the deploy key.
   const strict = await storeIn(folder, () => false, new ManifestVerifier([], 'telepathine'))
   t.strictSame(strict.all, [])
   const again = await storeIn(folder)

@@ -1,4 +1,4 @@
-/** How the shim assigns the messages of real programs to their tasks. */
+/** Tests how the shim matches the messages of real programs to their tasks. */
 import t, { type Test } from 'tap'
 import { isAlive } from '../../cli/fixtures/demo.js'
 import { Script, scriptFile, sourceOf } from '../../fixtures/script.js'
@@ -11,7 +11,7 @@ t.jobs = 4
 
 const uncertain = /zoo\/w sent a message that cannot be matched to a task: export the handler/
 
-/** Collects `size` tasks, and answers the last one first. */
+/** Source that collects `size` tasks, then responds to them in reverse order. */
 const reversing = `const batch = []
 const take = (task, send) => {
   batch.unshift(task)
@@ -23,7 +23,10 @@ port.on('message', (task) => take(task, (id) => port.postMessage(id)))`)
 const inChild = JSON.stringify(`${reversing}
 process.on('message', (task) => take(task, (id) => process.send(id)))`)
 
-/** Programs whose `submit(task)` leads to `done(id)` in the context of the task that came first. */
+/**
+ * Programs in which `submit(task)` eventually calls `done(id)` in the async context of the first task, whichever task
+ * the result belongs to.
+ */
 const carriers = {
   'a thread': `let thread
     const submit = (task) => {
@@ -73,7 +76,7 @@ const named = `const replies = new Map()
   process.on('message', (task) => { replies.set(task.id, process.send.forTask()); submit(task) })`
 
 for (const [name, carrier] of Object.entries(carriers)) {
-  // a queue of the app itself leaves no trace
+  // The shim can't detect that tasks share an in-memory queue.
   if (!name.includes('queue')) {
     t.test(`tasks that share ${name} fail instead of receiving each other's answers`, async (t) => {
       const { ask, printed } = await running(t, `${carrier}\n${plain}`)
@@ -388,7 +391,10 @@ t.test('a declared function of any form is the handler', async (t) => {
   t.equal(await (await running(t, program, {}, 'w.mjs')).ask(1), 1)
 })
 
-/** Ends by itself after SIGTERM. Its child prints a line after that end, and has to be killed. */
+/**
+ * Source of an app that exits normally after SIGTERM. Its child process prints a line once the app has exited, and has
+ * to be killed.
+ */
 const polite = `const code = \`process.on('SIGTERM', () => {}); setInterval(() => {}, 1000); console.log(process.pid)
     process.stdout.on('error', () => {})
     process.stdin.resume().on('end', () => setTimeout(console.log, 100, 'child saved'))\`
@@ -417,7 +423,7 @@ t.test('the child of an app that ends by itself does not outlive a killed peer',
   await t.resolves(until(() => !isAlive(pid)))
 })
 
-/** Starts a process that hosts `zoo/w`, and waits for the app's first line. */
+/** Starts a process that hosts `zoo/w`, and waits for the app's first line of output. */
 async function peerWithApp(t: Test, folder: string): Promise<Script> {
   const peer = new Script(
     t,

@@ -12,7 +12,9 @@ import { writeFiles } from '../fixtures/hosts.js'
 
 const jobs = 'apps/zoo/job'
 
-/** Writes a file each time that it begins a job; the job's number and how often it was begun make the file's name. */
+/**
+ * App source that defines `begin(n)`, which records each run of a job in a file named after the job and the run number.
+ */
 const head = `
 const { existsSync, writeFileSync } = require('node:fs')
 const begin = (n) => {
@@ -25,7 +27,10 @@ const begin = (n) => {
 const when = (test, act) => test() ? act() : setTimeout(when, 5, test, act)
 `
 
-/** A peer with a queue and an app that takes jobs from it; what they began can be counted. */
+/**
+ * Creates a peer with a queue and a host for an app that runs its jobs. `beginnings(n)` counts how often job `n` was
+ * started.
+ */
 async function atWork(t: Test, program: string) {
   const folder = await tempFolder(t)
   await writeFiles(folder, { 'apps/zoo/job.js': head + program, 'apps/zoo/begun/.keep': '' })
@@ -150,7 +155,7 @@ t.test('jobs of a process that is replaced as stuck keep their attempts', async 
   const gone = new AbortController()
   const bad = work.request(jobs, 'bad', { signal: gone.signal })
   await until(() => existsSync(join(folder, 'begun/bad-1')))
-  // the 30 seconds that a stuck process has pass in 15 steps of a millisecond
+  // Shortens the 30-second timeout for a stuck process to 15 checks of 1 ms each.
   const { clock } = getPeerPort(peer)
   const { after } = clock
   t.teardown(() => void Object.assign(clock, { after }))

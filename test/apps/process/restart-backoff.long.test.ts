@@ -1,4 +1,4 @@
-/** Which failed starts a slot retries. */
+/** Tests which startup failures a slot retries. */
 import { once } from 'node:events'
 import { rm } from 'node:fs/promises'
 import { type AddressInfo, createServer } from 'node:net'
@@ -10,7 +10,7 @@ import { until } from '../../fixtures/until.js'
 import { writeFiles } from '../fixtures/hosts.js'
 import { echo, order, running, slotFor } from '../fixtures/slots.js'
 
-/** Skips the pauses between retries, and records how long they would have been. */
+/** Skips the delays between retries, and records how long they would have been. */
 function withoutPauses(t: Test) {
   const pauses: number[] = []
   const crashed = stub(RestartBackoff.prototype, 'recordCrash').callsFake(function (this: RestartBackoff, upMs) {

@@ -1,4 +1,4 @@
-/** Exported handlers, and when an app takes tasks. */
+/** Tests exported handlers, and when an app is ready for tasks. */
 import { existsSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -147,7 +147,7 @@ t.test('a listener receives tasks only after its module has finished', async (t)
 })
 
 t.test('a listener beside an endless top level receives tasks with a hint, and at once after a crash', async (t) => {
-  // the clock of the first process runs a hundred times as fast, and that of the second stands still
+  // The clock runs 100 times faster in the first process, and is frozen in the second.
   const program = `const now = performance.now.bind(performance)
     const fs = await import('node:fs')
     const pace = fs.existsSync('ran') ? 0 : 100
@@ -184,7 +184,10 @@ t.test('a task that is cancelled during a slow start does not replace the proces
   t.equal(await ask(0), pid)
 })
 
-/** Blocks its process until the file that a task names exists. Answers with the number of tasks so far. */
+/**
+ * Source that blocks the event loop until the file named by the task exists, then returns the number of tasks run so
+ * far.
+ */
 const blocking = `let count = 0
 async function block(file) {
   while (!require('fs').existsSync(file)) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5)

@@ -67,7 +67,7 @@ t.test('sends and receives large messages', async (t) => {
 t.test('a stream is in order, and ends by a call, a pause or an abort', async (t) => {
   const { runner, news } = await zoo(t, 'stream', { idleMS: 100 })
   await runner.start()
-  // on a busy machine, the app can pause for longer than idleMS by itself
+  // Uses fake timers, because on a busy machine the app could stall for longer than `idleMS`.
   const clock = useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'], shouldClearNativeTimers: true })
   t.teardown(() => clock.restore())
   for (const silent of [false, true]) {
@@ -95,7 +95,7 @@ t.test('the app sees that a task was cancelled', async (t) => {
   await runner.start()
   const gone = new AbortController()
   const answer = runner.run({ abort: 'it' }, task({ signal: gone.signal }))
-  await runner.run({}, task()) // the first is under way by then
+  await runner.run({}, task()) // Ensures the first task has started.
   gone.abort()
   await t.rejects(answer, { code: 'ERR_ABORTED', name: 'AbortError' })
   await until(() => printed.includes('aborted it'))
@@ -296,7 +296,8 @@ long('limits the length of a line, and passes on a burst of news', async (t) => 
   await runner.run({ prints: 64 }, task())
   await runner.run({ chats: 300 }, task())
   await until(() => news.length >= 300)
-  // by its answer all that it said before is through: what is stopped while it speaks dies with a complaint
+  // This response proves that all earlier messages were delivered. An app that is stopped while it is still sending
+  // would print an error.
   await runner.run({}, task())
   await runner.stop()
   await until(() => printed.length > 0)

@@ -1,4 +1,4 @@
-/** When a new version ends the old one, and where the tasks of a blocked app wait. */
+/** Tests when a new version replaces the old one, and where the tasks of a blocked app wait. */
 import { once } from 'node:events'
 import { rm, symlink } from 'node:fs/promises'
 import { type AddressInfo, createServer } from 'node:net'
@@ -48,7 +48,7 @@ t.test('a version that never takes tasks ends the old one after the time for the
 const open = 'setInterval(() => {}, 1000)'
 const idle = `${open}; module.exports = (task) => task`
 
-/** The hand-over ends at once. */
+/** A clock that makes the handoff timeout expire immediately. */
 const impatient: typeof clock = { ...clock, after: (ms, run) => clock.after(ms === handoffTimeoutMs ? 1 : ms, run) }
 
 for (const [kind, file, program, error] of [

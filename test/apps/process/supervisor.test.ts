@@ -33,7 +33,7 @@ t.test('the state of an old version is never published for a new order', async (
   await stands(({ state }) => state === 'failed')
   t.match(slot.standing, { order: bad.order, error: /bad/, tried: true, version: 1 })
   t.match(await ask(), { pid: before?.pid }, 'it still runs')
-  // lost when its end is known; what is asked before that would be lost as well
+  // Waits until the exit is detected, because a task sent before then would be lost too.
   const lost = t.rejects(ask('say nothing'), { code: 'ERR_PEER_LOST' })
   process.kill(before?.pid as number, 'SIGKILL')
   await lost

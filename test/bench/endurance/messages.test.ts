@@ -1,7 +1,10 @@
 import t from 'tap'
 import { type Incarnation, MessageModel } from '../../../bench/endurance/messages.js'
 
-/** A sender says an event each second, from 1 s to 40 s. Each lasts 20 s. A newcomer hears those with these numbers. */
+/**
+ * Checks a joining peer that receives the event numbers in `heard`. The sender publishes one event per second, from 1 s
+ * to 40 s, each with a TTL of 20 s.
+ */
 function judge(heard: number[], startedAt = 25_000, joinedAt = startedAt + 500) {
   const saidAt = Array.from({ length: 40 }, (_, i) => (i + 1) * 1_000)
   const sender: Incarnation = { serial: 0, name: 'a', startedAt: 0, joinedAt: 0, saidAt, latest: new Map() }

@@ -84,7 +84,7 @@ t.test('each guide has its title, its anchors and one place in the sidebar', asy
 
 t.test('in Chromium', withoutChromium, async (t) => {
   const types: Record<string, string> = { '.html': 'text/html', '.css': 'text/css', '.svg': 'image/svg+xml' }
-  // GitHub Pages serves a project below its name.
+  // GitHub Pages serves a project under a path with the project's name.
   const server = createServer(({ url = '' }, response) => {
     const file = join(site, url.replace('/project/', ''))
     if (url === '/favicon.ico') return response.end()

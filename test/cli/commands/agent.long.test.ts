@@ -5,7 +5,7 @@ import t, { type Test } from 'tap'
 import { fileMs } from '../../fixtures/limits.js'
 import { Script, top } from '../../fixtures/script.js'
 
-/** A folder with these files, which goes with the test. */
+/** Creates a temporary directory with the given files, and removes it after the test. */
 async function folder(t: Test, files: Readonly<Record<string, string>>): Promise<string> {
   const path = await mkdtemp(join(tmpdir(), 'telepathine-agent-'))
   t.teardown(() => rm(path, { recursive: true, force: true }))
@@ -27,7 +27,7 @@ async function agent(t: Test, path: string, ...args: string[]): Promise<Script &
   return Object.assign(script, { up: JSON.parse(script.lines[0] ?? '{}') as Up })
 }
 
-/** What a mapper prints when these lines are typed. */
+/** Runs the mapper shell with the given input lines, and waits for it to exit. */
 async function shell(t: Test, seed: string, ...typed: string[]): Promise<Script> {
   const script = new Script(t, 'lib/cli/main.ts', ['mapper', '--seed', seed])
   script.child.stdin?.end(typed.map((line) => `${line}\n`).join(''))
@@ -40,7 +40,7 @@ t.jobs = 2
 t.setTimeout(fileMs)
 
 t.test('the example of the original runs with its files in JavaScript, and its requests as they stand', async (t) => {
-  // Ruby's `class Mock < Nanite::Actor … end` and `Nanite::Dispatcher.register(Mock.new)`
+  // The equivalent of Ruby's `class Mock < Nanite::Actor … end` and `Nanite::Dispatcher.register(Mock.new)`.
   const path = await folder(t, {
     'actors/mock.js': `
 class Mock extends Nanite.Actor {

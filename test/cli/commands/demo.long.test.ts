@@ -2,7 +2,7 @@ import t from 'tap'
 import { Script } from '../../fixtures/script.js'
 import { isAlive, pidsOf } from '../fixtures/demo.js'
 
-/** What a line of the demo says: its title, and the milliseconds it took. */
+/** Parses the demo's output into the durations of each step, in milliseconds, by step title. */
 function stepsOf(lines: readonly string[]): Map<string, number[]> {
   const steps = new Map<string, number[]>()
   for (const line of lines) {

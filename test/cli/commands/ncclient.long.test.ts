@@ -5,7 +5,7 @@ import type { NCServer } from '../../../lib/netcluster/index.js'
 import { Script } from '../../fixtures/script.js'
 import { on, serve } from '../../netcluster/fixtures/channels.js'
 
-/** What the shell answers to lines from a pipe. */
+/** Pipes the lines to the ncclient shell, and returns its exit code and output. */
 async function shell(t: Test, server: NCServer, ...lines: string[]) {
   const path = join(server.socketdir, 'client.json')
   await writeFile(path, JSON.stringify({ socketdir: server.socketdir }))

@@ -80,7 +80,7 @@ t.test('a peer that cannot have its queue or its keys ends before others see it'
 })
 
 t.test('a peer that is still starting ends at the first signal', async (t) => {
-  // takes the connection and says nothing
+  // This broker accepts the connection but never responds.
   const broker = createServer().listen(0, '127.0.0.1')
   await once(broker, 'listening')
   const connected = new Promise((resolve) => broker.once('connection', resolve))
@@ -133,7 +133,8 @@ t.test('rejects a peer with another key, and both peers report it', async (t) =>
     })
   const [a, b] = [await peer(port, 'a'.repeat(43)), await peer(port + 1, `b${'a'.repeat(42)}`, `:${port}`)]
   await until(() => /no network key in common/.test(a.stderr) && /no network key in common/.test(b.stderr))
-  // Datagrams may be refused before the connection. The first gets its own line, and this line counts the others.
+  // Datagrams may be rejected before the connection is. The first rejection gets its own line, and this line counts the
+  // rest.
   t.match(a.stderr, /^telepathine: rejected 127\.0\.0\.1:\d+: no network key in common( \(and \d+ more\))?$/m)
 })
 
@@ -210,7 +211,7 @@ for (const [setting, flags, env, expectedShares] of [
       const args = ['peer', `:${peer.port}`, ...seeds, '--no-apps', '--data', data, ...flags]
       const script = new Script(t, 'lib/cli/main.ts', args, env)
       t.ok(await script.prints((lines) => lines.length > 0), script.stderr)
-      // The API also accepts additions before the peer has joined, and those create a share.
+      // The API also accepts increments before the peer has joined, and those create a new share.
       await until(async () => (await ask(peer, '/readyz')).status === 200)
       return script
     }
@@ -254,7 +255,7 @@ t.test('what is said and set can be followed', async (t) => {
   const peer = await served(t)
   const hear = new Script(t, 'lib/cli/main.ts', ['hear', peer.name, 'order:*', '--count', '2'])
   const know = new Script(t, 'lib/cli/main.ts', ['know', peer.name, '--json'])
-  // each is known to listen once it prints; so it is told again until it does
+  // A command's first output is the only sign that it has subscribed, so keep publishing until then.
   const telling = setInterval(() => {
     peer.set('key', { n: 1 })
     peer.say('order:new', { id: 1 })

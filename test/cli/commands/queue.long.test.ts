@@ -13,7 +13,7 @@ t.setTimeout(fileMs)
 
 const token = 'long-secret'
 
-/** A peer with a queue, and what asks it. */
+/** Starts a peer with a queue. The returned `run` function runs the `queue` command against it. */
 async function asked(t: Test) {
   const { peer, work } = await queued(t, { http: { token } })
   const run = (...args: string[]) => telepathine(t, ['queue', peer.name, ...args], { TELEPATHINE_TOKEN: token })

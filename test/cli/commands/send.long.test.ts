@@ -17,7 +17,7 @@ async function folder(t: Test): Promise<string> {
   return path
 }
 
-/** A peer in a process of its own, with its queue in a folder; and what asks it. */
+/** Starts a peer in a child process, with an embedded queue under `path`. */
 async function queued(t: Test, path: string, port: number, ...args: string[]) {
   const folders = ['--data', join(path, 'data'), '--queue', `file:${join(path, 'queue')}`]
   const script = new Script(t, 'lib/cli/main.ts', ['peer', `:${port}`, ...folders, ...args])
@@ -68,7 +68,7 @@ process.on('message', (n) => {
   await queued(t, path, port, '--apps', join(path, 'apps'))
   const send = (task: string, ...more: string[]) =>
     telepathine(t, ['send', `:${port}`, 'apps/mill/double', task, '--durable', '--wait', ...more])
-  // nobody does it yet
+  // No worker is running yet.
   const early = send('21')
   const start = await telepathine(t, ['start', `:${port}`, 'apps/mill/double'])
   t.equal(start.code, 0, start.stderr)

@@ -77,7 +77,7 @@ for (const [args, said] of [
 }
 
 t.test('a process that never reports a large heap starts itself only once', async (t) => {
-  // the third process ends the chain
+  // A third process would exit with code 3, which prevents an endless chain.
   const preload = `require('node:v8').getHeapStatistics = () => ({ heap_size_limit: 1 })
     require('node:module').syncBuiltinESMExports()
     if (require('node:worker_threads').isMainThread && (process.env.CHAIN += '.').length > 2) process.exit(3)`

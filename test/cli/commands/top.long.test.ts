@@ -50,7 +50,7 @@ const isLinux = process.platform === 'linux'
 
 t.test('in a terminal: live, through the loss of its peer, until q', { skip: !isLinux }, async (t) => {
   const peer = await served(t)
-  // `script` of util-linux gives a terminal to what it runs
+  // The `script` command from util-linux runs its argument in a pseudoterminal.
   const command = `stty rows 20 cols 90; ${process.execPath} --import tsx lib/cli/main.ts top ${peer.name}`
   const inTerminal = await scriptFile(
     t,

@@ -12,7 +12,7 @@ import { start } from '../../../lib/cli/commands/start.js'
 import { warnAboutIgnoredOptions } from '../../../lib/cli/common/ignored-options.js'
 import { scriptFile } from '../../fixtures/script.js'
 
-/** Parses a command line without running the command, and returns its warnings without their common words. */
+/** Parses a command line without running the command, and returns its warnings with the boilerplate removed. */
 async function warningsFor(line: string, env: NodeJS.ProcessEnv = {}): Promise<string[]> {
   const program = new Command().exitOverride()
   for (const add of [entities, keygen, peer, queue, schedules, send, simulate, start]) add(program)

@@ -30,7 +30,7 @@ async function mockPeer(t: Test, listener: RequestListener): Promise<string> {
   return `:${(server.address() as AddressInfo).port}`
 }
 
-/** A peer that accepts an order for the app `a/b`, but never responds to the request `stallsAt`. */
+/** Starts a mock peer that accepts commands for the app `a/b`, but never responds to the request `stallsAt`. */
 async function stallingPeer(t: Test, stallsAt: string) {
   const stalled = deferred()
   const address = await mockPeer(t, ({ method, url }, response) => {
@@ -117,7 +117,7 @@ t.test('hear applies backpressure, and accounts for every event', posix, async (
   await until(() => (peer.say('ready'), script.stdout !== ''))
   script.child.stdout?.pause()
   const count = 100
-  // Each event has its own turn and round trip, so that only a stalled command makes the peer drop any.
+  // Each event gets its own event loop iteration and round trip, so the peer drops events only if the command stalls.
   for (let i = 0; i < count; i++) {
     peer.say('large', value, 0)
     await ask(peer, '/healthz')
@@ -138,7 +138,7 @@ t.test('a command that fails still gives a slow reader all of its output', posix
   const script = new Script(t, main, ['hear', address])
   script.child.stdout?.pause()
   await script.prints(() => script.stderr.includes('has stopped'))
-  // This command takes longer than a failed command lingers.
+  // Run a command that takes longer than a failed command waits before it exits.
   await telepathine(t, ['stop', (await stallingPeer(t, 'GET /apps')).address, 'a/b', '--timeout', '2'])
   script.child.stdout?.resume()
   t.equal(await script.ended, 1)

@@ -15,7 +15,7 @@ t.setTimeout(fileMs)
 const main = 'lib/cli/main.ts'
 const linux = { skip: process.platform !== 'linux' && 'needs /dev/full and ulimit' }
 const toFullDisk = ['sh', '-c', 'exec "$@" >/dev/full', 'sh']
-/** A file size limit stands in for a disk that fills up. It leaves room for the transpiler's cache. */
+/** A file size limit simulates a full disk. It is large enough for the transpiler's cache. */
 const limitBytes = 4 << 20
 const toLimitedFile = (file: string) => ['sh', '-c', `ulimit -f ${limitBytes / 512}; exec "$@" >>"$0"`, file]
 

@@ -39,7 +39,7 @@ t.test('a peer warns about the settings in effect, and says where each came from
   t.notMatch(stderr, /SECRET|option cluster/)
 })
 
-/** Starts a command in a new working directory, which is where a mistaken path ends up. */
+/** Starts a command in a new working directory, so that mistyped relative paths are created there. */
 async function startIn(t: Test, args: readonly string[], env = {}): Promise<{ cwd: string; script: Script }> {
   const cwd = await realpath(await socketFolder(t))
   const through = ['sh', '-c', 'cd "$0" && exec "$@"', cwd]

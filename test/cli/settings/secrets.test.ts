@@ -5,7 +5,7 @@ import { program } from '../../../lib/cli/program.js'
 import { reveals, firstSeed, secretsFor } from '../../fixtures/secrets.js'
 import { leakOf, type Mistake, placesIn, runMistake, validArguments } from '../fixtures/misplace.js'
 
-/** Returns a function that resolves to the stderr of a command line. It stops before the command's action. */
+/** Returns a function that parses a command line, without running the command, and resolves to its stderr. */
 function parser(t: Test): (mistake: Mistake) => Promise<string> {
   const folder = t.testdir()
   let isOn = true

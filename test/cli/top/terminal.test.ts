@@ -3,7 +3,7 @@ import type { ReadStream, WriteStream } from 'node:tty'
 import t from 'tap'
 import { Terminal, type KeyAction } from '../../../lib/cli/top/terminal.js'
 
-/** A terminal that somebody else has. */
+/** Creates mock input and output streams of a terminal. */
 function streams() {
   const modes: boolean[] = []
   const input = Object.assign(new EventEmitter(), {

@@ -4,7 +4,7 @@ import { renderFrame, type FrameSpec } from '../../../lib/cli/watch/screen.js'
 import type { Film } from '../../../simulation/watch/film.js'
 import { madeUpFilm } from '../../simulation/fixtures/films.js'
 
-/** A frame on 80×24, less the heading and the footer. Lines that are too long are not cut. */
+/** Renders a frame for an 80×24 terminal, minus the heading and the footer. Long lines are not truncated. */
 function frame(film: Film, shot: Partial<FrameSpec> = {}): string[] {
   const lines = renderFrame({ film, atMs: 500, caption: 1, firstCaption: 0, columns: 80, rows: 21, ...shot })
   return lines.map((line) => renderLine(line, Infinity, false))

@@ -3,7 +3,10 @@ import t from 'tap'
 import { Semaphore } from '../../../lib/common/async/semaphore.js'
 import { deferred } from '../../../lib/common/async/wait.js'
 
-/** Starts a holder for each weight. `end` ends one, and returns the numbers of all that have begun. */
+/**
+ * Requests the semaphore once for each weight. `end` finishes one holder, and returns the indexes of all holders that
+ * have started.
+ */
 function holders(semaphore: Semaphore, weights: number[]) {
   const begun: number[] = []
   const gates = weights.map(() => deferred())

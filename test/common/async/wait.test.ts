@@ -28,7 +28,7 @@ t.test('each end of a wait has its result, and leaves nothing behind', async (t)
     if (end === 'result') step.resolve(7)
     else if (end === 'time') timers.fire()
     else if (end === 'signal') abort.abort()
-    // after another end, this must not be an unhandled rejection
+    // If the wait has already settled, this must not cause an unhandled rejection.
     step.reject('no')
     t.equal(await waiting, expected, `${end}`)
     t.strictSame([timers.size, getEventListeners(abort.signal, 'abort')], [0, []])

@@ -24,7 +24,7 @@ class Reported extends Error {
 }
 
 interface Wrapper {
-  /** Levels of MessagePack around the inner value. */
+  /** Number of MessagePack nesting levels that the wrapper adds. */
   readonly levels: number
   readonly wrap: (inner: unknown) => unknown
   readonly unwrap: (outer: never) => unknown
@@ -41,7 +41,7 @@ const wrappers = {
   reported: { levels: 0, wrap: (json) => Object.assign(new Reported(), { json }), unwrap: (outer: unknown) => outer },
 } satisfies Record<string, Wrapper>
 
-/** Innermost values, with the levels that they take themselves. */
+/** Innermost values, each with the number of nesting levels that it adds. */
 const leaves: readonly (readonly [value: unknown, levels: number])[] = [
   [1, 0],
   ['text', 0],
@@ -132,7 +132,7 @@ t.test('many references to one large part are refused before they are encoded', 
     new RegExp(large),
     Object.assign(new Reported(), { json: large }),
   ]
-  // the exact size is known only after encoding
+  // Only the early check says "more than". After encoding, the error would give the exact size.
   const early = { code: 'ERR_TOO_LARGE', message: /^value is more than/ }
   for (const part of parts)
     t.throws(

@@ -1,4 +1,6 @@
-/** Jest gives the library the `Uint8Array` of Node.js, and the other typed arrays of its own realm. */
+/**
+ * Under Jest, the library sees `Uint8Array` from the Node.js realm, but the other typed arrays from Jest's own realm.
+ */
 import { runInNewContext } from 'node:vm'
 import t from 'tap'
 

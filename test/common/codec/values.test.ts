@@ -240,14 +240,14 @@ t.test('invalid bytes are refused: wrong counts, deep nesting, unknown extension
     [0x01, 0x02],
     [0xa5, 0x61],
     Array.from({ length: 200 }, () => 0x91),
-    // records, references and bundles of strings, which the decoder knows and we do not use
+    // Records, references and bundled strings, which the decoder supports but this library doesn't use.
     [0xd4, 0x72, 0x40, 0x91, 0xa1, 0x61, 0x01],
     [0xd6, 0x69, 0, 0, 0, 1, 0x90],
     [0xd6, 0x70, 0, 0, 0, 1],
     [0xd6, 0x62, 0, 0, 0, 9],
     [0xc7, 1, 0x73, 0, 0x90],
     [0xd4, 0x55, 0],
-    // extensions of ours that hold nonsense
+    // Supported extensions with invalid content.
     [0xd4, 0x6d, 0, 0x01],
     [0xd4, 0x78, 0, 0x92, 0xa1, 0x28, 0xa0],
     [0xd5, 0x74, 0x63, 0],

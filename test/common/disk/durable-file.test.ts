@@ -7,7 +7,7 @@ import t, { type Test } from 'tap'
 import { createDurableFile } from '../../../lib/common/disk/durable-file.js'
 import { isWindows } from '../../fixtures/platform.js'
 
-/** Lets `open` return handles on which these methods throw. */
+/** Stubs `open` to return file handles on which the given methods reject. */
 function openWithout(t: Test, ...methods: (keyof FileHandle)[]) {
   const { open } = files
   const opened = stub(files, 'open').callsFake(async (...values) => {

@@ -7,7 +7,7 @@ import { warningsOf } from '../../fixtures/warnings.js'
 const settings = { cluster: 'büro', seeds: ['a:1', 'b:2'] }
 const json = JSON.stringify(settings, null, 2)
 
-/** The bytes of a text in another encoding. */
+/** `utf16` and `latin1` encode a string in an encoding other than UTF-8. */
 const utf16 = (text: string): Buffer => Buffer.from(text, 'utf16le')
 const latin1 = (text: string): Buffer => Buffer.from(text, 'latin1')
 

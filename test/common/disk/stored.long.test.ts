@@ -23,15 +23,15 @@ import { copyOf, unwritten, written } from '../fixtures/written.js'
 
 t.setTimeout(fileMs)
 
-/** Whether a release is 1.2.0 or later: it has PostgreSQL, entities and schedules with ids. */
+/** Whether a release is 1.2.0 or later, and so supports PostgreSQL, entities and schedules with IDs. */
 const isLater = ({ commit }: { commit: string }): boolean => releases.slice(2).some((each) => each.commit === commit)
 
 type Verifier = typeof ManifestVerifier
 
-/** What a reader does with the formats that 1.1.0 added. */
+/** Whether the formats added in 1.1.0 are absent from the queue, used by the reading release, or ignored by it. */
 type Additions = 'absent' | 'used' | 'ignored'
 
-/** Opens a queue that `fixtures/queue-writer.ts` left, finds its outcomes, and does its jobs. */
+/** Opens a queue written by `fixtures/queue-writer.ts`, checks its stored outcomes, and runs its remaining jobs. */
 async function finishJobs(
   t: Test,
   folder: string,
@@ -73,7 +73,7 @@ async function finishJobs(
   return work
 }
 
-/** Finds the formats that 1.2.0 added: the state of an entity, and a schedule with an id. */
+/** Checks the formats added in 1.2.0: entity state, and a schedule with an ID. */
 async function findEntityAndSchedule(t: Test, work: telepathineWork.Dispatcher): Promise<void> {
   const Room = defineEntity('room', { state: (): string[] => [], methods: { posts: (room) => room.state } })
   t.strictSame(await new Entities(work, Room).get('tea').posts(), ['hello'])
@@ -81,7 +81,7 @@ async function findEntityAndSchedule(t: Test, work: telepathineWork.Dispatcher):
   t.match(schedule, { name: 'weekly', when: '0 8 * * MON', isPaused: true })
 }
 
-/** Finds the locks, schedules, pauses, rate limits and jobs of version 2 in a queue, and removes them. */
+/** Checks and then clears a queue's locks, schedules, paused job names, rate limits and jobs in format version 2. */
 async function useAdditions(
   t: Test,
   work: telepathineWork.Dispatcher,
@@ -90,7 +90,7 @@ async function useAdditions(
 ): Promise<void> {
   const outcomeOf = (name: string): Promise<unknown> => work.outcome(token(name), { timeout: 20_000 })
   const infoOf = async (name: string): Promise<unknown> => (await work.queues()).find((info) => info.name === name)
-  // the writer's clock was ahead, so only the stored tokens make these higher
+  // The writer's clock was ahead, so the new fencing tokens are higher only if the stored ones were read.
   for (const name of ['released', 'held']) {
     t.ok(await queue.lock(name, (hold) => hold.token > Number(token(`${name}Lock`))), `token of the ${name} lock`)
   }
@@ -107,7 +107,8 @@ async function useAdditions(
   await t.rejects(outcomeOf('timed'), { code: 'ERR_HANDLER', message: 'the attempt took longer than 1 ms' })
   t.match(await work.dead('timed'), [{ token: token('timed') }])
   t.equal(await outcomeOf('before'), 'before')
-  // only now: an old job that comes too early is put back for long
+  // Serve these jobs only now, because an old job that is picked up before its dependency finishes is postponed for a
+  // long time.
   work.serve('after', (input) => input, { durable: true })
   t.equal(await outcomeOf('after'), 'after')
   await t.rejects(outcomeOf('afterFailure'), { message: new RegExp(token('timed')) })

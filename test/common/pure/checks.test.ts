@@ -17,7 +17,7 @@ import { tune } from '../../fixtures/checks.js'
 const owner = { expire() {} }
 const value = Uint8Array.of(1, 2, 3)
 
-/** The items that the checks of a growing table look at. */
+/** Returns the total number of items that self-checks visit while a table grows by one item per change. */
 function checkedItems(changes: number): number {
   let size = 0
   let items = 0
@@ -41,7 +41,7 @@ t.test('no table is checked outside of the self-check mode', async (t) => {
   t.equal(checkedItems(10_000), 0)
 })
 
-/** Each damages a table, and returns a function that makes a valid change. */
+/** Each function corrupts a data structure, and returns a function that makes a valid change to it. */
 const damages: Record<string, () => (i: number) => unknown> = {
   'the versions of a log rise': () => {
     const table = new KeyTable(new Expiry(), owner, 1, false)

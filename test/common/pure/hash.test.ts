@@ -2,7 +2,7 @@ import t from 'tap'
 import { hash32, mix32 } from '../../../lib/common/pure/hash.js'
 
 t.test('mix32 matches MurmurHash3, and has no collisions among 50,000 numbers', async (t) => {
-  // fmix32 of the reference implementation
+  // The expected values come from `fmix32` in the reference implementation.
   t.equal(mix32(0), 0)
   t.equal(mix32(1), 0x514e28b7)
   t.equal(mix32(0xffff_ffff), 0x81f16f39)

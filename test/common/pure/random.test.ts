@@ -29,7 +29,7 @@ t.test('numbers are in range and evenly distributed', async (t) => {
     assert.ok(unit >= 0 && unit < 1)
     sum += unit
   }
-  // 1,900 .. 2,100 is more than two standard deviations each way, and the seed is fixed.
+  // The bounds are more than three standard deviations from the mean, and the seed is fixed.
   for (const count of counts) t.ok(count > 1_850 && count < 2_150, String(count))
   t.ok(Math.abs(sum / 20_000 - 0.5) < 0.01)
   t.equal(random.below(1), 0)

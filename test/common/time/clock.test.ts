@@ -1,7 +1,7 @@
 import t from 'tap'
 import { SuspendAwareTime } from '../../../lib/common/time/clock.js'
 
-/** A machine with clocks that the test controls. */
+/** Simulates a machine whose clocks the test controls. */
 function machine() {
   const at = { monotonic: 1_000, wall: 1_700_000_000_000, sinceBoot: 50_000 }
   const pass = (ms: number): void => {

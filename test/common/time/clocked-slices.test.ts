@@ -4,7 +4,10 @@ import { ClockedSlices } from '../../../lib/common/time/clocked-slices.js'
 
 const all = Array.from({ length: 600 }, (_, i) => i)
 
-/** `counts` runs all turns. It resolves to the number of finished steps before the first turn, and after each. */
+/**
+ * Creates a `ClockedSlices` with a manual scheduler. `counts` runs every scheduled slice, and resolves to the number of
+ * finished steps before the first slice and after each one.
+ */
 function sample() {
   const [waiting, done] = [[] as (() => void)[], [] as number[]]
   const slices = new ClockedSlices({ soon: (run) => (waiting.push(run), () => undefined) }, 200)

@@ -14,7 +14,7 @@ class Item implements Timed {
   }
 }
 
-/** A clock that jumps, as a blocked event loop does, and then fires the timers that are due. */
+/** A fake clock that jumps forward, like a blocked event loop, and then fires the timers that are due. */
 class JumpingClock {
   ms = 0
   readonly timers = new Map<object, { readonly at: number; readonly run: () => void }>()

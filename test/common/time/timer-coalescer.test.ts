@@ -1,7 +1,7 @@
 import t from 'tap'
 import { TimerCoalescer } from '../../../lib/common/time/timer-coalescer.js'
 
-/** A pulse on a clock that only `pass` advances. */
+/** Creates a `Pulse` with a fake clock that only `pass` advances. */
 function setUp() {
   let now = 0
   let timersSet = 0

@@ -2,7 +2,7 @@ import t from 'tap'
 import { diagnose, shortNames } from '../../../lib/dashboard/data/diagnosis.js'
 import type { PeerRow, MembershipUpdateRow } from '../../../lib/http/live/protocol.js'
 
-/** A row of a peer, with defaults. */
+/** Creates a row of the peers table, with default values. */
 function peer(key: string, state: PeerRow['state'] = 'alive', since = 0): PeerRow {
   const rest = { incarnation: 1, place: 0, phi: null, muteSince: null, version: 1, keys: 0, bytes: 0, metadata: '' }
   return { key, state, since, ...rest }

@@ -13,7 +13,7 @@ long('a slow engine gets each request of the upkeep once, and calls get in betwe
   const values = cluster.valuesOf(peer)
   let [last, unanswered, most] = [Promise.resolve(), 0, 0]
   const lists: string[] = []
-  // one request after the other, at 100 a second; leases have a lane of their own
+  // Serve requests sequentially at 100 per second, except for leases, which bypass that queue.
   for (const name of ['get', 'replace', 'keys'] as const) {
     const call = values[name].bind(values) as (group: string, ...rest: unknown[]) => Promise<never>
     values[name] = async (group: string, ...rest: unknown[]) => {

@@ -44,7 +44,7 @@ t.test('kept entities open again after all processes were killed, and the others
   cluster.sim.crash(1)
   cluster.log.length = 0
   cluster.install(cluster.sim.restart(0))
-  // it does not know the other peer, so it waits out that lease of 5 s
+  // The restarted peer doesn't know the other one, so it waits for that peer's 5 s lease to expire.
   await cluster.sim.run(9_000)
   t.strictSame(
     cluster.log.toSorted(),
@@ -98,7 +98,7 @@ for (const [name, stop] of Object.entries(stops)) {
   })
 }
 
-/** The only host has one open entity, whose `close` hook takes `hookMs`. */
+/** Creates a single host with one open entity, whose `close` hook takes `hookMs`. */
 async function hostWithHook(hookMs: number, idleMS = 600_000) {
   const define = ({ sleep }: Place) =>
     defineEntity('doc', {
@@ -186,7 +186,7 @@ t.test('a method that is abandoned after its timeout causes a warning', async (t
   t.match(await warningsOf(() => cluster.sim.run(31_000)), [/a method of "counter" was abandoned.*finish sooner/])
 })
 
-/** The only host of a type with large results and events, and a second peer that only calls. */
+/** Creates a single host for an entity type with large results and events, and a second peer that only makes calls. */
 async function hostOfFeeds() {
   const define = ({ sleep }: Place) =>
     defineEntity('feed', {

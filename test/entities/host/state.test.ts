@@ -187,7 +187,10 @@ t.test('the results that wait for one write are bounded', async (t) => {
   await cluster.until(calls)
 })
 
-/** An entity whose method changes its state by `own`, and then awaits `code` as the callback of an older connection. */
+/**
+ * Creates an entity whose method runs the source code `own`, then runs `code` as a callback in the async context of an
+ * older connection.
+ */
 async function withCallback() {
   const connection = new AsyncResource('connection')
   const compiled = (code: string) => compileFunction(code, ['entity']) as (entity: unknown) => unknown

@@ -13,7 +13,10 @@ function stateOf(n: number): StoredState {
   return { version: 1, isKept: false, bytes: Uint8Array.of(n) }
 }
 
-/** Owners of one shard that all trust their leases, as after a firewall has refused for the earlier one. */
+/**
+ * Creates successive owners of one shard that all consider their leases valid, as when a firewall's refused connections
+ * make an earlier owner look dead.
+ */
 async function shard() {
   const queue = await openQueue('memory:')
   const values = queue.engine.values!

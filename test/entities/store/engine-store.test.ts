@@ -3,7 +3,10 @@ import { defineEntity, type EntitiesOptions } from '../../../lib/entities/index.
 import { Cluster, counter, keysOf, openedTwice } from '../fixtures/cluster.js'
 import { long } from '../../fixtures/long.js'
 
-/** Three peers with a short lease, an entity that has counted to 1, and the view of a peer that does not own it. */
+/**
+ * Creates three peers with a short lease, and a counter whose value is 1. `tea` calls it from a peer that isn't the
+ * owner.
+ */
 async function owned(entities: EntitiesOptions = { leaseMS: 1_000 }) {
   const cluster = await Cluster.of(counter, { entities })
   const owner = await cluster.until(cluster.at(0).get('tea').where())
@@ -127,7 +130,7 @@ long('large states that take the engine longer than a lease to write do not end 
   const queue = cluster.queue.of(peer)
   const values = queue.engine.values!
   const replace = values.replace.bind(values)
-  // one write after the other, at 2 MB/s
+  // Perform the writes sequentially, at 2 MB/s.
   let written = Promise.resolve()
   values.replace = async (group, key, revision, bytes) => {
     await (written = written.then(() => new Promise((resolve) => peer.after((bytes?.length ?? 0) / 2_000, resolve))))

@@ -61,7 +61,7 @@ t.test('a shard that is larger than one message moves whole', async (t) => {
   )
 })
 
-/** One host with 200 states of 100 kB, on a network that needs more than 5 s for half of them. */
+/** Creates one host with 200 states of 100 kB each, on a network that takes more than 5 s to transfer half of them. */
 async function slowCluster() {
   const cluster = await Cluster.of(text, { hasQueue: false, peers: 1 })
   await cluster.until(Promise.all(keysOf(200).map((key) => cluster.at(0).get(key).fill(100_000))))

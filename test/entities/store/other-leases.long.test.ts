@@ -1,4 +1,7 @@
-/** Leases whose holders are elsewhere: those in a backup, and those of containers, whose loopback is their own. */
+/**
+ * Tests leases whose holders run elsewhere: leases copied into a backup, and leases held in containers that have their
+ * own loopback interface.
+ */
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { deferred } from '../../../lib/common/async/wait.js'
@@ -14,7 +17,7 @@ t.jobs = 4
 
 const Counter = defineEntity('counter', { state: () => ({ n: 0 }), methods: { add: (entity) => ++entity.state.n } })
 
-/** @param options `bind` stands for the network of a container */
+/** @param options set `bind` to simulate a container's separate network */
 async function host(
   t: Test,
   where: string | Queue,
@@ -56,7 +59,7 @@ t.test('a host on a server does not connect to an unknown holder, as the queue m
   t.equal(await original.tea.add(), 2)
 })
 
-/** Options that collect the problems of a peer. */
+/** Returns peer options that collect the peer's warnings in `lines`. */
 function logging(lines: string[]): TelepathineOptions {
   return { logger: { warn: (line) => lines.push(line), info: () => undefined } }
 }

@@ -4,7 +4,7 @@ import { getPeerPort } from '../../../lib/peer/port.js'
 import type { EngineValues } from '../../../lib/queue/engine.js'
 import { Crew } from '../../work/fixtures/crew.js'
 
-/** An engine that answers each call after the milliseconds in its key, with a limit of one second. */
+/** Creates a fake engine with a one-second timeout. Each call responds after the number of ms given as its key. */
 async function engine() {
   const crew = await Crew.of(1)
   const get = (_: string, key: string) => crew.sleep(0, Number(key))

@@ -7,7 +7,7 @@ import { Arrivals, caller, formed, kinds, range, runUntil, throttle } from '../f
 
 const text = (bytes: number): string => 'x'.repeat(bytes)
 
-/** Peer 0 holds this much, and a newcomer begins to copy it. */
+/** Gives peer 0 `count` keys of `bytes` bytes each, then adds a peer that starts to copy them. */
 async function joining(t: Test, peers: number, count: number, bytes: number, prepare?: (sim: Simulation) => void) {
   const sim = await formed(t, { peers })
   const owner = sim.peers[0]!
@@ -99,7 +99,7 @@ t.test("a founder's writes are pulled by a seed that answers late, although it d
   sim.heal()
   await runUntil(sim, () => sim.peers[0]!.getRemote(newcomer.name, 'k99') !== undefined)
   const sent = (kind: string): number => arrivals.bytes({ peer: newcomer.name, kind })
-  // Until it knows the seed, it fills the connection once.
+  // Until the founder knows the seed, it pushes only enough to fill the connection once.
   t.ok(sent('delta') < 256 << 10 && sent('part') > 700_000, `${sent('delta')} bytes unasked, ${sent('part')} pulled`)
 })
 
@@ -119,7 +119,10 @@ for (const name of ['keys', 'events'] as const) {
   })
 }
 
-/** A peer has written 30 kB, and calls a distant new worker. Returns whether that had it all, or the error. */
+/**
+ * Writes 30 kB, then calls a new worker over a high-latency link. Returns whether the worker had all the data when it
+ * ran the call, or the error code.
+ */
 async function callingNewWorker(t: Test, seed: number, afterCall?: (worker: Telepathine) => void): Promise<unknown> {
   const sim = await formed(t, { peers: 1, seed, latencyMs: [120, 130] })
   const owner = sim.peers[0]!
@@ -341,7 +344,7 @@ long('a join waits for a large value for as long as its parts arrive', async (t)
 })
 
 long('a large value arrives although each of its sources is late again and again', async (t) => {
-  // With rare heartbeats, the pauses are too short for a death.
+  // With infrequent heartbeats, the stalls are too short for a source to be declared dead.
   const sim = await formed(t, { peers: 2, options: { heartbeatIntervalMS: 3_000 } })
   const owner = sim.peers[0]!
   owner.set('large', text(600_000))
@@ -381,7 +384,7 @@ t.test('calls overtake the broadcast of a large value', async (t) => {
   t.ok(calls.length > 30 && Math.max(...calls) < 2_000, `calls took up to ${Math.max(...calls)} ms`)
 })
 
-/** Peer 3 misses 150 writes in a partition, and uploads 1 MB over a slow uplink as soon as it returns. */
+/** Peer 3 misses 150 writes during a partition, and uploads 1 MB over a slow uplink as soon as it reconnects. */
 async function returnWithUpload(t: Test, write: 'say' | 'set', seed = 1) {
   const sim = await formed(t, { peers: 4, seed, latencyMs: [10, 11] })
   const reader = sim.peers[3]!

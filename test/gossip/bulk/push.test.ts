@@ -3,7 +3,7 @@ import { Cluster } from '../fixtures/cluster.js'
 
 const logBytes = 50_000
 
-/** A joining peer with a large log, and a partner whose connection is open. */
+/** Creates a joining peer with a large log, and a partner with an open connection to it. */
 function setting() {
   const cluster = new Cluster()
   const { now } = cluster

@@ -12,15 +12,15 @@ const text = 'x'.repeat(1_000)
 const size = 4
 const lastWithoutPulls = releases.find(({ version }) => version === '1.6.0')!
 
-/** Counts the events of one incarnation that a peer has heard, or has reported as missed. */
+/** Tracks which events from one incarnation a peer has received or reported as missed. */
 class Account {
   #from = Infinity
   #last = 0
   #missed = 0
-  /** Events after `from` that were neither heard nor reported. */
+  /** Number of events after `from` that were neither received nor reported as missed. */
   silent = 0
 
-  /** The peer must account for all events after this one. */
+  /** Requires the peer to account for every event after serial number `from`. */
   begin(from: number): void {
     this.#from = from
   }
@@ -46,7 +46,7 @@ t.test('a rolling upgrade from the last release without pulls loses nothing in s
   const sim = await formed(t, { peers: size, releaseOf: (index) => (upgraded.has(index) ? present : released) })
   throttle(sim, range(size), 100_000)
   const said = range(size).map(() => 0)
-  /** By receiver and sender, for the incarnations that run now. */
+  /** Accounts for the current incarnations, indexed by receiver and then by sender. */
   const accounts = range(size).map(() => range(size).map(() => new Account()))
   const all: Account[] = accounts.flat()
   for (const account of all) account.begin(0)
@@ -76,7 +76,8 @@ t.test('a rolling upgrade from the last release without pulls loses nothing in s
       all.push((accounts[index]![other] = new Account()), (accounts[other]![index] = new Account()))
     run(sim.restart(index), index)
     await sim.run(3_000)
-    // The first events between two peers can have a gap. Towards an earlier release, that lasts as long as it lags.
+    // The first events between two peers can have a gap. With a peer on an earlier release, gaps remain possible for as
+    // long as it lags.
     for (const other of upgraded) {
       accounts[index]![other]!.begin(said[other]!)
       accounts[other]![index]!.begin(said[index])
@@ -165,7 +166,7 @@ t.test('a slow reader loses no more events than on 1.6.0 when a peer of that rel
 const endings = [
   { name: 'a bystander leaves', last: 3, isReplaced: false, scale: 1 },
   { name: 'a bystander is replaced at its address', last: 3, isReplaced: true, scale: 1 },
-  // The reader takes the writer for dead until it forgets it. The others know that it has left.
+  // The reader considers the writer dead until it forgets it, whereas the other peers know that the writer has left.
   { name: 'the writer leaves', last: 0, isReplaced: false, scale: 1 },
   { name: 'the writer of large values leaves', last: 0, isReplaced: false, scale: 6 },
 ]
@@ -191,7 +192,7 @@ for (const { name, last, isReplaced, scale } of endings) {
         writer.say('e', [said++, value])
       })
       await sim.run(10_000)
-      // The slow reader cannot confirm the stop in time.
+      // The slow reader cannot acknowledge the shutdown in time, so `stop()` may reject.
       sim.peers[last]!.stop(isReplaced ? { timeoutMS: 1_000 } : {}).catch(() => {})
       await sim.run(1_500)
       hasEnded = true
@@ -204,7 +205,8 @@ for (const { name, last, isReplaced, scale } of endings) {
       before += (await overload(false, seed)).heard
       mixed += (await overload(true, seed)).heard
     }
-    // Which duplicates fill the link is left to chance. Pulls behind them brought about half of these events.
+    // The margin allows for randomness in which duplicates fill the link. Pulls queued behind those duplicates would
+    // deliver only about half as many events.
     t.ok(mixed >= 0.85 * before, `the slow reader hears ${mixed} events against ${before}`)
 
     const { sim } = await overload(true, 0)

@@ -1,4 +1,4 @@
-/** What a source does for pulls that no honest receiver sends. */
+/** Tests how a source handles pull requests that a well-behaved receiver would never send. */
 import t from 'tap'
 import { updateChecksum, initialChecksum } from '../../../lib/common/pure/hash.js'
 import { maxWindowBytes } from '../../../lib/gossip/bulk/window.js'
@@ -13,13 +13,13 @@ import { Cluster } from '../fixtures/cluster.js'
 const tag = clusterTag(defaultConfig.cluster)
 const stranger = '10.9.9.9:9000'
 
-/** A lone peer with values of these sizes. */
+/** Creates a lone peer that has values of the given sizes. */
 function source(sizes: readonly number[]) {
   const cluster = new Cluster({ maxStateBytes: 64 << 20 })
   const peer = cluster.add().start(1)
   const { gossip } = peer
   for (const [i, size] of sizes.entries()) peer.set(`k${i}`, 'x'.repeat(size))
-  /** Pulls the own log, and returns the parts of the answer. The connection takes them all at once. */
+  /** Pulls the source's own log and returns the parts of the response. The connection never applies backpressure. */
   const pull = ({ bytes = 16_384, from = 2, held = 0, logs = 1, via = 'stream' as 'stream' | 'datagram' }) => {
     const writer = new Writer()
     writeHeader(writer, Message.pull, tag, { name: stranger, incarnation: 1, beat: 1 })

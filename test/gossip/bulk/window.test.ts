@@ -1,7 +1,10 @@
 import t from 'tap'
 import { PullWindow, maxWindowBytes } from '../../../lib/gossip/bulk/window.js'
 
-/** The answer begins after a long wait, which must not count for the size. */
+/**
+ * Simulates a response of `bytes` that takes `ms`, and returns the next window size. The response starts after
+ * `waitMs`, which must not affect the size.
+ */
 function answered(window: PullWindow, bytes: number, ms: number, waitMs = 500): number {
   window.open(0)
   window.recordPart(500, waitMs)

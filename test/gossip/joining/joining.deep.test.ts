@@ -4,7 +4,10 @@ import { explore, rules, type Rules } from './fixtures/model.js'
 
 t.setTimeout(fileMs)
 
-/** Each peer lists any of the two others. The rules treat all peers alike, so one layout stands for its renamings. */
+/**
+ * Returns all seed layouts in which each peer lists any subset of the other two. The rules are symmetric, so layouts
+ * that differ only in the numbering of peers are included once.
+ */
 function layouts(): number[][] {
   const orders = [
     [0, 1, 2],

@@ -2,7 +2,7 @@ import t from 'tap'
 import { seeded } from '../../fixtures/long.js'
 import { Cluster, type Peer } from '../fixtures/cluster.js'
 
-/** A peer that joins a running cluster. */
+/** Starts a peer that joins a running cluster. */
 function join(cluster: Cluster, ...seeds: readonly Peer[]): Peer {
   return cluster.add().start(cluster.now, seeds)
 }
@@ -17,7 +17,7 @@ function untilJoined(cluster: Cluster, peer: Peer, withinMs = 5_100): number {
   return cluster.now - start
 }
 
-/** Number of keys that a peer holds of the others. */
+/** Counts the test keys that a peer has replicated from `others`. */
 function keysOf(peer: Peer, others: readonly Peer[]): number {
   return others.reduce((sum, other) => sum + peer.keys(other).filter((key) => key.startsWith('key')).length, 0)
 }
@@ -202,7 +202,7 @@ t.test('earlier incarnations in the lists of seeds do not hold up a restarted pe
     peer.crash()
     peer.silent = true
   }
-  // `b` learns later than `a` that `d` has restarted
+  // `b` learns later than `a` that `d` has restarted.
   cluster.cut(b, d)
   const [again, other] = [cluster.again(c), cluster.again(d)]
   cluster.cut(a, b)
@@ -254,7 +254,7 @@ t.test('a regular exchange with the seed during the transfer does not delay the 
   cluster.streamBytesPerMs = 1_000
   const late = join(cluster, seed)
   cluster.run(20)
-  // the seed answers with a request for this key, and without a list
+  // The seed responds with a request for this key, but without a log list.
   late.gossip.set('own', new Uint8Array(1), undefined, cluster.now)
   late.gossip.exchange(cluster.now)
   late.perform()
@@ -298,7 +298,7 @@ t.test('a restarted seed does not wait for its own former log', async (t) => {
     const [first, second] = cluster.peers as [Peer, Peer]
     first.leave()
     cluster.run(3_000)
-    // The others try their seed again just as it starts.
+    // The other peers retry their seed just as it starts.
     const again = cluster.again(first).start(cluster.now)
     again.gossip.seeds.add(cluster.add().name)
     second.gossip.exchange(cluster.now)
@@ -358,7 +358,7 @@ t.test('a newcomer whose dial was refused joins as soon as that seed connects to
   const seed = cluster.add().start(1)
   untilJoined(cluster, seed)
   seed.gossip.publishClosedPort(cluster.now)
-  // Only the first dial needs to be refused: all later frames take the seed's own connection.
+  // Only the first dial needs to be refused, because all later frames use the connection that the seed opens.
   const newcomer = cluster.add()
   cluster.cut(newcomer, seed)
   newcomer.start(cluster.now, [seed])

@@ -27,18 +27,18 @@ function setting() {
     memberList.introduce(member, bytesOf(''))
     return member
   }
-  /** The dials before `end`, with their times. */
+  /** Runs until `end`, and returns the time and address of each dial. */
   const dials = (end: number): [number, string][] => {
     for (; world.now < end; world.now += 50) seeds.tick(world, world.now)
     return dialled.splice(0)
   }
   const names = (end: number): string[] => dials(end).map(([, name]) => name)
-  /** Lets the next dial to peer 1 fail. */
+  /** Waits for the next dial to peer 1 and fails it. */
   const refuse = (): void => {
     while (dials(world.now + 50).length === 0);
     seeds.onDialFailed(nameOf(1), world.now)
   }
-  /** Delivers a probe response from peer 1, and returns whether that reported it as blocked. */
+  /** Delivers a probe response from peer 1, and returns whether the peer was then reported as blocked. */
   const respond = (): boolean => {
     seeds.consumeProbeResponse(1, undefined, 'datagram')
     return deps.effects.take().notices.some(({ kind }) => kind === 'rejected')
@@ -128,7 +128,10 @@ t.test('listed addresses wait while the peer copies its cluster', async (t) => {
   t.strictSame(names(1_100), [nameOf(1)])
 })
 
-/** Counts a peer's refused connections, by second. It reports at most 100 in each, so that a loop of dials ends. */
+/**
+ * Counts a peer's refused connections in each second. At most 100 per second are reported to the peer, so that a dial
+ * loop can't hang the test.
+ */
 function refusals(cluster: Cluster, peer: Peer): number[] {
   const counts = Array.from({ length: 30 }, () => 0)
   const [refused, since] = [peer.refused.bind(peer), cluster.now]

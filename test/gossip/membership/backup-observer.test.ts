@@ -8,7 +8,7 @@ for (const [size, count, seeds, test] of [
   [12, 5, 10, long],
   [24, 12, 40, long],
 ] as const) {
-  // About one run in ten takes longer than 3 seconds, by the phases of the heartbeats.
+  // About one run in ten takes longer than 3 seconds, depending on the timing of the heartbeats.
   void test(`all notice in about 3 seconds that ${count} ring neighbours of ${size} peers are silent`, async (t) => {
     const times = Array.from({ length: seeds }, (_, i) => {
       const cluster = Cluster.formed(size, {}, i + 1)

@@ -8,14 +8,14 @@ import { seeded } from '../../fixtures/long.js'
 import { Cluster, type Peer } from '../fixtures/cluster.js'
 import { dropsOf, from, isWhole } from '../fixtures/refusals.js'
 
-/** A cluster that has been quiet for a while. */
+/** Creates a cluster that has been idle for 20 seconds. */
 function idleCluster(size: number): Cluster {
   const cluster = Cluster.formed(size)
   cluster.run(20_000)
   return cluster
 }
 
-/** Wake-ups by timers, and how many of them were whole ticks, for each running peer and second. */
+/** Runs the cluster, and returns the mean number of timer wake-ups and of full ticks per running peer per second. */
 function wakesIn(cluster: Cluster, seconds: number): { wakes: number; ticks: number } {
   const peers = cluster.peers.filter(({ up }) => up)
   for (const peer of peers) peer.wakes = peer.rests = 0
@@ -25,7 +25,7 @@ function wakesIn(cluster: Cluster, seconds: number): { wakes: number; ticks: num
   return { wakes: mean(({ wakes }) => wakes), ticks: mean(({ wakes, rests }) => wakes - rests) }
 }
 
-/** Records when a peer sends a digest. While `losing.count` is above 0, its digests are lost. */
+/** Records when a peer sends a digest. Set `losing.count` to drop that many of its next digests. */
 function digestsOf(cluster: Cluster, peer: Peer): { sentAt: number[]; losing: { count: number } } {
   const [sentAt, losing] = [[] as number[], { count: 0 }]
   const deliver = cluster.deliver.bind(cluster)
@@ -40,7 +40,7 @@ function digestsOf(cluster: Cluster, peer: Peer): { sentAt: number[]; losing: { 
   return { sentAt, losing }
 }
 
-/** Runs until a peer has just rested, and could do so again. */
+/** Runs until a peer is in idle mode and has just completed an idle tick. */
 function untilResting(cluster: Cluster, peer: Peer): void {
   cluster.until(() => {
     const hasRested = peer.gossip.planWake() > cluster.now && peer.gossip.rest(cluster.now) !== undefined
@@ -141,7 +141,7 @@ t.test('digests stay 5 s apart while heartbeats are lost', async (t) => {
   t.ok(pauses.length >= 5 && pauses.every((ms) => ms <= 6_100), pauses.join())
 })
 
-/** Drops all that is sent to the first peer. */
+/** Drops everything that is sent to the first peer. */
 function deafen(sim: Simulation): void {
   for (const other of from(1, sim)) sim.network.cut(other, 0)
 }

@@ -13,7 +13,7 @@ function kindOf(bytes: Uint8Array): number | undefined {
   return typeof header === 'string' ? undefined : header.kind
 }
 
-/** To how many peers each heartbeat of a peer goes, on average. */
+/** Returns the mean number of recipients of each of a peer's heartbeats. */
 function recipients(cluster: Cluster, { name }: Peer): number {
   const beats: number[] = []
   for (const { bytes } of cluster.messages) {
@@ -43,7 +43,8 @@ t.test('observers take turns, and eight receive every heartbeat beside an older 
 })
 
 t.test('observers take turns, even if peers learn late what a newcomer understands', async (t) => {
-  // The announcement of two such newcomers fits one datagram, but not what the second one understands.
+  // With this much metadata, the introductions of two new peers fit in one datagram, but the second peer's capabilities
+  // don't.
   const cluster = new Cluster({ metadata: new Uint8Array(600) })
   cluster.delay = () => 40
   for (const count of [4, 2]) {
@@ -70,7 +71,7 @@ long('observers keep their turns while others join', async (t) => {
 
 t.test('a live peer that refused a connection refutes its death at once', async (t) => {
   const cluster = Cluster.formed(9)
-  // Peers go on to contact a seed, like the first one.
+  // Avoid the first peer, because it is the seed and the others would keep contacting it anyway.
   const one = cluster.peers[1]!
   for (const name of one.links.slice(0, 2)) {
     cluster.run(5_000)
@@ -117,7 +118,7 @@ long('both sides of a partition find all peers of the other one dead within seco
 })
 
 long('the last of 100 peers finds all others dead, and spends no survey on those that are dead already', async (t) => {
-  // Single runs take from 13 to 24 seconds.
+  // Individual runs take 13 to 24 seconds, so the test checks the mean.
   const times = [1, 2, 3, 4, 5, 6].map((seed) => {
     const cluster = Cluster.formed(100, {}, seed)
     const [one, ...others] = cluster.peers as [Peer, ...Peer[]]
@@ -158,13 +159,13 @@ t.test('a peer that slept finds within seconds that another one fell silent mean
   const [sleeper, victim] = [cluster.peers[1]!, cluster.peers[2]!]
   sleeper.stalledUntil = cluster.now + 70_000
   victim.silent = true
-  // The suspicion waits in its socket, and the death is lost.
+  // The suspicion is buffered in the stalled peer's socket, but the death report is lost.
   cluster.until(() => cluster.peers[0]!.toldAt('suspected', victim) !== undefined, 5_000)
   cluster.run(20)
   cluster.cut(sleeper, cluster.peers[0]!)
   cluster.run(sleeper.stalledUntil - cluster.now - 1)
   cluster.cut(sleeper, cluster.peers[0]!, false)
-  // Like a host, it reads its input before it ticks.
+  // Like a real host, the peer reads its pending input before it ticks.
   sleeper.stalledUntil += 1
   t.ok(cluster.until(() => !sleeper.live().includes(victim.name), 100_000) <= 5_000)
 })
@@ -175,7 +176,7 @@ t.test('a death counts at peers that know a later heartbeat than its sender', as
   const [victim, caller] = [ring[0]!, ring[7]!]
   cluster.cut(victim, caller)
   cluster.run(5_000)
-  // The caller alone notices the crash, and only the others have received this broadcast.
+  // Only the caller detects the crash, and only the other peers receive this broadcast.
   victim.set('k', '1')
   cluster.run(3)
   victim.up = false
@@ -217,7 +218,7 @@ t.test('a refutation ends a suspicion at a peer that learned its heartbeat earli
   const cluster = Cluster.formed(12, { gossipIntervalMs: 600_000 })
   const ring = ringOf(cluster)
   const [suspect, other] = [ring[0]!, ring[7]!]
-  // The other peer is deaf for a while, and then receives the messages in the worst order.
+  // Withhold messages from the other peer for a while, then deliver them in the worst order.
   const held: Parameters<Peer['receive']>[] = []
   const receive = other.receive.bind(other)
   const accuser = ring[1]!
@@ -237,7 +238,10 @@ t.test('a refutation ends a suspicion at a peer that learned its heartbeat earli
   t.equal(other.gossip.view.peer(suspect.name)?.state, 'alive')
 })
 
-/** Splits a cluster in halves for ten seconds, in which each peer writes. Returns what the healing costs each peer. */
+/**
+ * Splits a cluster in half for ten seconds, during which each peer writes. Returns the bytes per peer that healing
+ * takes.
+ */
 async function healingBytes(peers: number): Promise<number> {
   const sim = new Simulation({ peers })
   await sim.run(4_000)

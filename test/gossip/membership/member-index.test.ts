@@ -7,7 +7,7 @@ import { MemberIndex } from '../../../lib/gossip/membership/member-index.js'
 import { holds } from '../../fixtures/holds.js'
 import { nameOf } from '../fixtures/members.js'
 
-/** Few distinct positions and ids, so that most collide. */
+/** Creates a member with one of only a few ring positions and ID hashes, so that most members collide. */
 const crowded = (i: number): Member => {
   const place = i % 5
   return new Member({ ...getIdentity(nameOf(i), 1), positions: [place, place], id: (i % 3) + 0x1_0000_0000 * i })

@@ -7,7 +7,7 @@ import { bytesOf, Home, nameOf } from '../fixtures/members.js'
 
 const dead = { how: 'dead', agoMs: 0 } as const
 
-/** Peer 1 with metadata and one key. */
+/** Adds peer 1, with metadata and one key. */
 const met = (home: Home, incarnation = 1, now = 1_000): Member => {
   const member = home.memberList.getOrAdd(nameOf(1), incarnation, 5, undefined, now) as Member
   home.memberList.introduce(member, bytesOf('metadata'))

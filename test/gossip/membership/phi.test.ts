@@ -4,7 +4,10 @@ import t from 'tap'
 import { PhiAccrualDetector, zScoreToPhi } from '../../../lib/gossip/membership/phi.js'
 import { holds } from '../../fixtures/holds.js'
 
-/** -log10 of the upper normal tail, by Simpson's rule. The peak is factored out, so that nothing underflows. */
+/**
+ * Computes -log10 of the upper tail of the normal distribution with Simpson's rule. The peak is factored out to prevent
+ * underflow.
+ */
 function phiBySumming(z: number): number {
   if (z < 0) return -Math.log10(1 - 10 ** -phiBySumming(-z))
   const width = 40 / (z + 4)

@@ -21,7 +21,10 @@ const some = fc
 const which = fc.constantFrom<0 | 1>(0, 1)
 const all = () => true
 
-/** How often each member receives a broadcast of `origin`, if each splits its arc on the ring it knows. */
+/**
+ * Counts how often each member receives a broadcast from `origin`, if each relay splits its arc using its own view of
+ * the ring.
+ */
 function broadcast(
   origin: Member,
   which: 0 | 1,

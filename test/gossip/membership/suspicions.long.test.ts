@@ -5,7 +5,7 @@ import { besideReleases, releasedPackage } from '../../fixtures/release.js'
 import { dropsOf, from, isWhole, refuseAll } from '../fixtures/refusals.js'
 
 for (const { version, commit } of besideReleases) {
-  /** The peers 0, 1 and 2 are of the release. */
+  /** Creates a cluster in which peers 0, 1 and 2 run the earlier release. */
   const formed = async (): Promise<Simulation> => {
     const release = await loadRelease(await releasedPackage(commit))
     const sim = new Simulation({ peers: 8, releaseOf: (index) => (index < 3 ? release : present) })

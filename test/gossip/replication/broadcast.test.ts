@@ -8,7 +8,9 @@ import { Cluster, type Peer } from '../fixtures/cluster.js'
 import { fail, ringOf } from '../fixtures/failures.js'
 import { long } from '../../fixtures/long.js'
 
-/** The first byte after the header of each broadcast: ring 0 or 1, or 2 for a message that is not relayed. */
+/**
+ * Returns the first byte after the header of each broadcast: 0 or 1 for the ring, or 2 if the message is not relayed.
+ */
 function routes(cluster: Cluster): number[] {
   return cluster.messages.flatMap(({ bytes }) => {
     const reader = new Reader(bytes)
@@ -80,7 +82,10 @@ for (const [what, cluster] of [
   })
 }
 
-/** Sets 5,000 keys of 100 bytes in one turn, more than a connection takes at once. */
+/**
+ * Sets 5,000 keys of 100 bytes in one event loop iteration, which is more than a connection accepts without
+ * backpressure.
+ */
 function burst(cluster: Cluster, origin: Peer): void {
   for (let i = 0; i < 5_000; i++) origin.gossip.set(`k${i}`, new Uint8Array(100), undefined, cluster.now)
   origin.tick()
@@ -90,7 +95,7 @@ for (const size of [20, 100]) {
   long(`a burst reaches each of ${size} peers by broadcast alone`, async (t) => {
     const cluster = Cluster.formed(size)
     const [origin, ...others] = cluster.peers as [Peer, ...Peer[]]
-    // relays read many batches in one turn
+    // Stall the relays so that each reads many batches in one event loop iteration.
     for (const other of others) other.stalledUntil = cluster.now + 30
     burst(cluster, origin)
     cluster.run(1_000)
@@ -131,7 +136,7 @@ long('a slow connection that keeps draining does not set the pace for the others
 })
 
 t.test('a death reaches every peer although most relays have crashed too', async (t) => {
-  // As beside an older release, other entries take the rings.
+  // Without capabilities, all other entries are sent along the rings, as they are when an older release is present.
   const cluster = Cluster.formed(40, { capabilities: undefined })
   t.ok(fail(cluster, cluster.peers.slice(15), 'crash') <= 10)
 })
@@ -139,7 +144,7 @@ t.test('a death reaches every peer although most relays have crashed too', async
 for (const peers of [3, 10]) {
   t.test(`values of each size around a datagram reach ${peers} peers at once over an MTU of 1,280`, async (t) => {
     const sim = new Simulation({ peers })
-    // The simulator counts the headers of IPv4. Those of IPv6 and a seal take 60 bytes more.
+    // The simulator accounts only for IPv4 headers. IPv6 headers and encryption add another 60 bytes.
     sim.network.set({ mtu: 1_220 })
     await sim.run(3_000)
     const writer = sim.peers[0]!
@@ -163,7 +168,7 @@ t.test('the larger datagram of an earlier release is accepted, and relayed over 
   const batch = cluster.messages.splice(0)[0]!.bytes
   const reader = new Reader(batch)
   readHeader(reader, clusterTag(defaultConfig.cluster))
-  // The arc reaches around the ring, up to the writer.
+  // Extend the arc all the way around the ring, back to the writer.
   new DataView(batch.buffer).setUint32(reader.at + 1, writer.gossip.view.peer(writer.name)!.place)
   const datagram = new Uint8Array([...batch, 0, 0, 0, 0])
   new DataView(datagram.buffer).setUint32(batch.length, updateChecksum(initialChecksum, batch, 0, batch.length))

@@ -14,7 +14,7 @@ const rateFirst = 128 << 20
 
 const mega = 1 << 20
 
-/** A peer that has just sent `bytesPerSecond`. Version 2 is one and a half seconds old at `now`. */
+/** Returns flow control for a peer that has been sending at `bytesPerSecond`. Version 2 is 1.5 seconds old at `now`. */
 const sending = (bytesPerSecond: number, now = 10_000): FlowControl => {
   const flow = new FlowControl()
   flow.recordSentVersion(1, now - 3_000)
@@ -23,12 +23,12 @@ const sending = (bytesPerSecond: number, now = 10_000): FlowControl => {
   return flow
 }
 
-/** Two reports, half a second apart, that `partners` lack everything after version 1. */
+/** Reports twice, half a second apart, that `partners` are missing everything after version 1. */
 const hearsBehind = (flow: FlowControl, partners: readonly string[], now = 10_000): void => {
   for (const at of [now, now + 500]) for (const partner of partners) flow.recordReceipt(partner, 1, at)
 }
 
-/** A peer whose rate fell at about time 0, to three quarters of what it had sent. */
+/** Returns flow control whose rate was cut at about time 0, to three quarters of `bytesPerSecond`. */
 const slowed = (bytesPerSecond: number): FlowControl => {
   const flow = sending(bytesPerSecond * Math.exp(0.25), -500)
   hearsBehind(flow, ['a'], -500)
@@ -255,7 +255,7 @@ t.test('the wait for the own rate limit does not lower that limit', async (t) =>
   const rateAfter = (streamBytesPerMs: number, ms: number): number => {
     cluster.streamBytesPerMs = streamBytesPerMs
     for (let i = 0, until = cluster.now + ms; cluster.now < until; cluster.run(50)) {
-      // Three seconds of writes wait all the time.
+      // Keep a constant backlog of three seconds of writes.
       const { maxBytesPerSecond } = writer.gossip.view.stats
       while (writer.gossip.view.stats.pendingBytes < Math.min(3 * maxBytesPerSecond, 600_000)) {
         writer.gossip.say('event', new Uint8Array(5_000 + (i++ % 2)), 60_000, 'immediate', cluster.now)

@@ -8,7 +8,10 @@ import { kindName } from '../../../lib/gossip/wire/message.js'
 import { Cluster, type Peer } from '../fixtures/cluster.js'
 import { bytesOf } from '../fixtures/members.js'
 
-/** Two peers that agree, and the reader's next message of a kind, which has not arrived yet. */
+/**
+ * Creates two peers that are in sync, and holds back the reader's next message of the given kind until `arrive` is
+ * called.
+ */
 function withMessageInTransit(kind: string) {
   const cluster = Cluster.formed(2)
   const [writer, reader] = cluster.peers as [Peer, Peer]

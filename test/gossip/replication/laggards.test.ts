@@ -8,7 +8,9 @@ import { Arrivals, formed, kinds, range, runUntil, throttle } from '../fixtures/
 
 const text = (bytes: number): string => 'x'.repeat(bytes)
 
-/** Peer 0 rewrites 16 values with 200 kB a second, until `load.isOn` is cleared. The reader's link carries half. */
+/**
+ * Makes peer 0 rewrite 16 values at 200 kB/s until `load.isOn` is cleared. The reader's link has half that bandwidth.
+ */
 function overload(sim: Simulation, reader: number, write = kinds.keys.write as (typeof kinds.events)['write']) {
   const load = { isOn: true, serial: 0 }
   const writer = sim.peers[0]!
@@ -58,12 +60,15 @@ long("a burst of map entries does not hold up the writer's later events at a slo
 interface Ticks {
   readonly peers: number
   readonly bytesPerSecond: number
-  /** The size of a map's entries, and how many are written at first and in each tick. */
+  /** The size of each map entry, and how many entries are written initially and on each tick. */
   readonly entries: { readonly bytes: number; readonly first?: number; readonly each?: number }
   readonly ticks: number
 }
 
-/** Peer 0 writes a map. Each tick of 100 ms adds a count, a key and an event. Only the link of peer 1 is narrow. */
+/**
+ * Peer 0 writes to a map, and every 100 ms also increments a counter, sets a key and sends an event. Only peer 1 has a
+ * low-bandwidth link.
+ */
 async function tickBesideMap(t: Test, { peers, bytesPerSecond, entries, ticks }: Ticks) {
   const sim = await formed(t, { peers, options: { logger: new Logged() } })
   const [writer, slow] = sim.peers as [Telepathine, Telepathine]
@@ -83,7 +88,10 @@ async function tickBesideMap(t: Test, { peers, bytesPerSecond, entries, ticks }:
   return { sim, writer, slow, delays }
 }
 
-/** `copied`: so many entries of the map arrive at least. The link cannot carry all of a burst within the stop. */
+/**
+ * `copied` is the minimum number of map entries that must arrive. The link can't carry a whole burst before the
+ * shutdown ends.
+ */
 const jointStops = {
   'a burst of small entries': { peers: 4, bytesPerSecond: 50e3, entries: { bytes: 1e3, first: 1e3 }, copied: 350 },
   'a burst of large entries': { peers: 4, bytesPerSecond: 100e3, entries: { bytes: 100e3, first: 10 }, copied: 8 },
@@ -156,7 +164,10 @@ long('a map is repaired while a long log of events is being pulled', async (t) =
   await t.resolves(runUntil(sim, () => slow.map('m').size === 1, 15_000))
 })
 
-/** 100 members that are behind at every receipt. `lacksSince` returns the time of the oldest write that they lack. */
+/**
+ * Creates 100 members that are behind in every receipt. `lacksSince` returns the time of the oldest write that they are
+ * missing.
+ */
 function behindMembers(lacksSince: (now: number) => number) {
   const members = range(100).map((i) => ({
     name: `${i}`,
@@ -233,7 +244,10 @@ long('a distant reader gets broadcasts again after a pause', async (t) => {
   t.ok(delays.length >= 49 && Math.max(...delays) < 420, `${delays.length} events, up to ${Math.max(...delays)} ms`)
 })
 
-/** Peer 0 says events as fast as `drain` allows. Returns what the other peers have heard and missed. */
+/**
+ * Makes peer 0 send events as fast as backpressure allows. Returns the writer's progress, and how many events each
+ * other peer has received and missed.
+ */
 function heedDrain(sim: Simulation, count: number) {
   const [writer, ...readers] = sim.peers as [Telepathine, ...Telepathine[]]
   const tallies = readers.map((reader) => {
@@ -272,7 +286,7 @@ long('broadcasts do not keep a pull waiting while its receiver cannot use them',
     writer.on('drain', () => (hasRoom = true))
     writer.every(66, () => (hasRoom &&= writer.say('row', text(50_000))))
     await sim.run(1_000)
-    // The reader is taken for dead, and so misses broadcasts.
+    // The reader is declared dead, so it misses broadcasts.
     sim.pause(1, 4_000)
     await sim.run(8_000)
     const before = heard

@@ -21,7 +21,7 @@ class Office {
     this.member = this.home.memberList.getOrAdd(nameOf(1), 1, 0, undefined, 0) as Member
   }
 
-  /** Sends a message of this size and returns its route. */
+  /** Sends a message of the given size, and returns whether it went by datagram or stream. */
   send(bytes: number): Send['via'] | undefined {
     this.outbox.send('news', this.member, [new Uint8Array(bytes)])
     return this.sent()?.via

@@ -9,13 +9,13 @@ import { nameOf, stranger, type Speaker } from '../fixtures/members.js'
 const all = (): boolean => true
 const trio = (): Speaker[] => [1, 2, 3].map((i) => stranger(nameOf(i)))
 
-/** Sets a member's version and has it summed again. */
+/** Sets a member's version and marks it as changed in the summary. */
 const move = (summary: Summary, member: Member, version: number): void => {
   ;(member as Speaker).log.maxVersion = version
   summary.invalidate(member)
 }
 
-/** The summary of a peer with these versions. */
+/** Returns the summary of three members with the given versions. */
 const numberOf = (versions: readonly number[]): number => {
   const summary = new Summary()
   trio().forEach((member, i) => move(summary, member, versions[i] ?? 0))

@@ -26,7 +26,8 @@ class Impostor extends VirtualSignatureProvider {
 }
 
 /**
- * An owner, a hostile and an honest holder of its log, and a newcomer that knows no peer. `signed`: with certificates.
+ * A log owner, a hostile and an honest replica of its log, and a new peer that knows nobody. If `signed` is true, they
+ * all have certificates.
  */
 class Scene {
   readonly owner: Owner
@@ -55,7 +56,7 @@ class Scene {
     return this.signed ? new VirtualSignatureProvider(nameOf(i)) : undefined
   }
 
-  /** The hostile holder's copy, to be manipulated. */
+  /** The hostile peer's replica, which the tests tamper with. */
   get loot(): Member & { log: KeyLog } {
     return this.hostile.owner as Member & { log: KeyLog }
   }
@@ -64,7 +65,7 @@ class Scene {
     return this.loot.log.get(key, now) as Entry
   }
 
-  /** Continues the owner's log in its name, without the owner's key. */
+  /** Forges additional entries of the owner's log without the owner's signing key, and returns them as a delta. */
   forge(write: (impostor: Owner) => void, incarnation = 1, certificate: 'theirs' | 'own' = 'theirs'): Uint8Array {
     const provider = new (certificate === 'theirs' ? Impostor : VirtualSignatureProvider)(nameOfHostile)
     const impostor = new Owner({}, this.signed ? provider : undefined, incarnation)
@@ -74,7 +75,7 @@ class Scene {
     return impostor.delta(from, 10_000, true, now) as Uint8Array
   }
 
-  /** Relays the hostile holder's copy from a version on, with the lifetimes that are left at a time. */
+  /** Returns a delta of the hostile peer's replica after version `from`, with the TTLs that remain at time `at`. */
   passOn(from: number, at = now): Uint8Array {
     return this.hostile.delta(from, 10_000, true, at) as Uint8Array
   }
@@ -82,7 +83,7 @@ class Scene {
 
 type Trio = [Holder, Holder, Holder]
 
-/** Everything that a holder knows about the owner. */
+/** Returns a snapshot of everything that a peer knows about the owner. */
 function picture(holder: Holder): unknown {
   const { owner, space } = holder
   return {
@@ -97,7 +98,7 @@ function picture(holder: Holder): unknown {
   }
 }
 
-/** What a hostile peer may send to a holder of the log. */
+/** Forged messages that a hostile peer might send to a peer that replicates the log. */
 const attacks: Readonly<Record<string, (scene: Scene) => Uint8Array>> = {
   'a value': (scene) => scene.forge((it) => it.write(Kind.set, 'colour', 'red', Infinity, now)),
   'a value, with a certificate of its own': (scene) =>
@@ -128,7 +129,7 @@ const attacks: Readonly<Record<string, (scene: Scene) => Uint8Array>> = {
     scene.hostile.take(scene.owner.delta(5, 10_000, true, now) as Uint8Array, now)
     const { log } = scene.loot
     const write = log.writeRecords.bind(log)
-    // Leaves out all records but the newest. Its version is written relative to 5, and must be to 0.
+    // Omit all records except the newest. Its version is encoded relative to 5, so rewrite it to be relative to 0.
     log.writeRecords = (writer, _from, ...rest) => {
       const records = new Writer()
       const to = write(records, 5, ...rest)
@@ -287,7 +288,9 @@ long('entries in any batches and pieces survive any number of relays', async () 
   )
 })
 
-/** What a holder knows after damaged or intact bytes, once the owner has sent the rest. */
+/**
+ * Delivers possibly corrupted bytes to a peer, lets the owner send whatever is missing, and returns the peer's state.
+ */
 function repaired(
   owner: Owner,
   bytes: Uint8Array,
@@ -300,7 +303,7 @@ function repaired(
   }
   const rest = owner.deltaFor(holder.position, 10_000, true, now)
   if (rest !== undefined) holder.take(rest, now)
-  // The sender, not the owner, reports which tombstones it has collected.
+  // Omit the GC version, because it is reported by the sender rather than the owner.
   return { ...(picture(holder) as object), beat: 0, position: holder.position.max }
 }
 
@@ -318,7 +321,8 @@ long('damage to any bit does not change the final state', async () => {
 })
 
 t.test('a relay cannot change the kind or lifetime of an entry', async (t) => {
-  // Offsets from the end of the stored value, and bits that turn suspect into dead, or a minute into a year.
+  // Each case has an offset from the end of the stored value, and the bits to flip there: they turn suspect into dead,
+  // or a minute into a year.
   for (const [what, back, change] of [
     ['kind', 4, Kind.suspect ^ Kind.dead],
     ['lifetime', 8, 8],
@@ -338,7 +342,7 @@ t.test('a relay cannot change the kind or lifetime of an entry', async (t) => {
 })
 
 t.test('a signature is worthless for another incarnation, name or cluster', async (t) => {
-  /** As if all peers were on one host and shared one certificate. */
+  /** Behaves as if all peers ran on one host and shared one certificate. */
   class Shared extends VirtualSignatureProvider {
     override trust(certificate: Uint8Array, _name: string): ReturnType<VirtualSignatureProvider['trust']> {
       return super.trust(certificate, textOf(certificate))

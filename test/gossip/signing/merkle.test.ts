@@ -17,7 +17,7 @@ import { holds } from '../../fixtures/holds.js'
 const provider = new VirtualSignatureProvider('tree')
 const leafOf = (i: number): Uint8Array => provider.hash(Uint8Array.of(0, i & 255, i >> 8), new Uint8Array(0))
 
-/** Some leaves of a tree with up to 256, in ascending order. */
+/** Generates a tree size of up to 256 leaves, and some of its leaf indices in ascending order. */
 const some = fc
   .integer({ min: 1, max: 256 })
   .chain((count) => fc.tuple(fc.constant(count), fc.uniqueArray(fc.nat(count - 1), { minLength: 1, maxLength: 40 })))

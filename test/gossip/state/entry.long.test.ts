@@ -8,8 +8,8 @@ import { besideReleases, firstRelease, type PublishedRelease, releasedPackage } 
 t.setTimeout(fileMs)
 
 /**
- * Peers of two releases join, stall and say events for present peers, over a network that loses datagrams. The
- * simulation's own checks find events that arrive twice, in the wrong order, or not at all.
+ * Peers on two releases join, stall and send events with `newcomers: false` over a lossy network. The simulator's
+ * built-in checks detect events that are duplicated, reordered or lost.
  */
 async function sayToPresentPeers(t: Test, release: PublishedRelease): Promise<void> {
   const released = await loadRelease(await releasedPackage(release.commit))
@@ -18,11 +18,11 @@ async function sayToPresentPeers(t: Test, release: PublishedRelease): Promise<vo
     const sim = new Simulation({ peers: 6, seed, loss: 0.1, releaseOf })
     const dice = seededRandom(seed)
     const isNew = (index: number): boolean => release !== firstRelease || releaseOf(index, 0) !== released
-    /** By peer: the events that it heard. */
+    /** The events that each peer has received, indexed by peer. */
     const heard: string[][] = []
-    /** By event: the peers that had joined, and those that joined later. */
+    /** Each event that was sent, with the number of peers that had joined by then. */
     const said: { readonly event: string; readonly present: number }[] = []
-    /** A stalled process says nothing. */
+    /** When each peer's stall ends. A stalled peer can't send events. */
     const stalledUntil = new Map<number, number>()
     const listen = (index: number): void => {
       const events: string[] = (heard[index] = [])

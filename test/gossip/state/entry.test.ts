@@ -4,7 +4,7 @@ import { Cluster, type Peer } from '../fixtures/cluster.js'
 import { nameOf } from '../fixtures/members.js'
 import { long } from '../../fixtures/long.js'
 
-/** Sends an event that newcomers do not hear. */
+/** Sends a members-only event (`newcomers: false`), which isn't replayed to peers that join later. */
 function sayToPresent(peer: Peer, event: string): void {
   peer.say(event, '', 20_000, false)
 }
@@ -13,7 +13,7 @@ function heard(peer: Peer): string[] {
   return peer.reported('event').map(({ event }) => event)
 }
 
-/** A peer that joins a running cluster. */
+/** Starts a peer that joins a running cluster. */
 function join(cluster: Cluster, ...seeds: readonly Peer[]): Peer {
   return cluster.add().start(cluster.now, seeds)
 }
@@ -198,7 +198,7 @@ t.test('signed logs keep the mark', async (t) => {
   cluster.run(10)
   b.start(cluster.now, [a])
   cluster.run(1_000)
-  // more than one signature covers
+  // Send more events than a single signature covers.
   for (let i = 0; i < 300; i++) a.say(`event ${i}`, '', 20_000, i % 3 === 0)
   cluster.run(1_000)
   late.start(cluster.now, [b])

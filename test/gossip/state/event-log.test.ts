@@ -18,7 +18,7 @@ interface Event {
 
 const sizeOf = ({ key, value }: Event): number => entryOverheadBytes + key.length + value.length
 
-/** A log, and a list of the same events to compare. */
+/** An event log, with a plain array of the same events as a reference. */
 class Model {
   readonly log = new EventLog()
   events: Event[] = []
@@ -40,7 +40,7 @@ class Model {
       this.events.push(event)
     }
     this.log.endMessage()
-    // The log shares the memory of received messages only.
+    // The log may share memory only with received messages, so overwriting a local buffer must not affect it.
     if (!isReceived) message.fill(0)
   }
 

@@ -21,7 +21,7 @@ import { long } from '../../fixtures/long.js'
 const graceMs = 1_000
 const start = 1_600
 
-/** A key space with its limits, expiry queue and listener. */
+/** A log with its limits, expiry queue and listener. */
 class Held {
   readonly expiry = new Expiry()
   readonly witness = new Witness()
@@ -49,7 +49,7 @@ class Held {
     this.expiry.run(now)
   }
 
-  /** Calls to the listener since the last call. */
+  /** Returns and clears the listener calls recorded so far. */
   reported(): Told[] {
     return this.witness.reported.splice(0)
   }
@@ -68,7 +68,7 @@ class Held {
     return entry && textOf(viewValue(entry))
   }
 
-  /** Applies one delta of another copy. Returns false if there was nothing to send. */
+  /** Applies one delta from another replica. Returns false if that replica had nothing to send. */
   follow(other: Held, now = start, budgetBytes = 1e6): boolean {
     const { space } = this
     if (space.maxVersion >= other.space.maxVersion) return false
@@ -372,7 +372,7 @@ t.test('a cleared key space has nothing left to expire', async (t) => {
 })
 
 t.test('a resync', async (t) => {
-  /** An owner that has collected the tombstone of `gone`, and a copy that missed the deletion. */
+  /** Returns an owner that has garbage-collected the tombstone of `gone`, and a replica that missed the deletion. */
   const behind = (): [Held, Held] => {
     const [owner, other] = [new Held(), new Held()]
     owner.set('same', '1')
@@ -601,7 +601,7 @@ t.test('tombstones are held while the log is sent, up to a time limit', async (t
   owner.set('a', '1')
   owner.set('b', '2')
   owner.delete('a')
-  /** Lets time pass while transfers renew their hold. */
+  /** Advances time while transfers keep renewing their hold on the tombstones. */
   const hold = (from: number, until: number): void => {
     for (let now = from; now < until; now += graceMs / 10) {
       owner.space.keyed.holdTombstones(now)
@@ -743,7 +743,7 @@ t.test('valueCount equals the number of keys after any sequence of changes', asy
     }
   }
   holds(fc.property(fc.array(step, { maxLength: 40 }), run), 500)
-  // The resync does not name these keys again, so they were deleted.
+  // Replay a missed deletion: a key that the resync doesn't send again must be treated as deleted.
   const missed = ['set', 'send', 'delete', 'wait', 'wait', 'wait', 'set', 'over', 'send', 'send']
   run(missed.map((what, i) => ({ what, key: what === 'send' ? 5 : i === 6 ? 1 : 0 })))
 })

@@ -13,7 +13,7 @@ const fieldsOf = (entry: Entry) => {
   return { kind, key, version, deadline, value: textOf(viewValue(entry)) }
 }
 
-/** A table, and a Map with the same entries to compare. */
+/** A key table, with a Map of the same entries as a reference. */
 class Model {
   readonly expiry = new Expiry()
   readonly table: KeyTable = new KeyTable(this.expiry, this, 7, false)

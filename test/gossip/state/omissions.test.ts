@@ -7,7 +7,7 @@ import { bytesOf, nameOf, textOf } from '../fixtures/members.js'
 const low = { maxKeyBytes: 64, maxValueBytes: 2_000 }
 const large = 'x'.repeat(5_000)
 
-/** A writer with the usual limits, and a peer with lower ones. */
+/** Creates a writer with the default limits, and a peer with lower limits. */
 function pair(limits: Partial<GossipConfig>, isSigned = false) {
   const cluster = new Cluster({ identified: isSigned })
   const add = (config: Partial<GossipConfig>, ...seeds: Peer[]): Peer => {

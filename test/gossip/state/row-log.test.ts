@@ -13,7 +13,7 @@ function rowsOf(next: () => number): number[] {
 t.test('a removal moves few entries, and searches and iterations are right in the middle of a sweep', async (t) => {
   tune(t, true, { maintenanceRows: 8, minReplacedEntries: 0 })
   const random = seededRandom(1)
-  /** By row, in the order of the log. The version of each entry is its row. */
+  /** The position of each row, in log order. In this test, an entry's version equals its row. */
   const positions = new Map<number, number>()
   let moves = 0
   let allMoves = 0

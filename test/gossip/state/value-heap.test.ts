@@ -7,7 +7,7 @@ import { holds } from '../../fixtures/holds.js'
 
 const maxChunkBytes = 64 << 10
 
-/** A heap, and a map with the same values to compare. The version of an entry is its row. */
+/** A value heap, with a Map of the same values as a reference. An entry's version is used as its row. */
 class Model {
   readonly heap = new ValueHeap()
   readonly values = new Map<Entry, Uint8Array>()

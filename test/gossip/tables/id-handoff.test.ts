@@ -29,7 +29,7 @@ function holders(cluster: Cluster, id: string): string[] {
   return cluster.peers.filter(({ gossip }) => gossip.writerIds.all.includes(id)).map(({ name }) => name)
 }
 
-/** Two peers, of which the second has written a share. */
+/** Creates two peers, the second of which has written a share. */
 function pair() {
   const cluster = Cluster.formed(2, withOption)
   const [heir, leaver] = cluster.peers as [Peer, Peer]
@@ -39,7 +39,7 @@ function pair() {
   return { cluster, heir, leaver, id }
 }
 
-/** One running peer that holds a spare ID. */
+/** Creates a cluster whose only running peer holds a spare ID. */
 function withSpare() {
   const { cluster, heir, leaver, id } = pair()
   beginStop(cluster, leaver)()

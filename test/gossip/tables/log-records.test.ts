@@ -81,7 +81,7 @@ long('a newcomer merges the same entries with and without a listener', async (t)
 t.test('a newcomer keeps maps with similar names apart, in any script', async (t) => {
   const world = new World(1)
   const [a] = (await world.cluster(1)) as [Telepathine]
-  // The last name is the one before it, with its UTF-8 read as Latin-1.
+  // The last name is the UTF-8 encoding of the previous one, read as Latin-1.
   const names = ['m', 'mm', 'n', 'm', 'ö', 'Ã¶']
   for (let i = 0; i < 600; i++) {
     const key = i % 7 === 0 ? `ключ ${i}` : i === 1 ? 'm' : `key ${i}`

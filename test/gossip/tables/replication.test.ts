@@ -17,7 +17,7 @@ async function filled(count: number, peers = 3): Promise<Simulation> {
   return sim
 }
 
-/** Runs until a peer has joined, and returns what it holds then. */
+/** Runs until a peer has joined, and returns its map size and counter value at that moment. */
 async function atJoined(sim: Simulation, peer: Telepathine): Promise<unknown> {
   let held: unknown
   void peer.joined().then(() => (held = [peer.map('m').size, peer.counter('sum').value]))
@@ -28,7 +28,7 @@ async function atJoined(sim: Simulation, peer: Telepathine): Promise<unknown> {
   return held
 }
 
-/** How many of the first entries of the map `m` a peer has in its own log. */
+/** Returns how many of the first `count` entries of the map `m` are in a peer's own log. */
 function loggedOf(peer: Telepathine, count: number): number {
   const { gossip } = (getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry).tables.peer
   const now = getPeerPort(peer).clock.now()
@@ -36,7 +36,7 @@ function loggedOf(peer: Telepathine, count: number): number {
     .length
 }
 
-/** Bytes that all peers send during a step. */
+/** Returns the bytes that all peers send while `step` runs. */
 async function trafficOf(sim: Simulation, step: () => Promise<unknown>): Promise<number> {
   const { bytes } = sim.stats()
   await step()

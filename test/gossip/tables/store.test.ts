@@ -77,7 +77,7 @@ t.test('two encodings of a key are one entry, and a key that is no text is refus
   const merge = (key: Uint8Array, stamp: number): boolean =>
     store.merge(table, createWrite(key, Uint8Array.of(0, 0, 0, 0, 0, 0, stamp, 0, 1), store.self, Infinity), 0)
   merge(Buffer.from('😀'), 1)
-  // the same character as two surrogates
+  // The same character, encoded as two surrogates.
   merge(Uint8Array.of(0xed, 0xa0, 0xbd, 0xed, 0xb8, 0x80), 2)
   t.throws(() => merge(Uint8Array.of(0xff), 3), { name: 'Malformed' })
   t.strictSame([...table.keys(0)], ['😀'])

@@ -13,14 +13,14 @@ import { State, createWrite, type Table } from '../../../lib/gossip/tables/table
 import { encodeText, Reader, Writer } from '../../../lib/gossip/wire/bytes.js'
 import { holds } from '../../fixtures/holds.js'
 
-/** A store without a peer. */
+/** A standalone table store, without a peer. */
 class Bench {
   now = 1
   readonly expiry = new Expiry()
   readonly store = new TableStore(defaultConfig, this.expiry, undefined)
   #stamp = 0
 
-  /** Writes `size` bytes of a number; without a number, a deletion. */
+  /** Writes a value of `size` bytes that all equal `value`, or a deletion if `value` is undefined. */
   write(table: Table, key: string, value: number | undefined, deadline = Infinity, size = 1): void {
     const record = new Uint8Array(recordHeaderBytes + (value === undefined ? 0 : size)).fill(value ?? 0)
     writeTimestamp(record, ++this.#stamp)
@@ -29,7 +29,7 @@ class Bench {
     this.store.enforceBudgets(this.now)
   }
 
-  /** Lets time pass, and ends all work that is due. */
+  /** Advances time and finishes all work that is due. */
   pass(ms: number): void {
     this.now += ms
     this.expiry.slices.runToCompletion()

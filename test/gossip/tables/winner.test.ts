@@ -2,7 +2,7 @@ import t from 'tap'
 import { RecordFlag } from '../../../lib/gossip/tables/record.js'
 import { compareWrites, type ComparableWrite } from '../../../lib/gossip/tables/winner.js'
 
-/** A write within other bytes, which must not count. */
+/** Creates a write that is surrounded by padding bytes, which must not affect the comparison. */
 function write(stamp: number, flags: number, value: readonly number[], name: string, around = 0): ComparableWrite {
   const source = Uint8Array.of(around, 0, 0, 0, 0, 0, 0, stamp, flags, ...value, around)
   return { source, start: 1, end: source.length - 1, author: { name } }

@@ -7,7 +7,7 @@ import { ActivityStream } from '../../../lib/http/live/activity.js'
 import { fakePort } from './fixtures/port.js'
 import { resultOf } from './fixtures/steps.js'
 
-/** A socket that collects messages. The test sets its backlog. */
+/** A fake WebSocket that records sent messages. Tests set `bufferedAmount` to simulate a backlog. */
 class FakeSocket extends EventEmitter {
   bufferedAmount = 0
   readonly sent: LiveMessage[] = []
@@ -36,10 +36,10 @@ class FakeSocket extends EventEmitter {
   }
 }
 
-/** Listeners that never receive anything. */
+/** Stubs for `hear` and `know` that never call their listeners. */
 const silent = { hear: () => () => undefined, know: () => () => undefined }
 
-/** A client with a fake socket and a fake clock. */
+/** Creates a client with a fake socket and a fake clock. */
 function clientFor() {
   const socket = new FakeSocket()
   const fake = fakePort()

@@ -325,7 +325,7 @@ t.test('a hello or a sample during a tick neither drops nor repeats a change', a
   const second = new FeedClient(t, a)
   await once(second.socket, 'open')
 
-  // the next tick reads the new map, and then waits for its second turn
+  // Make the next tick read the new map and then pause before its second event loop iteration.
   const mapSizes = shared.mapSizes.bind(shared)
   shared.mapSizes = () => {
     held ??= []

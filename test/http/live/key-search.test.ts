@@ -81,7 +81,9 @@ t.test('a search with more matches than rows counts them again after changes, on
   t.strictSame(counts(), [599])
 })
 
-/** Runs one tick of a search. Returns its result, and the most of the captured calls in one turn. */
+/**
+ * Runs one tick of a search. Returns its patch, and the maximum number of captured calls in one event loop iteration.
+ */
 function tickOf(search: KeySearch, takeCalls: () => readonly unknown[]) {
   let most = 0
   const endTurn = (): void => void (most = Math.max(most, takeCalls().length))
@@ -103,7 +105,7 @@ t.test('a search reads 50 rows per turn, and sends them in the same tick', async
 t.test('a search reads no share of a large counter, and keeps no counter in memory', async (t) => {
   const port = getPeerPort(new Telepathine(0))
   const { tables } = port.getInstance(SharedRegistry) as SharedRegistry
-  // like the shares of other peers, these do not ask for the counter
+  // Write the shares directly, as if they came from other peers, so that the counter isn't opened locally.
   const table = tables.peer.gossip.tables.getOrCreate('\0Csum\0')
   for (let i = 0; i < 1_000; i++) tables.write(table, `${i}`, encodeValue(2, 64, recordHeaderBytes), undefined)
   const { patch, most } = tickOf(new KeySearch(port, {}), t.capture(table, 'at', table.at.bind(table)))

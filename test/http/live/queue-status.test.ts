@@ -3,7 +3,7 @@ import type { QueuePoller } from '../../../lib/http/queue-poller.js'
 import { QueueStatus } from '../../../lib/http/live/queue-status.js'
 import type { QueueOverview } from '../../../lib/work/index.js'
 
-/** A status with a fake poller. `update` sets its next answer. */
+/** Creates a `QueueStatus` with a fake poller. `update` sets the poller's next response and refreshes the status. */
 function made() {
   const next: { answer: ReturnType<QueuePoller<QueueOverview>['query']> } = { answer: undefined }
   let now = 1_000

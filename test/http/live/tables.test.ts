@@ -9,7 +9,7 @@ import { Cluster, counter, keysOf } from '../../entities/fixtures/cluster.js'
 import { resultOf } from './fixtures/steps.js'
 import { long } from '../../fixtures/long.js'
 
-/** The table `entities`, as the feed of a peer has it. */
+/** Returns the `entities` table of a peer's live feed. */
 function entitiesAt(peer: Telepathine): readonly EntityRow[] {
   const deps = {
     port: getPeerPort(peer),

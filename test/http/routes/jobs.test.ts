@@ -140,7 +140,7 @@ t.test('a task with respond-async answers with a token for its result', async (t
   t.match(await ask(a, location), { status: 202, json: { done: false } })
   release?.({ n: 1 })
   const done = follow(t, a, '/healthz', '*/*')
-  await done.next() // the result has arrived when this is answered
+  await done.next() // Lets the result arrive.
   t.match(await ask(a, location), { status: 200, json: { n: 1 } })
   t.match(await ask(a, location, { method: 'DELETE' }), { status: 204 })
   t.match(await ask(a, location), { status: 404 })

@@ -3,7 +3,7 @@ import type { Exchange } from '../../../lib/http/exchange.js'
 import type { MemberView } from '../../../lib/http/member-view.js'
 import { peerRoutes } from '../../../lib/http/routes/peers.js'
 
-/** The status of `/readyz` for a peer with these members, and the message of an error. */
+/** Returns the `/readyz` status code, and the error message if there is one, for a peer with the given member view. */
 function readiness(
   members: Partial<MemberView>,
   isDraining = false,

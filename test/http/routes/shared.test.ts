@@ -36,7 +36,7 @@ t.test('presence lists and counters are read, and counters added to', async (t) 
 t.test('the list of counters comes in steps, and keeps no counter in memory', async (t) => {
   const peer = await served(t)
   const shared = getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry
-  // like the shares of other peers, these do not ask for the counter
+  // Write the shares directly, as if they came from other peers, so that the counter isn't opened locally.
   const table = shared.tables.peer.gossip.tables.getOrCreate('\0Csum\0')
   const shares = [1e100, 0.5, -1e100, 'no number', 2]
   for (const [i, share] of shares.entries()) shared.tables.write(table, `${i}`, encodeValue(share, 64, 8), undefined)
@@ -48,7 +48,7 @@ t.test('the list of counters comes in steps, and keeps no counter in memory', as
 t.test('a presence list that was read goes with its last entry', async (t) => {
   const peer = await served(t)
   const shared = getPeerPort(peer).getInstance(SharedRegistry) as SharedRegistry
-  // like an entry of another peer, this does not ask for the list
+  // Add the entry directly, as if it came from another peer, so that the list isn't opened locally.
   const end = shared.presenceTracker.track('room', 'anna', encodeValue(1, 100))
   t.match((await ask(peer, '/presence/room')).json, { names: { anna: [{ meta: 1 }] } })
   t.strictSame([...shared.presenceSizes()], [{ name: 'room', size: 1 }])

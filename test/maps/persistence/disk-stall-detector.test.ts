@@ -7,7 +7,7 @@ import { getPeerPort } from '../../../lib/peer/port.js'
 import { Simulation } from '../../../simulation/index.js'
 import { Disk } from '../../../simulation/world/disk.js'
 
-/** A simulated peer whose appends each take `disk.delayMs` longer. */
+/** Creates a simulated peer whose file appends are each delayed by `disk.delayMs`. */
 function slowPeer(t: Test, { delayMs = 0, hasLogger = true } = {}) {
   const sandbox = sinon.createSandbox()
   t.teardown(() => sandbox.restore())

@@ -53,7 +53,7 @@ t.test('a directory that is deleted under a running peer is written again', asyn
   t.strictSame(await disks.read(), { saved: 1 })
 })
 
-/** Ways to put the copy in `copy` in place of the directory `a`. */
+/** Ways to replace the directory `a` with its copy in `copy`. */
 const replacements: Record<string, (disks: Disks) => void> = {
   'moved to another disk and linked back': (disks) => {
     rmSync(disks.path('a'), { recursive: true })

@@ -69,7 +69,7 @@ t.test('a peer whose draft is removed writes it again', async (t) => {
   t.strictSame([await disks.read(), extensionsOf(disks), disks.warnings], [{ c: 1 }, ['.shared'], []])
 })
 
-/** Each gets a file with a snapshot and two appended frames, and the offsets of those frames. */
+/** Each `damage` function receives a file with a snapshot and two appended frames, and the offsets of those frames. */
 const damages: Record<string, [damage: (bytes: Buffer, second: number, last: number) => Buffer, isKept: boolean]> = {
   'ends within its last frame': [(bytes) => bytes.subarray(0, -5), false],
   'ends within the header of its last frame': [(bytes, _, last) => bytes.subarray(0, last + 5), false],

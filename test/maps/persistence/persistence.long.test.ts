@@ -11,7 +11,7 @@ import { Disks } from '../fixtures/persistent.js'
 
 t.setTimeout(fileMs)
 
-/** Runs code in a process in which `create(options)` returns a peer on the disk `a`. */
+/** Runs code in a child process, in which `create(options)` returns a peer that persists to the directory `a`. */
 async function spawn(t: Test, disks: Disks, code: string, through: string[] = []): Promise<Script> {
   const head = `import { Telepathine } from '${sourceOf('telepathine')}'
     import { setImmediate as turn } from 'node:timers/promises'
@@ -147,7 +147,7 @@ t.test("an exit with nothing to save doesn't recreate a removed directory", asyn
   t.notOk(existsSync(disks.path('a')))
 })
 
-/** Code that replaces `fsyncSync`, which only an exit calls. */
+/** Returns code that replaces `fsyncSync`, which the library calls only on exit. */
 const onExitSync = (body: string): string => `import fs from 'node:fs'
   import { syncBuiltinESMExports } from 'node:module'
   fs.fsyncSync = (fd) => { ${body} }

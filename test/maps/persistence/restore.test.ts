@@ -3,7 +3,9 @@ import t from 'tap'
 import { until } from '../../fixtures/until.js'
 import { contentOf, day, Disks, fill, hour } from '../fixtures/persistent.js'
 
-/** Leaves old data on the disk `a`. Returns the stopped peer `b`, which has replaced all of it. */
+/**
+ * Leaves outdated data in the directory `a`. Returns the stopped peer `b`, which has since changed all of that data.
+ */
 async function diverge(disks: Disks, deletionMS?: number) {
   const a = await disks.start('a')
   for (const key of ['mode', 'deleted', 'expiring']) a.map('m').set(key, 'old')

@@ -1,4 +1,6 @@
-/** `direct-sender.long.test.ts [seed] [rounds]`. A seed repeats the faults and their order, but not their timing. */
+/**
+ * Usage: `courier.long.test.ts [seed] [rounds]`. A seed reproduces the faults and their order, but not their timing.
+ */
 import { mkdir, mkdtemp, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -28,7 +30,7 @@ t.test(
   },
   async (t) => {
     const random = seededRandom(seed)
-    // Below node_modules, the bundle finds its packages.
+    // The bundle goes under node_modules so that it can resolve its dependencies.
     const cache = join(top, 'node_modules/.cache')
     await mkdir(cache, { recursive: true })
     const folder = await mkdtemp(join(cache, 'nanite-'))
@@ -54,7 +56,9 @@ t.test(
       t.strictSame([await script.ended, script.stderr], [signal === 'SIGKILL' ? null : 0, ''], `${signal} ends ${name}`)
     }
 
-    /** Waits for the outcomes of all that is accepted now. Only what a killed mapper still held may have none. */
+    /**
+     * Waits until every push and request accepted so far has an outcome, except those that a killed mapper still held.
+     */
     const settle = async (isDue: (accepted: Accepted) => boolean = () => true): Promise<void> => {
       const isExcused = ({ mapper, isHandedOver }: Accepted): boolean => killed.has(mapper) && !isHandedOver
       let open = new Ledger(folder).accepted.filter((each) => isDue(each) && !isExcused(each))
@@ -69,7 +73,7 @@ t.test(
     for (let round = 0; round < rounds; round++) {
       for (const [role, signal] of sample(faults, faults.length, random)) {
         const i = roles.indexOf(role) + random.below(2)
-        // If the mapper of a push has ended and its agent is killed, no process is left to report it.
+        // If a push's mapper has exited and its agent is then killed, no process is left to report it.
         const isAgentKilled = role === 'agent' && signal === 'SIGKILL'
         if (isAgentKilled) await settle(({ mapper }) => members.every(({ name }) => name !== mapper))
         await sleep(150 + random.below(400))

@@ -52,7 +52,7 @@ async function agent(t: Test, port: number, peer: Telepathine): Promise<Script &
   return Object.assign(script, { name: script.lines[0] ?? '' })
 }
 
-/** Resolves when a mapper knows this number of agents. */
+/** Resolves when the mapper knows exactly `count` agents. */
 async function reaches(mapper: Mapper, count: number): Promise<void> {
   const until = Date.now() + waitMs
   while (mapper.agents().length !== count) {

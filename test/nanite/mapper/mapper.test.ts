@@ -123,7 +123,7 @@ t.test('a timeout and a grace of 30 days do not end at the limit of one timer', 
   const monthMs = 30 * 86_400_000
   const cluster = await SimulatedAgents.of(0, undefined, { offline_failsafe: true })
   const { clock } = getPeerPort(cluster.peer(0))
-  // Long timers end after a second, so that the peer need not run for weeks.
+  // Long timers fire after a second, so that the simulation doesn't have to run for weeks.
   const after = clock.after.bind(clock)
   clock.after = (ms, run) => after(ms > 86_400_000 ? 1_000 : ms, run)
   const { outcomes } = cluster.ask('/nobody/knows', '', { timeout: monthMs })

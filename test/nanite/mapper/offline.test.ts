@@ -25,7 +25,7 @@ class Mock extends Actor {
   }
 }
 
-/** Creates a folder for queues, and peers that stop with the test. */
+/** Creates a queue directory, and returns factories for mappers and agents that stop when the test ends. */
 async function stage(t: Test) {
   const folder = await mkdtemp(join(tmpdir(), 'telepathine-nanite-'))
   const ends: (() => Promise<unknown>)[] = []
@@ -43,13 +43,13 @@ async function stage(t: Test) {
     return { peer, queue }
   }
   return {
-    /** Counts the requests that wait in the queue. */
+    /** Counts the requests waiting in the queue. */
     async stored() {
       const queue = await openQueue(`file:${folder}`)
       const depths = await queue.engine.depths().finally(() => queue.close())
       return depths.reduce((sum, { waiting }) => sum + waiting, 0)
     },
-    /** A mapper whose queue is closed, and the errors of its peer. */
+    /** Creates a mapper whose queue is closed, and collects its peer's errors. */
     async closed() {
       const { peer: own, queue } = await peer()
       const errors: unknown[] = []
@@ -74,7 +74,7 @@ async function stage(t: Test) {
   }
 }
 
-/** Resolves with the arguments of the callback of a request. */
+/** Sends a request and resolves to the arguments of its callback. */
 function outcome(mapper: Mapper, type: string, payload: unknown, options: object): Promise<[object, Job]> {
   return new Promise((resolve) => {
     mapper.request(type, payload, options, (results: object, job: Job) => resolve([results, job]))

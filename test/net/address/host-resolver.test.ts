@@ -10,7 +10,7 @@ const peers = new HostResolver((_host, _options, found) => found(null, addresses
 
 type Answer = Parameters<Parameters<LookupFunction>[2]>
 
-/** Looks up a name as a connection does. */
+/** Looks up a host name the way a connection attempt does. */
 function find(
   names: HostResolver,
   options: { all?: boolean; family?: number } = {},
@@ -55,7 +55,7 @@ t.test('the default is the resolver of the system', async (t) => {
   t.match(found, /^(127\.0\.0\.1|::1)$/)
 })
 
-/** A fake system resolver that answers on demand, and a fake clock. */
+/** Creates a resolver with a fake clock and fake DNS lookups that the test completes by calling `answer`. */
 function slowSystem() {
   let now = 0
   const asked: string[] = []

@@ -7,7 +7,7 @@ import { KeyAuthenticator } from '../../../lib/net/auth/key-authenticator.js'
 import { Keyring } from '../../../lib/net/auth/keyring.js'
 import { certificatesOf } from '../../fixtures/tls.js'
 
-/** The first bytes that a client sends. */
+/** Captures the first bytes that a TLS client sends. */
 async function firstBytes(t: Test, dial: (port: number) => TLSSocket): Promise<Buffer> {
   const server = createServer().listen(0, '127.0.0.1')
   t.teardown(() => server.close())
@@ -20,7 +20,7 @@ async function firstBytes(t: Test, dial: (port: number) => TLSSocket): Promise<B
   return bytes
 }
 
-/** A session that a client can resume. Node.js 26 offers it only to the same server name, `localhost`. */
+/** Returns a TLS session that a client can resume. Node.js 26 offers it only to the same server name, `localhost`. */
 async function sessionOf(t: Test): Promise<Buffer> {
   const server = createTLSServer(certificatesOf('one')).listen(0, '127.0.0.1')
   t.teardown(() => server.close())

@@ -13,14 +13,19 @@ const ringOf = (...keys: string[]): Keyring => new Keyring(keys, 'test')
 const withKey = (ring: Keyring = ringOf(secret)): KeyAuthenticator => new KeyAuthenticator(ring, 5_000)
 const noCommonKey = 'no network key in common'
 
-/** OpenSSL chooses among these groups: secp256r1, secp384r1, secp521r1, X25519, X448 and X25519MLKEM768. */
+/**
+ * The key exchange groups that OpenSSL chooses from: secp256r1, secp384r1, secp521r1, X25519, X448 and X25519MLKEM768.
+ */
 const keyExchanges: ReadonlySet<number | undefined> = new Set([0x17, 0x18, 0x19, 0x1d, 0x1e, 0x11ec])
 
-/** The group in the `key_share` extension of the ServerHello (RFC 8446, 4.1.3). Undefined without a key exchange. */
+/**
+ * Returns the group in the ServerHello's `key_share` extension (RFC 8446, 4.1.3), or undefined if there is no key
+ * exchange.
+ */
 function groupOf(chunks: readonly Buffer[]): number | undefined {
   const hello = chunks.find((bytes) => bytes[0] === 0x16 && bytes[5] === 2) as Buffer
   const end = 5 + hello.readUInt16BE(3)
-  // The session's id is followed by the cipher, the compression and the length of the extensions.
+  // Skip the session ID, the cipher suite, the compression method and the length of the extensions.
   for (let at = 44 + hello.readUInt8(43) + 5; at < end; at += 4 + hello.readUInt16BE(at + 2)) {
     if (hello.readUInt16BE(at) === 51) return hello.readUInt16BE(at + 4)
   }

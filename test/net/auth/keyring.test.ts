@@ -22,7 +22,7 @@ t.test('derived keys depend on key, cluster and purpose, and never change', asyn
   ])
   t.equal(new Set(derived).size, 9)
   t.equal(derived[1]?.toString().length, 64)
-  // Pinned: peers of different versions have to understand each other.
+  // The value is pinned because peers on different releases must interoperate.
   t.equal(new Keyring([secret], 'test').first.identity, pinnedIdentity)
 })
 

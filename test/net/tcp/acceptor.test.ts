@@ -9,13 +9,16 @@ import { until } from '../../fixtures/until.js'
 interface TestServer {
   readonly acceptor: Acceptor
   readonly log: string[]
-  /** Connects, and sends each part once the acceptor has read the one before. Resolves when it has read all. */
+  /** Connects and sends each part after the acceptor has read the previous one. Resolves when it has read them all. */
   readonly send: (...parts: (string | Uint8Array)[]) => Promise<Socket>
 }
 
 const ignore = (): void => undefined
 
-/** Serves an acceptor. Logs what each handler receives, and closes the connection after its first bytes. */
+/**
+ * Starts a TCP server with an acceptor. Each handler logs what it receives and closes the connection after the first
+ * bytes.
+ */
 async function serve(t: Test, limits: Partial<SocketLimits>, use?: 'http' | 'server'): Promise<TestServer> {
   const log: string[] = []
   const finish = (what: string) => (socket: Socket) => {
@@ -42,7 +45,7 @@ async function serve(t: Test, limits: Partial<SocketLimits>, use?: 'http' | 'ser
     }),
     rejected: (_from, reason) => log.push(reason),
   })
-  /** By the port of the client. */
+  /** Accepted sockets, keyed by the client's port. */
   const accepted = new Map<number | undefined, Socket>()
   const server = createServer((socket) => {
     accepted.set(socket.remotePort, socket)

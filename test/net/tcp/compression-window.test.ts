@@ -10,7 +10,7 @@ import { preamble } from '../../../lib/net/tcp/sniff.js'
 import { until } from '../../fixtures/until.js'
 import { RecordingTransport } from '../fixtures/recording-transport.js'
 
-/** Compression saves seven eighths of this frame. */
+/** Compression shrinks this frame to an eighth of its size. */
 const frame = Buffer.alloc(3 * maxUnackedBytes)
 
 async function open(t: Test, limits: Partial<SocketLimits> = {}): Promise<RecordingTransport<SocketTransport>> {
@@ -69,7 +69,8 @@ t.test('a sender waits for acknowledgments, and reports it if none arrives', asy
   sender.transport.sendFrame(reader.name, [frame], true)
   for (const limit of [maxUnackedBytes, maxUnackedBytes + bytesPerAck]) {
     await until(() => reader.decoder.decompressedBytes >= limit)
-    // An empty frame responds to everything sent so far, so only the full window is left to report.
+    // An empty frame is treated as a response to everything sent so far, so only the full window can cause the next
+    // report.
     reader.socket.write(Buffer.alloc(4))
     await sender.until('frame')
     sender.events.length = 0

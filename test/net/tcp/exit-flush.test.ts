@@ -6,7 +6,10 @@ import type { PeerLink } from '../../../lib/net/tcp/link.js'
 
 const onLinux = { skip: process.platform !== 'linux' }
 
-/** A link whose remote end reads nothing during an exit, and may have closed before. */
+/**
+ * Creates a link whose remote end reads nothing during the exit flush. If `how` is given, the remote end first closes
+ * its socket with that method.
+ */
 async function linkTo(t: Test, name: string, how?: 'end' | 'destroy'): Promise<PeerLink> {
   const server = createServer().listen(0, '127.0.0.1')
   await once(server, 'listening')
@@ -21,7 +24,7 @@ async function linkTo(t: Test, name: string, how?: 'end' | 'destroy'): Promise<P
   return { name, connection, queue: { take: () => undefined } } as unknown as PeerLink
 }
 
-/** Returns whether the exit counts its writes as lost. */
+/** Runs the exit flush, and returns whether it treats the writes as lost. */
 function exit(...links: PeerLink[]): boolean {
   flushAtExit(links, ['ended:1', 'busy:1'])()
   return links.every(({ connection }) => connection?.unsentBytes !== 0)

@@ -14,7 +14,7 @@ import { holds } from '../../fixtures/holds.js'
 
 const limitBytes = 1 << 20
 
-/** A decoder whose frames are copied, as a receiver must do to keep them. */
+/** Creates a decoder that copies each frame, as any receiver that keeps frames must. */
 const decoderOf = (limit = limitBytes) => {
   const frames: Buffer[] = []
   return { frames, decoder: new FrameDecoder(limit, (bytes) => frames.push(Buffer.from(bytes))) }
@@ -33,7 +33,7 @@ const header = (value: number): Buffer => {
 
 const digest = (bytes: Uint8Array): string => `${bytes.length} ${hash('md5', bytes)}`
 
-/** Frames from a few bytes to several chunks, with distinct content. */
+/** Generates frames with varying content, from a few bytes to several chunks long. */
 const frame = fc
   .tuple(
     fc.oneof(fc.nat(40), fc.nat(6_000), fc.integer({ min: maxChunkBytes - 2, max: 3 * maxChunkBytes + 2 })),
@@ -44,7 +44,7 @@ const frame = fc
 t.test('frames are decoded from a stream cut anywhere', async () => {
   const lengths = fc.array(fc.integer({ min: 1, max: 90_000 }), { minLength: 1 })
   const bulk = (each: Uint8Array): boolean => each.length > maxChunkBytes
-  // Small frames overtake bulk; among themselves each kind keeps its order.
+  // Small frames may overtake bulk frames, but order is preserved within each kind.
   const inOrder = (frames: Buffer[]): string =>
     [...frames.filter((each) => !bulk(each)), ...frames.filter(bulk)].map(digest).join()
   holds(

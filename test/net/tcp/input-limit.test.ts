@@ -17,7 +17,7 @@ class FakeSocket {
   unshift = (bytes: Buffer) => void this.returned.push(bytes)
 }
 
-/** A limit of 5 ms. Each read takes 1 ms. */
+/** Creates an input limit with a time budget of 5 ms, on a fake clock where each read takes 1 ms. */
 function limited() {
   const time = { now: 0 }
   const limit = new InputLimit(5, () => time.now)
@@ -99,14 +99,17 @@ t.test('uncompressed input on a compressed connection still gets a whole piece w
 
 const texts = Array.from({ length: 1_000 }, (_, i) => `${i}`.padEnd(100))
 
-/** Sends 1,000 frames of 1 KiB to a receiver without time for input, and closes. Returns the most frames of a turn. */
+/**
+ * Sends 1,000 frames of 1 KiB to a receiver whose input time budget is 0, and then closes the sender. Returns the
+ * maximum number of frames handled in one event loop iteration.
+ */
 async function flood(t: Test, options: () => Partial<OpenOptions>, hasStalled = false) {
   const open = () => new RecordingTransport(new SocketTransport({ inputBudgetMs: 0 })).open(options())
   const [a, b] = await Promise.all([open(), open()])
   t.teardown(() => b.transport.close(0))
   a.transport.sendFrame(b.name, message('first'))
   await b.until('frame')
-  // The time stands still, so the load of the machine changes nothing.
+  // Freeze the clock, so that machine load can't affect the result.
   const at = performance.now() + (hasStalled ? 2_000 : 0)
   const now = stub(performance, 'now').returns(at)
   const recovery = stub(StallDetector.prototype, 'recovery').returns(hasStalled ? Promise.resolve() : undefined)

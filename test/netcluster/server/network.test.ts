@@ -14,7 +14,7 @@ const channels = {
   C: { propagatetonet: true },
 }
 
-/** A server with a network on loopback, by default with a multicast port of its own. */
+/** Starts a server with networking on loopback. By default, it gets its own multicast port. */
 async function inNetwork(t: Test, more: Partial<NCConfig> = {}): Promise<NCServer> {
   return serve(t, channels, {
     connecttonet: true,
@@ -63,7 +63,7 @@ t.test('messages reach other servers once, by the rules of their channel, and ne
   A.agent.emit('end')
   for (const listener of agents.values()) if (!listener.agent.channel?.match(/^c/)) await listener.before('end')
   for (const name of ['two C', 'three C']) await agents.get(name)!.before('c')
-  // A message that returned from another server would arrive before these.
+  // Any message that looped back from another server would arrive before these markers.
   for (const name of ['two A', 'three A']) {
     agents.get(name)!.agent.emit(`fence ${name}`)
     await A.before(`fence ${name}`)
@@ -217,7 +217,7 @@ t.test('reload changes the network, and keeps the old one if that fails', async 
   await connected(A, B)
 })
 
-/** Lets `intercept` replace the `say` of events with this name. It returns false for those that are said. */
+/** Intercepts `say` for events with this name. The event is dropped if `intercept` returns true, and sent otherwise. */
 function interceptSay(t: Test, name: string, intercept: () => boolean): void {
   const say = Reflect.get(Telepathine.prototype, 'say')
   t.teardown(() => void (Telepathine.prototype.say = say))
@@ -256,7 +256,7 @@ t.test('an overloaded server repeats its welcome, and reports the messages that 
   }
   let welcomes = 0
   interceptSay(t, 'netcluster:welcome', () => ++welcomes > 0 && overload())
-  // Like a server of release 1.1.0, this peer needs the event.
+  // Like a 1.1.0 server, this peer depends on the welcome event.
   const old = await new Telepathine(0, [one.address ?? ''], { cluster: 'netcluster' }).start().ready()
   t.teardown(() => old.stop())
   const welcomed: unknown[] = []

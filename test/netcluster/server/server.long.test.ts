@@ -1,4 +1,4 @@
-/** Servers and agents in processes of their own. `SEED` and `ROUNDS` choose another random run. */
+/** Tests servers and agents in separate processes. Set `SEED` and `ROUNDS` to vary the randomized run. */
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -33,7 +33,10 @@ const numbers = (program: Program, word: string): number[] => program.logged(wor
 const missedBy = (program: Program): number => numbers(program, 'missed').reduce((sum, count) => sum + count, 0)
 const range = (first: number, count: number): number[] => Array.from({ length: count }, (_, i) => first + i)
 
-/** Emits small messages until all receivers have the last, as one that lags may miss some. Returns their number. */
+/**
+ * Emits small messages until every receiver has the latest one, because a lagging receiver may miss some. Returns how
+ * many were emitted.
+ */
 async function fence(sender: Program, receivers: readonly Program[], first: number): Promise<number> {
   for (let n = first; n < first + 30; n++) {
     sender.order('emit', n, 1, 0)
@@ -71,7 +74,7 @@ void t.test(`each message arrives or is reported, while parts stop, die and stan
     busy.child.kill('SIGSTOP')
     sender.order('emit', first, count, bytes)
     await sender.logs(`emitted ${first} `)
-    // Before or after the server has stopped waiting for the busy receiver.
+    // The fault may occur before or after the server has stopped waiting for the stalled receiver.
     const awaited = `heard ${first + (victim === 'server' ? random.below(count) : 0)}\n`
     await until(() => other.stdout.includes(awaited) || missedBy(other) > missedBefore[1 - index]!)
     const ending = victim === 'server' ? server : sender
@@ -80,7 +83,7 @@ void t.test(`each message arrives or is reported, while parts stop, die and stan
     busy.child.kill('SIGCONT')
     await ending.ended
     if (victim === 'server') {
-      // A receiver that is away is promised nothing, so the sender waits for both.
+      // Delivery to a disconnected receiver isn't guaranteed, so pause the sender until both have reconnected.
       sender.child.kill('SIGSTOP')
       server = await start('server')
       await Promise.all(receivers.map((receiver, i) => receiver.logs('up\n', connections[i]! + 1)))
@@ -90,7 +93,7 @@ void t.test(`each message arrives or is reported, while parts stop, die and stan
     const fences = await fence(sender, receivers, first + count)
     const undelivered = new Set(numbers(emitter, 'undelivered'))
     const heard = receivers.map((receiver) => numbers(receiver, 'heard').filter((n) => n >= first))
-    // A killed sender cannot report the messages that it had not passed on.
+    // A killed sender can't report the messages that it hadn't sent yet.
     const isKilled = victim === 'sender' && signal === 'SIGKILL'
     const last = isKilled ? Math.max(...heard.flat().filter((n) => n < first + count)) : Infinity
     heard.forEach((got, i) => {
@@ -146,7 +149,7 @@ for (const { version, commit } of besideReleases) {
     const agents: TestAgent[] = []
     const servers: netcluster.NCServer[] = []
     const port = await freePorts(1)
-    // The third server is welcomed by one of the release, the second by one of the sources.
+    // The second server is welcomed by a current server, and the third also by one from the earlier release.
     for (const [ofServer, ofAgent] of [
       [own, old],
       [old, own],

@@ -7,7 +7,10 @@ import { socketPath } from '../../../lib/netcluster/names.js'
 import { type TestAgent, on, serve, socketFolder } from '../fixtures/channels.js'
 import { isWindows } from '../../fixtures/platform.js'
 
-/** The messages that an agent received from `others` so far: a later message marks their end. */
+/**
+ * Disconnects `others` and returns the messages that `listener` has received, using a marker message to detect the last
+ * one.
+ */
 async function heardBy(
   t: Parameters<typeof on>[0],
   server: NCServer,

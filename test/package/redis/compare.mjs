@@ -1,4 +1,4 @@
-// Runs a scenario on Redis, in a folder and on PostgreSQL, and compares the results.
+// Runs a scenario on Redis, on the embedded queue and on PostgreSQL, and compares the results.
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
@@ -15,8 +15,9 @@ const engines = {
 after(() => Promise.all([clients, ...Object.values(engines)].flat().map((it) => it.close())))
 
 /**
- * `scenario` gets two connections to the same empty place, as two processes would have: `{ client, name }` or
- * `{ store, name }`. `difference` has the results of Redis and of a store, where the guide says that they differ.
+ * Defines a test that expects the same result from every backend. `scenario` gets two connections to the same empty
+ * namespace, as two processes would have. Each is `{ client, name }` or `{ store, name }`. If the guide documents a
+ * difference, `difference` holds the expected results for Redis and for a store.
  */
 export function compare(title, scenario, difference) {
   void test(title, { timeout: 120_000 }, async (t) => {
@@ -37,7 +38,7 @@ export function compare(title, scenario, difference) {
   })
 }
 
-/** Serves the apps. Resolves to a browser with one cookie, whose requests go to the apps in turn. */
+/** Starts the apps. Resolves to a request function that keeps one cookie and round-robins between the apps. */
 export async function browse(t, apps) {
   const servers = apps.map((app) => app.listen(0, '127.0.0.1'))
   await Promise.all(servers.map((server) => once(server, 'listening')))
@@ -59,7 +60,7 @@ export async function inTurn(items, run) {
   return results
 }
 
-/** Resolves to true once `holds` does. The test's time limit ends the wait. */
+/** Polls `holds`, and resolves to true once it is true. The test's timeout aborts the wait. */
 export async function until(t, holds) {
   while (!(await holds())) await new Promise((resolve) => setImmediate(resolve)).then(() => t.signal.throwIfAborted())
   return true

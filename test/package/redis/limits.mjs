@@ -47,7 +47,8 @@ for (const [version, limiter] of [
   })
 
   for (const skip of ['skipSuccessfulRequests', 'skipFailedRequests']) {
-    // A request is taken back after its response, so only its own process is sure to see that at once.
+    // Use one process, because the hit is decremented after the response, and another process might not see that
+    // immediately.
     compare(`version ${version} takes requests back with ${skip}`, async ([place], t) =>
       inTurn(
         Array.from({ length: 10 }, (_, at) => (at % 2 ? '/200' : '/401')),

@@ -15,7 +15,7 @@ const lines = Array.from({ length: 300 }, (_, at) => `line ${at} ${'x'.repeat(at
 const slow = new EventEmitter()
 const hour = 3_600_000
 
-/** A path has the steps of its request, and then the kind of its response. */
+/** A request path lists the steps to perform on the session, followed by the kind of response to send. */
 const steps = {
   login: (request) => (request.session.user = 'änna \ud800'),
   count: (request) => (request.session.count = (request.session.count ?? 0) + 1),

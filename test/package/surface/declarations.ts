@@ -2,19 +2,19 @@ import { dirname, join } from 'node:path'
 import ts from 'typescript'
 import { Defaults } from './defaults.js'
 
-/** A name that users can import, and the door that exports it. */
+/** A name that users can import, and the entry point that exports it. */
 interface PublicName {
   readonly door: string
   readonly name: string
-  /** A class whose type alone is exported. */
+  /** Whether this is a type-only export, such as a class that users can't construct. */
   readonly isType: boolean
 }
 
 /**
- * Writes what users can import from each door of the package, as a `declare module` for each: one line for each member.
- * A reference to another door becomes an import. What is internal, private or protected is left out.
+ * Renders the exports of each entry point as a `declare module` block, with one line per member. References to other
+ * entry points become imports. Internal, private and protected members are omitted.
  *
- * @param doors source file of each door, by the name that users import
+ * @param doors the source file of each entry point, by import specifier
  */
 export function declarations(root: string, doors: ReadonlyMap<string, string>): string {
   const { sources, program, outputOf } = compile(root, [...doors.values()])
@@ -44,12 +44,12 @@ export function declarations(root: string, doors: ReadonlyMap<string, string>): 
     .join('\n')
 }
 
-/** A part of the surface, as a module of its own. */
+/** Wraps lines of the API snapshot in a `declare module` block. */
 export function moduleText(name: string, lines: readonly string[]): string {
   return `declare module '${name}' {\n${lines.map((line) => `  ${line}\n`).join('')}}\n`
 }
 
-/** Compiles the sources to declaration files in memory, and these to a program of their own. */
+/** Compiles the sources to in-memory declaration files, and creates a second program from those. */
 function compile(root: string, paths: readonly string[]) {
   const file = join(root, 'build/tsconfig.build.json')
   const { config } = ts.readConfigFile(file, (path) => ts.sys.readFile(path)) as { config: object }
@@ -94,13 +94,13 @@ function isTypeOnly(exported: ts.Symbol): boolean {
   )
 }
 
-/** Writes what one door exports. */
+/** Renders the exports of one entry point. */
 class DoorWriter {
   readonly #checker: ts.TypeChecker
   readonly #door: string
   readonly #publicNames: ReadonlyMap<ts.Symbol, readonly PublicName[]>
   readonly #defaults: Defaults
-  /** What is imported from elsewhere, by module. */
+  /** The names to import, by module. */
   readonly #imports = new Map<string, Set<string>>()
 
   constructor(
@@ -140,7 +140,7 @@ class DoorWriter {
       }
       const { heritage, members } = this.#body(node)
       const isClass = ts.isClassDeclaration(node) && !isTypeOnly(exported)
-      // a class that is exported as a type can be neither constructed nor extended
+      // A class that is exported only as a type can't be constructed or extended.
       const shown = isClass
         ? members
         : members.filter(
@@ -155,7 +155,10 @@ class DoorWriter {
     })
   }
 
-  /** The members of a class or interface. Those of a base that users cannot name, or not extend, are among them. */
+  /**
+   * Returns the bases and members of a class or interface. Members of a base that users can't import or extend are
+   * inlined.
+   */
   #body(node: ts.ClassDeclaration | ts.InterfaceDeclaration): {
     heritage: string[]
     members: (ts.ClassElement | ts.TypeElement)[]
@@ -196,7 +199,7 @@ class DoorWriter {
     return this.#text(node).replace(/;$/, '') + (defaults === '' ? '' : ` // default ${defaults}`)
   }
 
-  /** A node's text in one line, with each name as users know it. */
+  /** Returns a node's source on one line, using the public name of each referenced type. */
   #text(node: ts.Node | undefined): string {
     if (node === undefined) return 'any'
     const edits: { readonly from: number; readonly to: number; readonly text: string }[] = []
@@ -215,7 +218,7 @@ class DoorWriter {
     return text.replaceAll(/\s+/g, ' ').replaceAll('; }', ' }')
   }
 
-  /** What a referred name is called in this door; imports it if it comes from elsewhere. */
+  /** Returns the name of a referenced symbol in this entry point, and adds an import if it is declared elsewhere. */
   #nameOf(node: ts.Identifier): string {
     const symbol = this.#checker.getSymbolAtLocation(node)
     const target = symbol && resolve(this.#checker, symbol)
@@ -254,7 +257,7 @@ class DoorWriter {
   }
 }
 
-/** Whether an identifier refers to something declared elsewhere, and is no name of a member, parameter or label. */
+/** Whether an identifier refers to another declaration, as opposed to naming a member, parameter or label. */
 function isReference(node: ts.Identifier): boolean {
   const { parent } = node
   if (ts.isPropertyAccessExpression(parent)) return parent.expression === node

@@ -1,6 +1,6 @@
 import ts from 'typescript'
 
-/** Finds the defaults of parameters in the sources, and those of options in their descriptions. */
+/** Finds the default values of parameters in the sources, and of options in their doc comments. */
 export class Defaults {
   readonly #sources: ts.Program
   readonly #sourceOf: (path: string) => string
@@ -10,12 +10,15 @@ export class Defaults {
     this.#sourceOf = sourceOf
   }
 
-  /** Whether a declaration is the project's own. */
+  /** Whether a declaration belongs to this project rather than to a dependency. */
   knows(declaration: ts.Node): boolean {
     return this.#source(declaration) !== undefined
   }
 
-  /** `durationMS 20000, buffer false` for a function, `1,000` for an option, empty if there is none. */
+  /**
+   * Formats a member's defaults, such as `durationMS 20000, buffer false` for a function or `1,000` for an option.
+   * Returns an empty string if there are none.
+   */
   of(node: ts.ClassElement | ts.TypeElement | ts.FunctionDeclaration): string {
     const name = node.name?.getText() ?? (ts.isConstructorDeclaration(node) ? 'constructor' : undefined)
     const owner = ts.isFunctionDeclaration(node) ? undefined : (node.parent as ts.ClassDeclaration).name?.text
@@ -46,7 +49,7 @@ export class Defaults {
   }
 }
 
-/** The default that an option's description states. */
+/** Extracts the default value from an option's doc comment. */
 function documented(node: ts.PropertySignature): string[] {
   const text = ts
     .getJSDocCommentsAndTags(node)

@@ -3,13 +3,13 @@ import ts from 'typescript'
 import { type Declaration, type Member, type Module, parseSurface, type Shape, typeText } from './parse.js'
 import { type Use, usesOf } from './uses.js'
 
-/** Whether a changed type still does what the type before did. The compiler answers. */
+/** A compatibility check between an old and a new type, which the compiler evaluates. */
 interface Question {
   readonly module: string
   readonly what: string
-  /** Type parameters of the declaration that both types are in. */
+  /** The type parameters of the enclosing declaration. */
   readonly parameters: string
-  /** Type parameters that the declaration has gained. A program that does not know them gets their defaults. */
+  /** Type parameters that were added to the declaration. Existing programs get their defaults. */
   readonly added: string
   readonly before: Shape
   readonly now: readonly Shape[]
@@ -17,11 +17,11 @@ interface Question {
 }
 
 /**
- * Finds what a program written against one surface misses in another: names, members and flags that are gone, arguments
- * and options that must now be given, types that take less or return less, defaults that differ. Additions are none,
- * nor are further names in a list of literals, such as error codes.
+ * Finds the breaking changes between two API snapshots: removed names, members and flags, newly required arguments and
+ * options, incompatible types, and changed defaults. Additions aren't breaking, including new entries in a list of
+ * literals such as the error codes.
  *
- * @returns one line each
+ * @returns one line per breaking change
  */
 export function narrowings(before: string, now: string): string[] {
   const [old, present] = [parseSurface(before), parseSurface(now)]
@@ -37,7 +37,7 @@ export function narrowings(before: string, now: string): string[] {
         continue
       }
       const compared = compare(what, declaration, other, oldUses.get(declaration) ?? new Set())
-      // No function takes the map of events as a value: arguments only look names up in it.
+      // No function accepts the event map as a value. Parameters only use it to look up event names.
       const isTaken = name !== 'TelepathineEvents' && presentUses.get(other)?.has('taken') === true
       const demanded = demands(declaration, other, isTaken)
       found.push(...compared.found, ...demanded.map((key) => `${what}.${key} must now be given`))
@@ -63,7 +63,7 @@ function compare(what: string, before: Declaration, now: Declaration, uses: Read
   const parameters = listText(before.parameters)
   const added = listText(now.parameters.slice(before.parameters.length))
   const ask = (what: string, before: Shape, now: readonly Shape[], use: Use): void => {
-    // the values of an event: whoever listens does not mind more of them
+    // A tuple holds an event's arguments, and adding more of them doesn't break listeners.
     const areValues = use === 'given' && [before, ...now].every(({ type }) => type.startsWith('['))
     if (!areValues) return void questions.push({ what, parameters, added, before, now, use })
     const [listener, ...listeners] = [before, ...now].map(({ type }) => typeShape(`(...values: ${type}) => void`))
@@ -77,7 +77,7 @@ function compare(what: string, before: Declaration, now: Declaration, uses: Read
   for (const base of before.bases.map((each) => each.getText())) {
     if (now.bases.some((each) => each.getText() === base)) continue
     ask(what, typeShape(base), [typeShape(self)], 'given')
-    // an option that is gone fits all the same
+    // Compare the keys too, because a type stays assignable when an option is removed.
     ask(what, typeShape(`keyof ${base}`), [typeShape(`keyof ${self}`)], 'taken')
   }
   for (const [key, member] of before.members) {
@@ -91,7 +91,7 @@ function compare(what: string, before: Declaration, now: Declaration, uses: Read
     found.push(...differences.map((difference) => `${path} ${difference}`))
     for (const shape of member.shapes) {
       if (other.shapes.some(({ type }) => type === shape.type)) continue
-      // Each type is assignable to and from `any`, so the compiler would accept every change.
+      // Every type is assignable to and from `any`, so the compiler would accept any change.
       if (shape.type === 'any') found.push(`${path} is not any now`)
       const isSet = before.kind === 'class' && !member.isReadonly
       for (const use of isSet ? (['given', 'taken'] as const) : uses) ask(path, shape, other.shapes, use)
@@ -104,7 +104,7 @@ function listText(parameters: readonly ts.TypeParameterDeclaration[]): string {
   return parameters.length === 0 ? '' : `<${parameters.map((each) => each.getText()).join()}>`
 }
 
-/** New members that a program has to give, which it cannot know of. */
+/** Returns the new members that are required, which existing programs don't provide. */
 function demands(before: Declaration, now: Declaration, isTaken: boolean): string[] {
   return [...now.members].flatMap(([key, { shapes, isOptional }]) => {
     if (before.members.has(key) || before.kind === 'type' || now.kind === 'type') return []
@@ -124,7 +124,7 @@ function compareFlags(before: Member, now: Member, kind: Declaration['kind'], us
   return found
 }
 
-/** Default values without the names of parameters, which no caller depends on. */
+/** Strips the parameter names from a list of defaults, because callers don't depend on them. */
 function valuesOf(defaults = ''): string {
   return defaults
     .split(', ')
@@ -136,7 +136,7 @@ function typeShape(type: string): Shape {
   return { type, arity: 0, node: ts.factory.createNull() }
 }
 
-/** An interface as one type, to compare it with a type that is written otherwise. */
+/** Converts an interface to an object type, so that it can be compared with a type alias. */
 function wholeType({ kind, members }: Declaration): Shape {
   const [only] = members.get('')?.shapes ?? []
   if (kind === 'type' && only) return only
@@ -147,7 +147,10 @@ function wholeType({ kind, members }: Declaration): Shape {
   return typeShape(`{ ${lines.join('; ')} }`)
 }
 
-/** Has the compiler compare types. Names in both stand for what they are now: each is compared by itself. */
+/**
+ * Runs the checks in the compiler, and returns the failures. Names in both types resolve to their current declarations,
+ * because each declaration is checked separately.
+ */
 function answers(
   questions: readonly Question[],
   old: ReadonlyMap<string, Module>,
@@ -164,7 +167,7 @@ function answers(
     const types = questions.flatMap((question, i) =>
       question.module !== module
         ? []
-        : // as functions, so that the compiler takes the type parameters of both for the same
+        : // Wrap the types in functions, so that the compiler unifies their type parameters.
           [question.before, ...question.now].map(
             ({ type }, j) =>
               `type of${i}_${j}${question.added} = ${question.parameters}() => ${type}\n` +
@@ -189,10 +192,10 @@ function answers(
   })
 }
 
-/** Files of the compiler and of packages: parsed once, as they are the same each time. */
+/** Cache of parsed compiler and dependency files, which are the same for every program. */
 const parsed = new Map<string, ts.SourceFile | undefined>()
 
-/** Compiles some files in memory; finds the types that they export. */
+/** Compiles in-memory files, and resolves their type aliases. */
 function compile(files: ReadonlyMap<string, string>) {
   const options: ts.CompilerOptions = {
     strict: true,
@@ -228,13 +231,13 @@ function compile(files: ReadonlyMap<string, string>) {
   return { checker, aliases, messages }
 }
 
-/** What the compiler says of a listed surface. A name that is not found would stand for any type. */
+/** Returns the compiler errors in an API snapshot. They matter because an unresolved name would match any type. */
 export function mistakes(listed: string): string[] {
   const path = join(import.meta.dirname, 'now.d.ts')
   return compile(new Map([[path, listed]])).messages(path)
 }
 
-/** Whether both are lists of literals, and the new one has all of the old. */
+/** Whether both types are lists of literals, and the new list contains every old entry. */
 function isLongerList(checker: ts.TypeChecker, before: ts.Type, now: ts.Type): boolean {
   const [old, present] = [before, now].map((type) => {
     const [signature] = type.getCallSignatures()

@@ -11,8 +11,8 @@ import { getPeerPort } from '../../../lib/peer/port.js'
 import { moduleText } from './declarations.js'
 
 /**
- * Asks a running peer, and the command line, for what no type of the package has: routes, metrics, commands and flags.
- * They are written as interfaces, so that the compiler can compare them like the rest.
+ * Collects the untyped parts of the API from a running peer and the CLI: routes, metrics, commands and flags. They are
+ * rendered as interfaces, so that the compiler can compare them like the rest of the API.
  */
 export async function running(): Promise<string> {
   const data = await mkdtemp(join(tmpdir(), 'telepathine-surface-'))
@@ -36,7 +36,7 @@ export async function running(): Promise<string> {
 
 function routes({ all }: RouteTable): string[] {
   const lines = all
-    // what the dashboard is made of is nobody else's
+    // The dashboard's assets are not part of the public API.
     .filter(({ path }) => !path.startsWith('/dashboard/'))
     .map(({ method, path, query = [], headers = [] }) => {
       const names = [...path.matchAll(/:(\w+)/g)].map(([, name]) => `${name}: string`)

@@ -2,12 +2,12 @@ import ts from 'typescript'
 import type { Declaration, Surface } from './parse.js'
 
 /**
- * How programs use a type: `given` by the library, it must keep what it has; `taken` by the library, it must not ask
- * for more. A type may be both.
+ * The direction in which a type is used. A `given` type is an output of the library, and must not lose members. A
+ * `taken` type is an input, and must not require more. A type can be both.
  */
 export type Use = 'given' | 'taken'
 
-/** Parts of the surface that have no values, and what becomes of their types. */
+/** The use of the types in each pseudo-module, which has no exported values to infer it from. */
 const withoutValues: ReadonlyMap<string, Use> = new Map([
   ['HTTP', 'taken'],
   ['commands', 'taken'],
@@ -27,7 +27,7 @@ export function usesOf(surface: Surface): ReadonlyMap<Declaration, ReadonlySet<U
       return
     }
     const known = uses.get(declaration) ?? new Set()
-    // instances of a class come from the library alone
+    // Only the library implements its classes, so a class is never treated as an input.
     if (known.has(use) || (use === 'taken' && declaration.kind === 'class')) return
     uses.set(declaration, known.add(use))
     for (const base of declaration.bases) visit(module, base, use)
@@ -57,7 +57,7 @@ export function usesOf(surface: Surface): ReadonlyMap<Declaration, ReadonlySet<U
       if (use) mark(module, name, use)
     }
   }
-  // what no value refers to is data that peers share, or describes what users write
+  // A type that no value refers to is either data that peers share (an interface), or describes what users write.
   for (const { declarations } of surface.values()) {
     for (const declaration of declarations.values()) {
       const isData = declaration.kind === 'interface'

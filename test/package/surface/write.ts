@@ -5,10 +5,10 @@ import { running } from './running.js'
 
 const root = join(import.meta.dirname, '../../..')
 
-/** The file that lists the present surface. */
+/** The snapshot of the current API. */
 export const surfaceFile = join(root, 'test/package/surface/present.txt')
 
-/** Writes down all that users can hold on to, as the sources have it now. */
+/** Generates a snapshot of the whole public API from the current sources. */
 export async function surface(): Promise<string> {
   const { exports } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as {
     readonly exports: Readonly<Record<string, string | { readonly default: string }>>

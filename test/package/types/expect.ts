@@ -1,4 +1,4 @@
-/** The files of this folder are only compiled, never run. */
+/** The files in this directory are only compiled, never run. */
 
 export type Equal<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false
 
@@ -7,7 +7,7 @@ export declare function typeOf<Actual>(value: Actual): {
   is<Expected>(...differs: Equal<Actual, Expected> extends true ? [] : [actual: never]): void
 }
 
-/** A value of a type. */
+/** Returns a value of type `T`. */
 export declare function some<T>(): T
 
 // @ts-expect-error: a wider type differs

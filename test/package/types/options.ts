@@ -9,7 +9,7 @@ import type * as simulation from 'telepathine/simulation'
 import type * as stores from 'telepathine/stores'
 import type * as work from 'telepathine/work'
 
-/** The optional fields that refuse `undefined`. */
+/** The names of the optional fields that don't accept `undefined`. */
 type Refusing<T> = T extends unknown
   ? {
       [Name in keyof T]-?: {} extends Pick<T, Name>
@@ -20,7 +20,7 @@ type Refusing<T> = T extends unknown
     }[keyof T]
   : never
 
-/** Compiles if all options of a type take `undefined`. */
+/** Compiles only if every optional field of `T` accepts `undefined`. */
 export declare function takesUndefined<T>(...refusing: [Refusing<T>] extends [never] ? [] : [Refusing<T>]): void
 
 // @ts-expect-error: the check can fail

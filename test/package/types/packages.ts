@@ -1,4 +1,4 @@
-/** What needs packages that a user may not have. */
+/** Type tests that need optional packages, which a user may not have installed. */
 import { Telepathine } from 'telepathine'
 import { createAdapter, type SocketIOAdapterOptions } from 'telepathine/socket.io'
 import { Dispatcher } from 'telepathine/work'

@@ -1,4 +1,4 @@
-/** Programs without a schema. This file also compiles against release 1.1.0. */
+/** Type tests for programs without a schema. This file must also compile against release 1.1.0. */
 import {
   type HearHandler,
   type Known,

@@ -18,7 +18,7 @@ async function simulated(peers: number, options: TelepathineOptions = {}, loss =
   const sim = new Simulation({ peers, loss, options: { logger: log, ...options } })
   await sim.run(2_000)
   const peer = (index: number) => sim.peers[index] as (typeof sim.peers)[number]
-  /** The kinds of problems that one peer knows of another. */
+  /** Returns the kinds of problems that peer `from` knows peer `of` to have. */
   const kinds = (from: number, of: number) =>
     getPeerPort(peer(from))
       .getInstance(Diagnosis)
@@ -27,13 +27,13 @@ async function simulated(peers: number, options: TelepathineOptions = {}, loss =
   return { log, sim, peer, kinds }
 }
 
-/** A network whose faults the test sets. */
+/** An in-memory transport with injectable faults. */
 class FaultyTransport extends MemoryTransport {
   handlers: TransportHandlers | undefined
-  /** Addresses that datagrams and new connections do not reach. */
+  /** Addresses that datagrams and new connections can't reach. */
   readonly hidden = new Set<string>()
   addresses: readonly string[] | undefined
-  /** Larger frames are lost. */
+  /** Frames above this size are dropped. */
   maxFrameBytes = Infinity
   progress: LinkProgress = 'none'
   shortage: DescriptorShortage | undefined
@@ -133,7 +133,7 @@ t.test('a silent seed is named as it was given, and DNS is blamed only for a nam
 
 t.test('a simulated peer prints no warning about its seeds', async (t) => {
   const world = new World()
-  // With HTTP it looks for problems, also without a logger.
+  // With HTTP enabled, the peer checks for problems even without a logger.
   const peer = world.peer(9_001, [':9000'], { http: true }).start()
   const hasProblem = () => world.run(1_000).then(() => getPeerPort(peer).problems.counts.seeds > 0)
   t.strictSame(await warningsOf(() => until(hasProblem)), [])

@@ -20,7 +20,7 @@ t.test('without a logger, a peer that meets no other warns once, with its seeds 
   t.teardown(() => web.close())
   await once(web, 'listening')
   const { port } = web.address() as AddressInfo
-  // The web server holds the port on another address only.
+  // The web server listens only on 127.0.0.1, so the same port is closed on ::1.
   const closed = `[::1]:${port}`
   const expected: string[] = []
   const expect = ({ name }: Telepathine, failures: string) =>
@@ -43,12 +43,13 @@ t.test('without a logger, a peer that meets no other warns once, with its seeds 
       `${listed.name} is not ready: the seed ${foreign.name} rejects this peer (of cluster "other", not "telepathine")`,
     )
 
-    // These stay quiet: a peer without seeds, one that is a seed, and one that has met another.
+    // These peers must not warn: one has no seeds, one is itself a seed, and one has found another peer.
     await start(() => [])
     const seed = await start([closed])
     seed.addPeer(`localhost:${seed.port}`)
     await start([closed, (await start([])).name])
-    // A logger gets its line two checks after the warnings, so a repeated warning would show.
+    // A logger receives its message two checks after the process warnings, so waiting for it would reveal a repeated
+    // warning.
     const logger = new Logged()
     await start([closed], { logger })
     await until(() => logger.warnings.some((line) => line.includes('no seed is responding')))

@@ -6,7 +6,7 @@ import { Emitter } from '../../../lib/peer/events/emitter.js'
 import { compilePattern } from '../../../lib/peer/events/topics.js'
 import { long } from '../../fixtures/long.js'
 
-/** Opens what only the peer may do. */
+/** Exposes the emitter's protected methods, which normally only the peer calls. */
 class Speaker extends Emitter {
   say(name: string, ...values: unknown[]): boolean {
     return this.announce(name, ...values)
@@ -302,7 +302,8 @@ const nameOf = (...segments: string[]) =>
   fc.array(fc.constantFrom(...segments), { minLength: 1, maxLength: 3 }).map((each) => each.join(':'))
 
 long('a name reaches the same listeners as in EventEmitter2, in the same order', async (t) => {
-  // EventEmitter2 misreads other uses of `**`: there, `a:*:**` matches `a`
+  // Other uses of `**` are excluded because EventEmitter2 mishandles them. For example, it matches `a:*:**` against
+  // `a`.
   const patterns = fc.oneof(nameOf('a', 'b', '', '*'), fc.constantFrom('**', 'a:**', 'a:b:**'))
   const step = fc.tuple(fc.constantFrom('on', 'prependListener', 'once'), patterns, nameOf('a', 'b', ''))
   const property = fc.property(fc.array(step, { size: 'medium' }), (steps) => {

@@ -1,4 +1,4 @@
-/** Commands that write and call `process.exit()` in the same turn. */
+/** Tests short-lived scripts that write and then call `process.exit()` in the same event loop iteration. */
 import t, { type Test } from 'tap'
 import { Telepathine, type TelepathineOptions } from '../../../lib/index.js'
 import { fileMs } from '../../fixtures/limits.js'
@@ -9,7 +9,10 @@ t.setTimeout(fileMs)
 
 const waitedMark = 'the exit took a second'
 
-/** Without UDP, an exit may warn only after it has waited a second in vain, as it can on a busy machine. */
+/**
+ * Checks that stderr has no unexpected warning. Without UDP, a warning is acceptable only if the exit hook's one-second
+ * wait timed out, which can happen on a busy machine.
+ */
 function isQuiet(stderr: string): boolean {
   return (
     stderr === '' || new RegExp(`^(.*(ERR_STOPPED.*exits before|--trace-warnings).*\n)*${waitedMark}\n$`).test(stderr)
@@ -129,7 +132,7 @@ for (const options of [{}, { network }]) {
   })
 }
 
-/** A peer in a process of its own. */
+/** Runs a peer in a separate process. */
 async function runSibling(t: Test, seeds: string[], options: TelepathineOptions, code: string) {
   const file = await scriptFile(
     t,
@@ -143,7 +146,7 @@ async function runSibling(t: Test, seeds: string[], options: TelepathineOptions,
   return sibling
 }
 
-/** Runs a command whose only other peer is paused. */
+/** Runs a short-lived script while the only other peer is paused. */
 async function runBesidePaused(t: Test, options: TelepathineOptions, code: string) {
   const server = await runSibling(t, [], options, '')
   return runCommand(
@@ -184,7 +187,7 @@ for (const options of [{}, { network }]) {
   t.test(`an exit waits for one reader, not for a paused peer, with ${JSON.stringify(options)}`, onLinux, async (t) => {
     const [server] = await servers(t, 1, options)
     const paused = await runSibling(t, [server!.name], options, `peer.hear('e', () => console.log('heard'))`)
-    // The exit's second lasts 30 real ones, so a busy machine stays below it.
+    // Stretch the exit hook's one-second timeout to 30 real seconds, so that it doesn't expire on a busy machine.
     const code = `${settle}
       process.kill(${paused.child.pid}, 'SIGSTOP')
       process.uptime = () => performance.now() / 30_000
@@ -199,7 +202,7 @@ for (const options of [{}, { network }]) {
     const reader = await runSibling(t, [], options, printsLast)
     const paused = await runSibling(t, [reader.lines[0]!], options, printsLast)
     const stranger = await runSibling(t, [], options, printsLast)
-    // The exit's clock stands still, and prints each look at it.
+    // Freeze the exit hook's clock, and print a line each time it is read.
     const code = `const second = new Telepathine(0, ['${stranger.lines[0]}'], ${JSON.stringify(options)})
       await second.start().joined()
       ${settle}
@@ -209,7 +212,7 @@ for (const options of [{}, { network }]) {
       ${burst(300_000)}
       second.set('key 9', Buffer.alloc(20_000))`
     const command = await startCommand(t, reader.lines[0]!, options, code)
-    // The wait must not hold up the second peer of the process.
+    // Waiting for the first peer's writes must not block the second peer in the same process.
     await until(() => [reader, stranger].every(({ lines }) => lines.includes('complete')))
     const looks = command.lines.length
     await until(() => command.lines.length > looks + 20 || command.child.exitCode !== null)
@@ -223,7 +226,7 @@ for (const options of [{}, { network }]) {
 
   t.test(`an exit ends its wait quietly if its only peer ends, with ${JSON.stringify(options)}`, onLinux, async (t) => {
     const { lines, child } = await runSibling(t, [], options, '')
-    // The exit first reads its clock when it has written everything.
+    // The exit hook first reads its clock after it has written everything, so the other peer is killed at that point.
     const code = `${settle}
       process.kill(${child.pid}, 'SIGSTOP')
       process.uptime = () => {

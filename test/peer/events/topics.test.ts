@@ -67,7 +67,7 @@ t.test('a lookup takes no step for a pattern that does not match', async (t) => 
   t.equal(stepsWith(1_000), stepsWith(10))
 })
 
-/** The definition, word by word. */
+/** Reference implementation of pattern matching, one segment at a time. */
 function model([first, ...pattern]: string[], name: string[]): boolean {
   if (first === undefined) return name.length === 0
   if (first === '**') return model(pattern, name) || (name.length > 0 && model([first, ...pattern], name.slice(1)))

@@ -13,7 +13,7 @@ import { until } from '../../fixtures/until.js'
 import { MemoryTransport, World } from '../../fixtures/world.js'
 import { ask, served } from '../../http/fixtures/ask.js'
 
-/** Refusals under a clock and a cluster that the test sets. */
+/** Creates a `SeedRefusals` with a fake clock and a fake cluster, both controlled through `world`. */
 function refusals(seeds: readonly string[], seedAddresses = [...seeds]) {
   const world = { now: 0, joined: [] as string[], live: 0, dead: {} as Record<string, string> }
   const gossip = {
@@ -163,7 +163,7 @@ t.test('a refusal that is not repeated is over', async (t) => {
 
 const [key, otherKey] = ['a key of the first cluster', 'a key of another cluster']
 
-/** Starts a peer whose only seed belongs to a cluster with other options, and returns the reason of its refusal. */
+/** Starts a peer whose only seed has different options, and returns the reason why the seed rejects it. */
 async function refused(t: Test, theirs: TelepathineOptions, ours: TelepathineOptions): Promise<string> {
   const seed = await new Telepathine(0, [], theirs).start().ready()
   t.teardown(() => seed.stop())
@@ -229,7 +229,7 @@ t.test('a seed of a later release that answers with another version refuses, too
 t.test('a seed that answers datagrams, while no TCP connection reaches it, is reported', async (t) => {
   const seed = await new Telepathine(0).start().ready()
   t.teardown(() => seed.stop())
-  // Lets datagrams through to the seed, and refuses connections, as nothing listens there for TCP.
+  // Forwards datagrams to the seed. TCP connections are refused, because nothing listens for them on this port.
   const firewall = createSocket('udp4').bind(0, '127.0.0.1')
   t.teardown(() => firewall.close())
   await once(firewall, 'listening')
@@ -239,7 +239,7 @@ t.test('a seed that answers datagrams, while no TCP connection reaches it, is re
   t.strictSame(seed.livePeers(), [], 'the peer has not joined')
 })
 
-/** Reports each connection that did not come about, once the peer knows. */
+/** Calls `failed` for each failed connection, after the peer has been notified. */
 class ToldTransport extends MemoryTransport {
   failed: () => void = () => undefined
 
@@ -265,7 +265,7 @@ t.test('a seed that starts right after a connection was refused is not reported'
   await world.stop()
 })
 
-/** The status of `/readyz` once a seed has rejected the peer. */
+/** Waits until a seed has rejected the peer, and returns the status code of `/readyz`. */
 async function statusWhenRejected(peer: Telepathine): Promise<number> {
   await until(() => getPeerPort(peer).state.seedRejections.active.length > 0)
   return (await ask(peer, '/readyz')).status

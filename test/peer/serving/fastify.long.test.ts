@@ -23,7 +23,7 @@ async function ask({ port }: Telepathine, path = '/', headers = {}): Promise<Inc
   return answer.on('error', () => undefined).resume()
 }
 
-/** Records the hook `onListen` and the event `listening`. */
+/** Records each call of the `onListen` hook and each `listening` event. */
 function startsOf(app: Pick<FastifyInstance, 'addHook' | 'server'>): string[] {
   const starts: string[] = []
   app.server.on('listening', () => starts.push('listening'))

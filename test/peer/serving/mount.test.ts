@@ -15,7 +15,7 @@ import { ask } from '../../http/fixtures/ask.js'
 const token = 'token-of-the-tests'
 const authorization = `Bearer ${token}`
 
-/** Answers with the method, the path and the body. */
+/** Responds with the request's method, path and body. */
 const echo: RequestListener = async (asked, response) => {
   let body = ''
   for await (const chunk of asked) body += String(chunk)
@@ -32,7 +32,7 @@ async function mounted(t: Test, server: SharedServer, http: HTTPOptions = { toke
   return peer.start().ready()
 }
 
-/** Sends raw bytes, and returns what arrives until the connection closes or the text matches. */
+/** Sends raw bytes, and returns the data received until it matches `until` or the connection closes. */
 async function send(t: Test, { port }: Telepathine, bytes: string, until: RegExp): Promise<string> {
   const socket = connect(port, '127.0.0.1').setEncoding('latin1')
   t.teardown(() => socket.destroy())
@@ -155,7 +155,7 @@ t.test('the shouldUpgradeCallback of a server decides only outside the path of t
   const rest = 'HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: other\r\n\r\n'
   const answered = /upgraded|GET \//
   t.equal(await send(t, peer, `GET /yes ${rest}`, answered), 'upgraded')
-  // Node.js 20 has no such callback.
+  // Node.js 20 doesn't support `shouldUpgradeCallback`.
   t.match(await send(t, peer, `GET /no ${rest}`, answered), isAsked ? /GET \/no / : /^upgraded$/)
   const live = new WebSocket(`ws://127.0.0.1:${peer.port}/cluster/live`, liveProtocol)
   t.teardown(() => live.terminate())

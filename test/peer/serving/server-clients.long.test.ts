@@ -21,7 +21,10 @@ interface Client {
   text: string
 }
 
-/** Shares a port on which the wait for first bytes never ends by itself. */
+/**
+ * Shares a port between `server` and a transport whose wait for a connection's first bytes never times out during a
+ * test.
+ */
 async function share(t: Test, server: Server) {
   const transport = new SocketTransport({ helloTimeoutMs: 600_000 })
   const shared = UserServer.of(server)
@@ -47,7 +50,7 @@ async function share(t: Test, server: Server) {
     await once(client.socket, 'connect')
     return client
   }
-  /** Sends the hello of a peer, and returns whether a peer answers. */
+  /** Sends a peer's hello message, and returns whether the response comes from a peer. */
   const greets = async (client: Client): Promise<boolean> => {
     const name = `127.0.0.1:${client.socket.localPort}`
     client.socket.write(encodeHello({ instance: '00112233445566ff', serial: 1, cluster: 'test', name }))
@@ -151,7 +154,7 @@ t.test('timeout ends a silent connection, or is an event for its listener', asyn
 })
 
 t.test('headersTimeout answers a silent connection with status 408', async (t) => {
-  // The server's own check never runs.
+  // The long interval keeps the server's own timeout check from running.
   const server = createServer({ headersTimeout: 300, connectionsCheckingInterval: 600_000 })
   const client = await (await share(t, server)).dial()
   await until(() => client.socket.destroyed)

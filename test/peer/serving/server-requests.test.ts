@@ -11,7 +11,10 @@ import { until } from '../../fixtures/until.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 import { connect as connectHTTP2, createSecureServer } from 'node:http2'
 
-/** A busy machine can stall this process, and the peer rightly reports that too. */
+/**
+ * Creates a logger that records warnings in `lines`. It ignores stall warnings, because a busy machine can cause real
+ * stalls.
+ */
 function loggerOf(lines: string[]) {
   return { warn: (line: string) => line.includes('this process stood still') || lines.push(line), info() {} }
 }

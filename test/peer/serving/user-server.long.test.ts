@@ -1,4 +1,7 @@
-/** Web services as their guides show them, moved to the port of a peer by a few changed lines. */
+/**
+ * Tests that web services written as in their frameworks' guides can share a peer's port after changing only a few
+ * lines.
+ */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
@@ -25,7 +28,7 @@ const root = join(import.meta.dirname, '../../..')
 
 const telepathine = `import { Telepathine } from './lib/index.ts'\n`
 
-/** The lines that each application changes. The rest of its source stays as it is. */
+/** The replacements to make in each application. The rest of its source is unchanged. */
 const changes = {
   'express-app': [
     [`import express`, `import { createServer } from 'node:http'\n${telepathine}import express`],
@@ -40,7 +43,7 @@ const changes = {
 } as const
 const added = `const peer = new Telepathine(+process.env.PORT, process.env.SEEDS.split(' '), { server }).start()\n`
 
-/** Runs an application in a process of its own. Returns its port, and a function that ends it. */
+/** Runs an application in a separate process. Returns its port and a function that stops it. */
 async function run(t: Test, name: keyof typeof changes, seed?: number) {
   let code = readFileSync(join(import.meta.dirname, `../fixtures/${name}.js`), 'utf8')
   if (seed !== undefined) {
@@ -62,7 +65,7 @@ async function run(t: Test, name: keyof typeof changes, seed?: number) {
   return { port: Number(line.replace('listens on ', '')), stop }
 }
 
-/** Runs an application alone, then as two peers of a cluster. */
+/** Runs `check` against the standalone application, and then against two instances that are peers in a cluster. */
 async function compare(t: Test, name: keyof typeof changes, check: (t: Test, port: number) => Promise<void>) {
   const alone = await run(t, name)
   await check(t, alone.port)
@@ -117,7 +120,7 @@ t.test('workers of node:cluster with the same port are refused', async (t) => {
   ])
 })
 
-/** Two peers of a cluster, each with a server. Ends them with the test. */
+/** Starts a cluster with one peer per server, and stops it on teardown. */
 async function cluster(t: Test, servers: readonly Server[], options: TelepathineOptions = {}): Promise<Telepathine[]> {
   const peers: Telepathine[] = []
   for (const server of servers) {

@@ -17,7 +17,7 @@ import { long } from '../../fixtures/long.js'
 const network = 'the key of this cluster'
 const { ca } = certificatesOf('one')
 
-/** Starts two peers of a cluster. A server shares the port of the first. */
+/** Starts a cluster of two peers and returns the first, which shares its port with `server`. */
 async function pair(t: Test, server: SharedServer, options: TelepathineOptions = {}): Promise<Telepathine> {
   const peer = new Telepathine(0, [], { preset: 'local', server, ...options })
   const other = new Telepathine(0, [], { preset: 'local', ...options })
@@ -37,7 +37,7 @@ async function pair(t: Test, server: SharedServer, options: TelepathineOptions =
   return peer
 }
 
-/** Requests a path of a server, and returns the status and the text. */
+/** Requests `/` and returns the response body. */
 async function ask({ port }: { port: number }, options: { agent?: Agent; secure?: boolean } = {}): Promise<string> {
   const where = { host: '127.0.0.1', port, path: '/', ca, agent: options.agent ?? false }
   const [answer] = (await once((options.secure ? getSecure : get)(where), 'response')) as [NodeJS.ReadableStream]
@@ -46,7 +46,7 @@ async function ask({ port }: { port: number }, options: { agent?: Agent; secure?
   return text
 }
 
-/** Sends a message to a WebSocket, and returns the answer. */
+/** Sends a message over a WebSocket and returns the response. */
 async function echo(t: Test, url: string): Promise<string> {
   const socket = new WebSocket(url, { ca })
   t.teardown(() => socket.terminate())
@@ -202,7 +202,7 @@ long('requests of any size arrive whole, in one piece or many', async (t) => {
     const body = randomBytes(size)
     const head = Buffer.from(`POST / HTTP/1.1\r\nHost: x\r\nContent-Length: ${size}\r\n`)
     const last = Buffer.from('Connection: close\r\n\r\n')
-    // two requests in a row, the second one before the first is answered
+    // Pipeline two requests, so that the second is sent before the first response arrives.
     const all = Buffer.concat([head, Buffer.from('\r\n'), body, head, last, body])
     for (const first of [1, 3, 20, head.length + 2, all.length]) {
       for (const { port } of [plain, secure]) {

@@ -20,7 +20,9 @@ const prelude = `
   const block = () => { while (!fs.existsSync('go')) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5) }
 `
 
-/** A peer with one app. The app can `note()` a line, and `block()` until `release()`. */
+/**
+ * Starts a peer with one app. The app can log a line with `note()`, and can `block()` until the test calls `release()`.
+ */
 async function withApp(t: Test, program: string) {
   const { peer, host, folder } = await hosted(t)
   const app = join(folder, 'apps/zoo')
@@ -73,7 +75,7 @@ for (const [kind, program] of Object.entries(programs)) {
   t.test(`a ${kind} that computes begins no task after the grace, and can still clean up`, async (t) => {
     const cleanUp = `process.on('SIGTERM', () => (note('clean'), process.exit()))`
     const { peer, work, ask, notes, release, losses } = await withApp(t, `${cleanUp}\n${program}`)
-    // the tasks fill the channel, so that their cancellations wait behind them
+    // The large tasks fill the IPC channel, so their cancellations are queued behind them.
     const answers = Promise.all([1, 2, 3, 4, 5, 6].map((id) => ask({ id, padding: 'x'.repeat(200_000) })))
     await until(() => notes().length === 1 && work.stats.inflight === 6)
     await warningsOf(() => Promise.all([peer.stop({ grace: 50 }), answers.then(release)]))

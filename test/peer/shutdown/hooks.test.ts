@@ -14,7 +14,7 @@ const account = defineEntity('account', {
   methods: { add: (entity, amount: number) => (entity.state += amount) },
 })
 
-/** Peers on virtual time with one queue, and the lines of their loggers. */
+/** Creates peers that share a queue, on virtual time. `lines` collects their logged warnings. */
 async function clusterOf(count: number) {
   const lines: string[] = []
   const sim = new Simulation({ peers: count, options: { logger: { warn: (line) => lines.push(line), info() {} } } })
@@ -24,7 +24,7 @@ async function clusterOf(count: number) {
     return { peer, work: new Dispatcher(peer, { queue }), sleep }
   })
   await sim.run(1_000)
-  /** Resolves to the time that a stop took. */
+  /** Stops a peer and resolves to the duration of the shutdown, in ms. */
   const stop = async (options?: StopOptions, peer = sim.peers[0]!): Promise<number> => {
     const beganAt = sim.now()
     await peer.stop(options)
@@ -192,7 +192,10 @@ function slowAgent(peer: Telepathine, sleep: Cluster['sleep']): Agent {
 const askSlow = (mapper: Mapper): Promise<unknown> =>
   new Promise((resolve) => mapper.request('/slow', (results) => resolve(Object.values(results)[0])))
 
-/** Each builds a layer on the first peer. `begin` starts work of two seconds there, and resolves to its result. */
+/**
+ * Factories that each create a layer on the first peer. `begin` starts a two-second task through that layer and
+ * resolves to its result.
+ */
 const slowLayers: Record<string, (cluster: Cluster) => { layer: Stoppable; begin: () => Promise<unknown> }> = {
   call: ({ work, other, sleep }) => {
     work.serve('slow', () => sleep(2_000).then(() => 'done'))
@@ -399,7 +402,7 @@ t.test('the only agent stops under a flood of pushes, and none is lost or runs t
     (_: Agent, peer: Telepathine) => peer.stop({ grace: 5_000 }),
   ]
   const { sim, peer, work, other, lines } = await clusterOf(2)
-  // with a queue, the pushes would wait there
+  // Stop the dispatchers, because otherwise the pushes would wait in their queue.
   await Promise.all([work.stop(), other.work.stop()])
   const ran: number[] = []
   class Mail extends Actor {

@@ -6,7 +6,7 @@ import { Dispatcher, openQueue } from '../../../lib/work/index.js'
 import { Simulation } from '../../../simulation/index.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 
-/** Three peers on virtual time with one queue. The first is the one that stops. */
+/** Creates three peers that share a queue, on virtual time. The tests stop the first one. */
 async function setUp() {
   const sim = new Simulation({ peers: 3 })
   const queue = await openQueue('memory:')

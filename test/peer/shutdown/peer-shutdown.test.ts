@@ -5,7 +5,7 @@ import { Simulation } from '../../../simulation/simulation.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 import { World } from '../../fixtures/world.js'
 
-/** A peer with a write that its only partner cannot receive. */
+/** Creates a peer with a write that can't reach the only other peer, because of a partition. */
 async function cutOff(): Promise<{ sim: Simulation; peer: Telepathine; other: Telepathine }> {
   const sim = new Simulation({ peers: 2 })
   await sim.run(2_000)
@@ -102,7 +102,7 @@ t.test('addPeer finds a peer that has left and runs again', async (t) => {
   await world.stop()
 })
 
-/** A peer with a layer that needs `ms` before a stop, and the order of what happens. */
+/** Creates a peer with a layer that takes `ms` to flush on shutdown. `seen` records the order of the shutdown steps. */
 async function withLayer(ms: number | undefined): Promise<{ sim: Simulation; peer: Telepathine; seen: string[] }> {
   const sim = new Simulation({ peers: 2 })
   await sim.run(2_000)

@@ -12,7 +12,7 @@ import { Dispatcher } from '../../../lib/work/index.js'
 import { certificatesOf } from '../../fixtures/tls.js'
 import { until } from '../../fixtures/until.js'
 
-/** Longer than a test may take. */
+/** Longer than the test timeout, so a test fails if it waits for the whole grace period. */
 const grace = 600_000
 const post = { method: 'POST', headers: { 'content-type': 'application/json' } }
 
@@ -43,7 +43,7 @@ function refusal({ port }: Telepathine): Promise<void> {
   })
 }
 
-/** A peer whose server answers `/held` only when the test does. */
+/** Starts a peer with a pending request for `/held`. The server doesn't respond until the test calls `finish`. */
 async function holding(t: Test, ...seeds: string[]) {
   const held: ServerResponse[] = []
   const server = createServer(({ url }, response) => (url === '/held' ? held.push(response) : response.end()))

@@ -15,7 +15,7 @@ const writes: Record<string, (peer: Telepathine) => unknown> = {
 const writeAll = (peer: Telepathine): unknown => Object.values(writes).map((write) => write(peer))
 const advice = 'await peer.ready() before stop()'
 
-/** The remedies of all warnings of a stop, also of late ones. */
+/** Stops the peer and returns the advice from each resulting warning, including delayed warnings. */
 async function remediesOfStop(world: World, peer: Telepathine): Promise<unknown[]> {
   const warnings = await warningsOf(() => world.settle(peer.stop()).then(() => world.run(6_000)))
   return warnings.map((warning) => warning.split('; ')[1])

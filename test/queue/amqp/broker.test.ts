@@ -5,7 +5,7 @@ import { errorMessage } from '../../../lib/common/thrown.js'
 import { BrokerClient } from '../../../lib/queue/amqp/broker.js'
 import { until } from '../../fixtures/until.js'
 
-/** A connection whose channels do nothing. */
+/** Creates a fake connection whose channels do nothing. */
 function fakeModel(): EventEmitter & ChannelModel {
   const createChannel = async (): Promise<EventEmitter> => new EventEmitter()
   const methods = { createChannel, createConfirmChannel: createChannel, close: async () => undefined }
@@ -29,7 +29,7 @@ t.test('errors say why reconnecting fails, until it succeeds', async (t) => {
       async () => (await broker.withRetry(() => Promise.reject(new Error('failed'))).catch(errorMessage)) === expected,
     )
 
-  // Node.js reports a host with several addresses like this.
+  // Node.js reports an AggregateError when a host resolves to several addresses.
   obstacle = new AggregateError([new Error('connect ECONNREFUSED ::1:5672')], '')
   model.emit('close')
   await reaches('RabbitMQ: not connected; reconnecting failed: connect ECONNREFUSED ::1:5672')

@@ -17,7 +17,7 @@ t.setTimeout(fileMs)
 
 const skip = missing('rabbitmq-server') ?? false
 
-/** A server that accepts connections, and never sends anything. */
+/** Starts a server that accepts connections but never responds. */
 async function silentServer(t: Test): Promise<{ url: string; next: () => Promise<Socket> }> {
   const server = createServer((socket) => void socket.on('error', () => undefined).resume())
   await once(server.listen(0, '127.0.0.1'), 'listening')
@@ -29,7 +29,7 @@ async function silentServer(t: Test): Promise<{ url: string; next: () => Promise
   }
 }
 
-/** Repeats an operation until it succeeds. */
+/** Retries an operation until it succeeds. */
 async function succeeds(operation: () => Promise<unknown>): Promise<void> {
   await until(() =>
     operation().then(
@@ -94,7 +94,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     await engine.connected
     return { broker, engine }
   }
-  // The first use of a queue creates it, which takes longer than some tests let an engine wait.
+  // Create the queues up front, because that takes longer than the timeout that some tests use.
   const { engine: first } = await engine(t)
   const created = first.consume('s', 1, () => undefined).then((consumer) => consumer.stop())
   await Promise.all([created, first.add({ ...job('late', 'nobody'), delayMs: 600 })])
@@ -142,7 +142,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     broker.isFailing = (what) => {
       if (what !== 'open' || failed > 0) return false
       failed++
-      // so that the operation is not repeated
+      // Skip past the deadline, so that the operation is not retried.
       aheadMs += 60_000
       return true
     }
@@ -208,7 +208,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     await one.add(job('last', 's'))
     await until(() => received.includes('last') && received.includes('keyed'))
     await Promise.all([...finished, ...consumers.map((consumer) => consumer.stop())])
-    // the remaining copies are examined in order before this job
+    // Jobs are processed in order, so the remaining duplicates are checked before this job.
     await one.add(job('end', 's'))
     const consumer = await two.consume('s', 1, (delivery) => {
       received.push(delivery.token)
@@ -260,7 +260,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
         came.push(new WeakRef(message))
         return deliver()
       }
-      // messages of the same network packet are referenced until the end of this turn
+      // Messages from the same network packet stay referenced until this event loop iteration ends.
       setImmediate(() => {
         collect()
         kept = came.filter((each) => each.deref() !== undefined).length
@@ -339,7 +339,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
       await keyed(0)
       await until(() => received.length > 2 * at)
       t.equal(await keyed(0), 'dropped')
-      // arrives after the delayed duplicate
+      // This job arrives after the delayed duplicate.
       await one.add({ ...job('later', 'known'), delayMs: 900 })
       await until(() => received.length > 2 * at + 1)
       await one[end](received[2 * at] as Delivery, new Uint8Array(1))
@@ -355,7 +355,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
 
   await t.test('the key of a held job is renewed within each half of `keep`', async (t) => {
     const keepMs = 3_600_000
-    // the connection needs real timers, so the test runs the only long one itself
+    // The connection needs real timers, so the test fires the renewal timer (the only long one) manually.
     const timers = sinon.spy(globalThis, 'setTimeout')
     const renewals = () => timers.getCalls().filter(({ args }) => args[1] > keepMs / 10)
     t.teardown(() => timers.restore())
@@ -365,7 +365,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     await until(() => received.length === 1)
     const channel = await broker.model?.createChannel()
     for (let times = 0; times < 3; times++) {
-      // a renewal creates the key again
+      // Delete the key, so that it exists later only if the renewal recreates it.
       await channel?.deleteQueue(`${name}.key.renewed`)
       const { args, returnValue: timer } = renewals()[times]
       const [renew, afterMs] = args
@@ -384,13 +384,13 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     await brief.connected
     const received = await receiving(brief, 's', 10)
     await brief.add(job('k', 's', true))
-    // lets a part of `keep` pass
+    // Wait for a delayed job, so that part of `keep` elapses.
     await brief.add({ ...job('later', 's'), delayMs: 600 })
     await until(() => received.length === 2)
     const settledAt = performance.now()
     await brief.finish(received.find(({ token }) => token === 'k') as Delivery, new Uint8Array(1))
     await until(async () => (await brief.add(job('k', 's', true))) === 'stored')
-    // only a lower bound, which a stall of this process cannot break
+    // Check only the lower bound, which holds even if this process stalls.
     t.ok(performance.now() - settledAt >= keepMs, 'not earlier')
     await until(() => received.length === 3)
     t.equal(received[2]?.token, 'k')
@@ -400,13 +400,13 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     const { broker, engine: one } = await engine(t)
     const received: Delivery[] = []
     const tokens = (): string[] => received.map(({ token }) => token)
-    // one at a time, to keep the order
+    // Consume one job at a time to preserve the order.
     const consumer = await one.consume('s', 1, (delivery) => void received.push(delivery))
     for (const [at, end] of (['finish', 'bury'] as const).entries()) {
       await one.add(job(end, 's', true))
       await until(() => received.length === 2 * at + 1)
       const channel = await broker.model?.createChannel()
-      // as if the key had expired
+      // Simulate the expiry of the key.
       await channel?.deleteQueue(`${name}.key.${end}`)
       await one[end](received[2 * at] as Delivery, new Uint8Array(1))
       await one.add(job(end, 's', true))
@@ -427,7 +427,7 @@ t.test('an engine on RabbitMQ', { skip }, async (t) => {
     const received: Delivery[] = []
     await one.consume('s', 1, (delivery) => void received.push(delivery))
     await one.add(job('patient', 's'))
-    // the connection is lost before `isCurrent` is called
+    // Drop the connection each time, before `isCurrent` is called.
     for (let times = 1; times <= 4; times++) {
       await until(() => received.length === times)
       await broker.model?.close()

@@ -55,7 +55,7 @@ t.test('keys of jobs', { skip }, async (t) => {
   }
 
   await t.test('delay a job while the node with its key is down, but not the jobs behind it', async (t) => {
-    // new servers, as nodes that join one which was killed answer INTERNAL_ERROR for minutes (RabbitMQ 3.10)
+    // Use fresh servers: in RabbitMQ 3.10, nodes that join a previously killed node return INTERNAL_ERROR for minutes.
     const first = await rabbit()
     const [second, third] = [await rabbit(first), await rabbit(first)]
     t.teardown(() => Promise.all([first, second, third].map((node) => node.remove())))

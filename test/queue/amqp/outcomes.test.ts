@@ -3,7 +3,7 @@ import { claimPrefix, OutcomeCache } from '../../../lib/queue/amqp/outcomes.js'
 
 const bytes = (text: string): Uint8Array => Buffer.from(text)
 
-/** Catches up with a stream that delivers marks at once. */
+/** Catches up with a fake stream that delivers each marker message immediately. */
 const catchUp = (outcomes: OutcomeCache): Promise<void> =>
   outcomes.catchUp(async (mark) => outcomes.add(mark, new Uint8Array(0)))
 

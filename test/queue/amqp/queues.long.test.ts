@@ -14,12 +14,12 @@ t.test('queues that were new when the broker crashed', { skip }, async (t) => {
   const server = await rabbit()
   t.teardown(() => server.remove())
   const engine = async (t: Test): Promise<Engine> => {
-    // the broker may take long to start
+    // Use a long timeout, because the broker can be slow to start.
     const opened = await open(server.url, { name: 'new', keepMs: 60_000 }, 120_000)
     t.teardown(() => opened.close())
     return opened
   }
-  /** Resolves when a job is delivered. */
+  /** Resolves when the job with the `expected` token is delivered. */
   const delivered = (engine: Engine, service: string, expected: string): Promise<void> =>
     new Promise((resolve, reject) => {
       engine.consume(service, 10, ({ token }) => token === expected && resolve()).catch(reject)

@@ -5,7 +5,7 @@ import { MemoryTable } from '../../../lib/queue/memory/table.js'
 
 const tokens = ['a', 'b', 'c']
 
-/** An engine that watches three jobs. They have outcomes, whose notices have not come yet. */
+/** Creates an engine that watches three jobs. Their outcomes are stored, but the engine has not been notified yet. */
 async function watching() {
   const table = new MemoryTable()
   const reads = { refreshes: 0, isFailing: false }

@@ -19,7 +19,7 @@ function transact<T>(jobStore: EmbeddedJobStore, act: () => T): T {
   return result
 }
 
-/** A table with one job, as both releases see it. */
+/** Creates a table with one job, shared by the current code and release 1.4.0. */
 function shared() {
   const table = new MemoryTable()
   const [present, old] = [new EmbeddedJobStore(table), new released.EmbeddedJobStore(table)]

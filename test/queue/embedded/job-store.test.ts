@@ -4,7 +4,7 @@ import type { NewJob } from '../../../lib/queue/engine.js'
 import { EmbeddedJobStore } from '../../../lib/queue/embedded/job-store.js'
 import { UndoableTable } from '../fixtures/undoable.js'
 
-/** Counts reads of entries that list what expires. */
+/** Counts the rows that are read from the expiry index. */
 class CountingTable extends UndoableTable {
   expiryReads = 0
 
@@ -57,7 +57,7 @@ const job = (token: string): NewJob => ({
   isKeyed: true,
 })
 
-/** Runs a step in a transaction of its own. */
+/** Runs `step` in its own transaction. */
 function inOne<T>(jobStore: EmbeddedJobStore, step: () => T, now = 0): T {
   jobStore.beginTransaction(now)
   const result = step()

@@ -5,7 +5,7 @@ import type { KeyPart } from '../../../lib/queue/embedded/table.js'
 import type { Delivery, NewJob } from '../../../lib/queue/engine.js'
 import { MemoryTable } from '../../../lib/queue/memory/table.js'
 
-/** Counts lookups, scans and the rows that those read. */
+/** Counts lookups, scans and scanned rows in `steps`. */
 class CountingTable extends MemoryTable {
   steps = 0
 
@@ -23,11 +23,11 @@ class CountingTable extends MemoryTable {
   }
 }
 
-/** An engine on a clock that the test advances. */
+/** Creates an engine with a fake clock that the test advances. */
 function opened() {
   const table = new CountingTable()
   const timers = new Set<{ at: number; run: () => void }>()
-  /** The steps at each turn that the engine has left to others. */
+  /** The value of `table.steps` each time the engine yielded to the event loop. */
   const pauses: number[] = []
   let now = 0
   const clock = {

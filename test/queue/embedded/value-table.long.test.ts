@@ -8,7 +8,7 @@ import { openQueue } from '../../../lib/work/index.js'
 import { besideReleases, releasedPackage } from '../../fixtures/release.js'
 import { folder } from '../../work/fixtures/queued.js'
 
-/** Runs a job through the folder, and prints its result and how many names still have jobs. */
+/** Runs one job on the file queue, then prints its result and the number of job names that still have jobs. */
 const program = `
 const [, top, url] = process.argv
 const { Telepathine } = await import(top + '/index.js')

@@ -3,7 +3,7 @@ import { EmbeddedJobStore } from '../../../lib/queue/embedded/job-store.js'
 import { type Transactions, Writer } from '../../../lib/queue/embedded/writer.js'
 import { UndoableTable } from '../fixtures/undoable.js'
 
-/** A store whose next `failing` transactions fail when they commit, as in LMDB. */
+/** A fake store that simulates LMDB commit errors: the next `failing` transactions fail and roll back. */
 class Store implements Transactions {
   readonly table = new UndoableTable()
   readonly jobStore = new EmbeddedJobStore(this.table)

@@ -15,7 +15,7 @@ t.setTimeout(fileMs)
 
 const skip = missing('nats-server') ?? false
 
-/** Stops a process, and waits until it has stopped. */
+/** Suspends a process with SIGSTOP, and waits for the signal to take effect. */
 function halt(pid: number): Promise<void> {
   process.kill(pid, 'SIGSTOP')
   const state = (): string => spawnSync('ps', ['-o', 'state=', '-p', String(pid)], { encoding: 'utf8' }).stdout
@@ -78,7 +78,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     t.teardown(() => opened.close())
     return opened
   }
-  /** A plain connection to the server. */
+  /** Opens a raw NATS connection to the server. */
   const plain = async (t: Test): Promise<NatsConnection> => {
     const nc = await connect({ servers: server.url, maxReconnectAttempts: -1, reconnectTimeWait: 50 })
     t.teardown(() => nc.close())
@@ -88,8 +88,8 @@ t.test('an engine on JetStream', { skip }, async (t) => {
   const received = (engine: Engine): Promise<Delivery> => new Promise((resolve) => void engine.consume('s', 1, resolve))
   const [dead, done] = [Uint8Array.of(1), Uint8Array.of(2)]
   /**
-   * Leaves a job as after the crash of an engine that buried it, but did not acknowledge it. Resolves to a function
-   * that sends an acknowledgement for it.
+   * Simulates an engine that crashed after dead-lettering a job but before acknowledging it. Resolves to a function
+   * that sends the missing `+ACK` or `-NAK`.
    */
   const halfBuried = async (t: Test, name: string): Promise<(how: string) => void> => {
     const nc = await plain(t)
@@ -190,7 +190,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
       await until(() => taken.length > round)
       await consumer.stop()
       await returning.requeue(taken[round] as Delivery, 0, 'uncounted')
-      // These round trips let the server handle the return while the job has no consumer.
+      // These round trips give the server time to process the requeue while there is no consumer.
       for (let i = 0; i < round; i++) await returning.outcome('back')
     }
     const counts = taken.slice(1).map(({ attempt, isPossibleRedelivery }) => [attempt, isPossibleRedelivery])
@@ -231,7 +231,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     const [first, second] = [await engine(t, 'held'), await engine(t, 'held')]
     await first.add(job('again'))
     await new Promise((resolve) => void first.consume('s', 1, resolve))
-    // a subscriber answers in place of the stream that counts returned jobs, first with errors
+    // Replace the stream of requeue counts with a subscriber that responds with errors at first.
     await (await jetstreamManager(nc)).streams.delete('held_hops')
     const answer = headers(500, 'nothing')
     let asked = 0
@@ -239,7 +239,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     nc.subscribe('$JS.API.DIRECT.GET.held_hops.>', {
       callback: (_, message) => {
         asked++
-        // so that the engine's request times out
+        // Advance the clock, so that the engine's request times out.
         aheadMs += 60_000
         message.respond(undefined, { headers: asked > 2 ? headers(404, 'none') : answer })
       },
@@ -311,7 +311,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     const other = await connect(url)
     await server.kill()
     await server.start(['--user', 'somebody', '--pass', 'else'])
-    // this client gives up after two refusals; the engine tries more often, so it has had as many by then
+    // This client gives up after two rejected logins. The engine retries faster, so it has had at least two by then.
     await other.closed()
     await server.kill()
     await server.start(['--user', 'u', '--pass', 'p:@'])
@@ -415,7 +415,7 @@ t.test('an engine on JetStream', { skip }, async (t) => {
     )
     await server.kill()
     await server.start()
-    // NATS 2.9 restores the discarded letter, and the engine removes it again once it has reconnected.
+    // NATS 2.9 restores the discarded dead letter, and the engine removes it again after reconnecting.
     await until(async () => (await counting.dead('s', 9)).every(({ token }) => token !== 'dead-0'))
     t.strictSame(
       await count(),

@@ -16,7 +16,7 @@ t.test('locks on JetStream', { skip: missing('nats-server') ?? false }, async (t
   const nc = await connect({ servers: server.url })
   t.teardown(() => nc.close())
 
-  /** Resolves to a function that tries once to get a lock, as a process of its own. */
+  /** Simulates a separate process. Resolves to a function that tries to acquire a lock without waiting. */
   const process = async (t: Test): Promise<(name: string) => Promise<EngineLock | undefined>> => {
     const engine = await open(server.url, { name: 'q', keepMs: 60_000 })
     t.teardown(() => engine.close())
@@ -46,7 +46,8 @@ t.test('locks on JetStream', { skip: missing('nats-server') ?? false }, async (t
     const lock = await first('kept')
     const manager = await jetstream(nc).jetstreamManager()
     const stored = await manager.streams.getMessage('q_locks', { last_by_subj: subjectOf('kept') })
-    // as after a jump of the server's clock: old for the server, and new for a process that first sees it
+    // Simulate a jump in the server's clock: the lease looks old to the server, but new to a process that sees it for
+    // the first time.
     await store('kept', stored?.json<{ holder: string }>().holder ?? '', 1_500)
     await store('beside', 'dead', 1_500)
     let beside: EngineLock | undefined

@@ -16,7 +16,7 @@ t.test('messages that are removed just before the server is killed', { skip }, a
   const server = await nats()
   t.teardown(() => server.remove())
 
-  /** A queue, and a plain connection beside it. */
+  /** Opens a queue, and a separate raw connection to the server. */
   const opened = async (t: Test, name: string) => {
     const engine = await open(server.url, { name, keepMs: 60_000 })
     const nc = await connect({ servers: server.url })
@@ -46,7 +46,10 @@ t.test('messages that are removed just before the server is killed', { skip }, a
         for (const delivery of await hold(...tokens)) await engine.bury(delivery, outcome)
         await until(async () => (await streams.info(`${name}_jobs`)).state.messages === 0)
       },
-      /** After a purge, a server of 2.9 writes the stream's index. The removals of the next 500 ms are not in it. */
+      /**
+       * Makes NATS 2.9 write the stream's index, which it does after a purge. Deletions in the next 500 ms are missing
+       * from that index.
+       */
       writeIndex: async (kind: 'jobs' | 'dead') => {
         const filter = `${name}.${kind === 'jobs' ? 'job' : kind}.other.other`
         await nc.request(filter)
@@ -84,7 +87,7 @@ t.test('messages that are removed just before the server is killed', { skip }, a
     const [, done] = await before.hold('cancelled', 'done')
     await before.engine.finish(done as Delivery, outcome)
     await until(async () => (await before.known('done')).length === 0)
-    // with so many, the server reads the messages themselves and not its list of their subjects
+    // With this many jobs, the server scans the messages instead of its subject index.
     const others = Array.from({ length: 33 }, (_, n) => `other${n}`)
     await before.add(...others)
     await before.writeIndex('jobs')

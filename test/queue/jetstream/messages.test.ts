@@ -9,7 +9,10 @@ const stored = Buffer.from('{"stream":"q_jobs","seq":1}')
 const refusal = (code: number): Buffer => Buffer.from(JSON.stringify({ error: { err_code: code, description: 'no' } }))
 const none = new Uint8Array(0)
 
-/** A server that gives these answers in turn, undefined for no responders, and then stores all messages. */
+/**
+ * Creates a fake server that sends the given responses in order, then accepts all messages. `undefined` means "no
+ * responders".
+ */
 function answering(t: Test, ...answers: readonly (Buffer | undefined)[]) {
   const nats = new FakeNatsConnection()
   const messages = new StreamClient(nats.connection, {} as JetStreamManager, headers, 'q')
@@ -22,7 +25,7 @@ function answering(t: Test, ...answers: readonly (Buffer | undefined)[]) {
 }
 
 t.test('a request is repeated after temporary errors', async (t) => {
-  // no leader, offline, storing another message three times, too many requests
+  // No leader, offline, busy storing another message (three codes), and too many requests.
   const codes = [10_008, 10_049, 10_118, 10_158, 10_163, 10_164, 10_167]
   const { nats, messages } = answering(t, ...codes.map(refusal))
   await messages.publish(['job', 's', 'token'], none, {}, { lastSubjectSequence: 0 })

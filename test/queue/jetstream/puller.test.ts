@@ -9,7 +9,10 @@ interface PullRequest {
   left: number
 }
 
-/** The server's side of a consumer: it serves open requests in turn, and reports what is left when one ends. */
+/**
+ * A fake server-side consumer. It serves open pull requests round-robin, and reports the number of undelivered messages
+ * when one ends.
+ */
 class ServerConsumer {
   /** How many messages each request asked for. */
   readonly batches: number[] = []
@@ -19,7 +22,7 @@ class ServerConsumer {
   /** Called when an inbox closes. The server may have sent messages to it just before. */
   closing: () => void = () => undefined
   isClosed = false
-  /** Whether the server does not react. */
+  /** Whether the server is unresponsive. */
   isBlocked = false
 
   get connection(): NatsConnection {
@@ -55,7 +58,7 @@ class ServerConsumer {
     this.#inboxes.get(next.inbox)?.(null, { subject: 'a job', data: Buffer.from(data) } as unknown as Msg)
   }
 
-  /** Ends the oldest of the open requests. */
+  /** Ends the oldest open request with the status `code`. */
   end(code: number, hasLeftHeader = true): void {
     const { inbox, left } = this.#requests.shift() as PullRequest
     const headers = { code, get: () => (hasLeftHeader ? String(left) : '') }
@@ -70,12 +73,12 @@ class ServerConsumer {
     }
   }
 
-  /** Loses all open requests. */
+  /** Drops all open requests without telling the client. */
   forget(): void {
     this.#requests = []
   }
 
-  /** How many more messages it may send. */
+  /** The number of messages that the open requests still allow. */
   get open(): number {
     return this.#requests.reduce((sum, { left }) => sum + left, 0)
   }

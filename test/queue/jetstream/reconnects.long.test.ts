@@ -16,7 +16,7 @@ t.test('errors say why reconnecting fails, until it succeeds', { skip: missing('
   const nc = await connect({ servers: server.url, user: 'app', pass: 'old-secret', ...reconnects })
   t.teardown(() => nc.close())
   const messages = new StreamClient(nc, await jetstreamManager(nc), headers, 'q')
-  // The server's refusals aren't retried, so the error comes immediately.
+  // Errors from the server aren't retried, so this one is reported immediately.
   const refusal = Object.assign(new Error('refused'), { code: 10_003 })
   const reaches = (expected: string): Promise<void> =>
     until(async () => (await messages.withRetry(() => Promise.reject(refusal)).catch(errorMessage)) === expected)

@@ -28,7 +28,10 @@ t.test('finished jobs that a killed server has kept', { skip: missing('nats-serv
   })
   const { streams, consumers } = await jetstreamManager(nc)
 
-  /** A queue whose stream keeps all acknowledged jobs, as a killed server does with some. Holds one job per token. */
+  /**
+   * Creates a queue whose stream retains all acknowledged jobs, as a crashed server does with some. Adds and holds one
+   * job per token.
+   */
   const keeping = async (t: Test, name: string, tokens: readonly string[]) => {
     await streams.add({ name: `${name}_jobs`, subjects: [`${name}.job.*.*`], allow_direct: true })
     const newEngine = async (): Promise<Engine> => {
@@ -45,7 +48,7 @@ t.test('finished jobs that a killed server has kept', { skip: missing('nats-serv
     return {
       engine,
       held: (token: string) => deliveries.find((each) => each.token === token) as Delivery,
-      /** Opens the queue as the first process after a start of the server, and waits for its sweep. */
+      /** Opens the queue as if it were the first process after a server restart, and waits for its cleanup sweep. */
       afterStart: async (unfinished: number): Promise<Engine> => {
         await until(async () => (await consumers.list(`${name}_jobs`).next())[0]?.num_ack_pending === unfinished)
         await streams.purge(`${name}_leases`)
@@ -98,9 +101,10 @@ t.test('finished jobs that a killed server has kept', { skip: missing('nats-serv
   await t.test('are not confused with a running job below the floor of acknowledgements', async (t) => {
     const { afterStart } = await keeping(t, 'floor', ['running'])
     const [consumer] = await consumers.list('floor_jobs').next()
-    // for a delivery of job 2 that the server has forgotten: it has given the same number to that of job 1
+    // Acknowledge a delivery of job 2 that the server has no record of. It has given the same delivery number to job 1.
     nc.publish(`$JS.ACK.floor_jobs.${consumer?.name}.1.2.1.0.0`, '+ACK')
-    // newer servers ignore that without an answer, but all handle acknowledgements in order
+    // Newer servers silently ignore that, but all process acknowledgments in order, so wait for the response to a later
+    // one.
     await nc.request(`$JS.ACK.floor_jobs.${consumer?.name}.1.1.1.0.0`, '+WPI')
     const later = await afterStart(1)
     t.equal(await later.control?.has('running'), true)

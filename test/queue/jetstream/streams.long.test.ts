@@ -36,7 +36,7 @@ const job = (token: string) => ({
   isKeyed: false,
 })
 
-/** Adds a job. Resolves to its outcome. */
+/** Adds a job, and resolves to its outcome. */
 async function doOne(engine: Engine, token: string): Promise<string> {
   let done: (outcome: string) => void = () => undefined
   const outcome = new Promise<string>((resolve) => (done = resolve))
@@ -45,10 +45,10 @@ async function doOne(engine: Engine, token: string): Promise<string> {
   return outcome.finally(end)
 }
 
-/** Finishes all jobs, with their tokens as outcomes. */
+/** Starts a consumer that finishes each job with its token as the outcome. */
 async function serve(engine: Engine): Promise<void> {
   await engine.consume('s', 2, (delivery: Delivery) => {
-    // the test may end before the server confirms the outcome
+    // The test may end before the server confirms the outcome.
     engine.finish(delivery, Buffer.from(delivery.token)).catch(() => undefined)
   })
 }
@@ -184,11 +184,11 @@ t.test('streams of a cluster get replicas when a process asks for them', { skip 
     for await (const { config } of jsm.streams.list()) configs.push(config)
     return configs.map((config) => config.num_replicas)
   }
-  // the stream for leases is updated last
+  // Wait for all streams, because the lease stream is updated last.
   await until(async () => (await replicas()).every((count) => count === 3))
   t.equal(await doOne(client, 'replicated'), 'replicated')
 
-  // the servers add replicas in the background, and a group without them cannot elect another leader
+  // The servers add replicas in the background, and a Raft group can't elect a new leader without them.
   await until(async () => {
     const groups = [...(await jsm.streams.list().next()), ...(await jsm.consumers.list('grown_jobs').next())]
     return groups.every((group) => group.cluster?.replicas?.filter(({ current }) => current).length === 2)

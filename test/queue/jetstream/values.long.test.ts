@@ -34,7 +34,7 @@ t.test('values on one server', { skip }, async (t) => {
     return { jsm, messages, values: new StreamValues(messages, streams) }
   }
 
-  /** The next message is stored, `meanwhile` runs, and then the answer is lost. */
+  /** Makes the next write store its message, run `meanwhile`, and then fail as if the response were lost. */
   const loseAnswer = (messages: StreamClient, meanwhile = async (_: number): Promise<unknown> => undefined): void => {
     const store = messages.store.bind(messages)
     messages.store = async (...args) => {

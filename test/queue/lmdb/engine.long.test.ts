@@ -40,7 +40,7 @@ async function folderOf(t: Test): Promise<string> {
   return folder
 }
 
-/** Runs a program in `fixtures`. */
+/** Spawns a script from the `fixtures` directory. */
 function run(name: string, ...args: readonly string[]) {
   const script = fileURLToPath(new URL(`../fixtures/${name}${extname(import.meta.url)}`, import.meta.url))
   return spawn(process.execPath, [...transpiled, script, ...args], {
@@ -61,7 +61,7 @@ t.test('a consumer holds no more jobs than its concurrency, however they are set
   const settle = async (delivery: Delivery): Promise<void> => {
     const [running = 0] = (await engine.depths()).map((depth) => depth.running)
     most = Math.max(most, running)
-    // some twice at a time, as when a service is withdrawn just as its handler finishes
+    // Settle some jobs twice concurrently, as happens when a service is withdrawn just as its handler finishes.
     const again = delivery.attempt === 1 && delivery.token.endsWith('3')
     await Promise.all([
       again ? engine.requeue(delivery, 0, 'counted') : engine.finish(delivery, new Uint8Array(1)),
@@ -89,7 +89,7 @@ t.test('a job that is settled during a take makes room for another one', async (
   await until(() => held.length === 2)
   const [one, two] = held as [Delivery, Delivery]
   const first = engine.finish(one, new Uint8Array(1))
-  // the transaction that takes the third job has begun by now
+  // Wait until the transaction that takes the third job has started.
   for (let i = 0; i < 2; i++) await new Promise((resolve) => setImmediate(resolve))
   await Promise.all([first, engine.finish(two, new Uint8Array(1))])
   await until(() => held.length === 4)

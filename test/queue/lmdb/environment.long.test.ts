@@ -12,7 +12,7 @@ import type { TestQueue } from '../fixtures/workshop.js'
 
 t.setTimeout(fileMs)
 
-/** The queues share an environment whose lmdb has no batches. */
+/** Creates a queue whose instances share an LMDB environment with the `batch` method removed. */
 async function newQueue(keep = 3_600_000): Promise<TestQueue> {
   const path = await realpath(await mkdtemp(join(tmpdir(), 'telepathine-queue-')))
   const open = (): Database => {

@@ -35,7 +35,7 @@ t.test('no snapshot outlasts a read, so a blocked caller keeps no page from bein
   ]
   for (const read of reads) {
     await read()
-    // LMDB lists each reader with the number of its snapshot, or with a dash.
+    // LMDB lists each reader with its snapshot's transaction ID, or a dash if it has no snapshot.
     t.match(database.readerList(), /txnid\n(.* -\n)+$/)
   }
 })
@@ -79,7 +79,10 @@ t.test(
   },
 )
 
-/** `add` raises a counter in a transaction, and resolves to whether that has joined a batch. */
+/**
+ * Opens an environment that contains a counter. `add` increments it in a transaction, and resolves to whether that
+ * transaction was batched.
+ */
 async function counter(t: Test, change: (database: Database) => object, options: object = batchOptions) {
   const path = await mkdtemp(join(tmpdir(), 'telepathine-queue-'))
   const database: Database = lmdb.open({ path, noSubdir: false, overlappingSync: false, ...options })

@@ -10,7 +10,7 @@ import { isWindows } from '../../fixtures/platform.js'
 
 const failure = (code: string): Error => Object.assign(new Error(code), { code })
 
-/** The locks of macOS, as open(2) describes O_SHLOCK and O_EXLOCK. */
+/** Simulates macOS file locks, following the description of O_SHLOCK and O_EXLOCK in open(2). */
 function macOS() {
   const [shared, exclusive] = [0x10, 0x20]
   const held = new Map<string, number>()
@@ -36,7 +36,7 @@ t.test(
     const neighbours = new SiblingProcesses(path, new TransactionGate(), locks)
     t.teardown(() => neighbours.close())
     await neighbours.listen()
-    // a socket that refuses, as one with a full backlog does there
+    // Create a socket that refuses connections, as one with a full backlog does on macOS.
     const socket = neighbours.sockets.addressOf(id)
     const listenAndDie = 'net.createServer().listen(process.argv[1], () => process.kill(process.pid, 9))'
     spawnSync(process.execPath, ['--eval', listenAndDie, socket], { env: {} })

@@ -16,7 +16,7 @@ t.test('no process commits while another opens the folder', async (t) => {
   const current = writes.gate.run(() => new Promise<void>((resolve) => (end = resolve))).then(() => order.push('old'))
   await new Promise((resolve) => setImmediate(resolve))
   const opened = opens.neighbours.openCoordinator.runExclusive(() => {
-    // requested now, this transaction has to wait
+    // This transaction is requested during the open, so it has to wait.
     void writes.gate.run(async () => order.push('new'))
     order.push('opened')
   })
@@ -58,7 +58,7 @@ t.test('a process with a lower id goes first, even if it comes after the others 
     TestNeighbour,
     TestNeighbour,
   ]
-  // a third process is still committing, so both have to wait for it
+  // A third process is still committing, so both have to wait for it.
   const slow = await neighbourIn(t, path)
   let end = (): void => undefined
   void slow.gate.run(() => new Promise<void>((resolve) => (end = resolve)))
@@ -76,7 +76,7 @@ t.test('the folder opens although a process is dead and another one does not ans
   const path = await folder(t)
   const { neighbours } = await neighbourIn(t, path)
   if (!isWindows) {
-    // a dead process leaves its socket behind
+    // A dead process leaves its socket file behind.
     const gone = createServer().listen(join(path, 'gone.sock'))
     await once(gone, 'listening')
     await rename(join(path, 'gone.sock'), join(path, 'left.sock'))

@@ -145,7 +145,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     t.equal(await tryLock(heir.engine), undefined)
     t.strictSame(await heir.engine.directory.peers(), ['heir'])
 
-    // it was alive behind a firewall
+    // The process turns out to be alive, but behind a firewall.
     gone.intercept = undefined
     await gone.engine.bury(held[1] as Delivery, failure)
     await gone.engine.finish(held[0] as Delivery, success)
@@ -495,7 +495,8 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     const schema = newSchema()
     const taps = await schema.pair(t)
     const errors: unknown[] = []
-    // each process first reuses predecessors, and then the waiters of the other's predecessors
+    // Each process reuses the keys of some dependencies first, and then those of jobs that wait for the other process's
+    // dependencies.
     await schema.sql(`insert into @.links select 'w' || n, 'p' || n from generate_series(0, 999) n;
       insert into @.jobs (token, id, due, since, rank, state, service) select kind || n, 0,
         extract(epoch from now()) * 1000 - 1, 0, 0, 'done', 's'
@@ -550,7 +551,7 @@ t.test('the steps of a process', { skip: noPostgres ?? false }, async (t) => {
     tap.intercept = async (args, send) => {
       if (!args.includes('finish')) return send()
       const look = JSON.stringify({ ...JSON.parse(args), is_look: true, sweeps: true, held: [], reads: ['j1'] })
-      // a first step fills the caches of the connection
+      // Run the statement once first, to warm up the connection's caches.
       const call = `select from @.step('${look}', null)`
       const explained = `begin; ${call}; rollback; begin; explain (analyze, buffers, format json) ${call}; rollback`
       const client = await schema.connect()

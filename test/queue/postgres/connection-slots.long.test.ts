@@ -19,7 +19,7 @@ t.setTimeout(fileMs)
 t.jobs = 3
 
 const options = { skip: noPgbouncer ?? false }
-/** With this, an operation that waits for the server outlasts the test. */
+/** A connect timeout so long that an operation waiting for the server never times out during the test. */
 const patient = '?connect_timeout=600'
 const Counter = defineEntity('counter', { state: () => ({ n: 0 }), methods: { add: ({ state }) => ++state.n } })
 
@@ -29,7 +29,10 @@ function endOf(operation: Promise<unknown>): Promise<string> {
   return operation.then(() => 'done', failed)
 }
 
-/** Holds back the answer to the next statement with this text. Resolves to the function that fails the statement. */
+/**
+ * Holds back the response to the next statement whose arguments contain `text`. Resolves to a function that fails that
+ * statement.
+ */
 function holdAnswer(tapped: Tapped, text: string): Promise<(code?: string) => void> {
   return new Promise((resolve) => {
     tapped.intercept = async (args, send) => {
@@ -65,7 +68,7 @@ const restart = t.test('operations wait for a server that restarts, and a stop d
   )
   const kill = async (): Promise<void> => {
     await server.kill()
-    // PgBouncer holds the statements that come before its first failed login, and refuses later ones.
+    // PgBouncer queues statements that arrive before its first failed login, and rejects later ones.
     const probe = () => sql(`${pooler.url}?query_timeout=200`, 'select').then(String, String)
     await until(async () => /failing|cannot/.test(await probe()))
   }
@@ -181,7 +184,7 @@ t.test('a server that stays up', options, async (t) => {
     t.equal(await endOf(work.outcome(await work.enqueue('report', 1))), 'unknown')
   })
 
-  // `warningsOf` hears the whole process
+  // Wait for the other tests, because `warningsOf` captures warnings from the whole process.
   await Promise.all([restart, outage])
   await t.test('a role without the catalog opens the queue, gets one warning, and reconnects', async (t) => {
     const url = await server.fresh()

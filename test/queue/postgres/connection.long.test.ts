@@ -22,7 +22,10 @@ t.test('a read-only server', { skip: noPostgres ?? false }, async (t) => {
   const server = await postgres()
   t.teardown(() => server.remove())
   let roles = 0
-  /** A role whose sessions stay read-only or writable as they began, like those to an address that has moved. */
+  /**
+   * Creates a role whose sessions keep the read-only mode that they started with, like connections to an address that
+   * has failed over.
+   */
   const newRole = async () => {
     const name = `role${++roles}`
     await sql(

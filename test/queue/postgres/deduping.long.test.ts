@@ -36,7 +36,7 @@ t.test('dedupe on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
       (await transactions.add(client, added, undefined)).token
     return { schema, tapped, engine, begin, stage }
   }
-  /** Resolves when a later job has been delivered, so that each job which is free has been too. */
+  /** Waits for a probe job to be delivered. Any earlier job that isn't blocked has been delivered by then. */
   const passed = async (engine: Engine, received: Delivery[]): Promise<void> => {
     const token = `probe ${Math.random()}`
     await engine.add(job(token))
@@ -65,7 +65,7 @@ t.test('dedupe on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
       const received = await receiving(engine)
       await passed(engine, received)
       t.strictSame(received, [])
-      // the tries become rare
+      // Wait for the retries to back off.
       await until(async () => {
         const before = tapped.statements
         await client.query('select pg_sleep(0.2)')
@@ -138,7 +138,7 @@ t.test('dedupe on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
     await passed(engine, received)
     t.strictSame(received, [])
     await holder.engine.close()
-    // stands for the time of the lease
+    // Simulate the expiry of the lease.
     await schema.sql(`update @.jobs set expires = expires - 10000 where token = 'first';
       update @.jobs set due = due - 10000 where token = 'second'`)
     await until(() => received.length === 1)
@@ -156,7 +156,7 @@ t.test('dedupe on PostgreSQL', { skip: noPostgres ?? false }, async (t) => {
       (it: Delivery) => old.bury(it, failure),
       (it: Delivery) => old.control?.cancel(it.token, failure),
     ]
-    // this release follows no outcome, so 1.2.0 has to
+    // Close the current engine, so that the 1.2.0 engine alone has to release the successors.
     await engine.close()
     for (const [at, end] of endings.entries()) {
       await until(() => received.length === at + 1)

@@ -11,10 +11,10 @@ import { valueContract } from '../fixtures/value-contract.js'
 import { earlier } from './fixtures/engines.js'
 
 /**
- * The argument `pgbouncer` or `distant` chooses that route to the server, with a thread for each engine as in
- * production. Without it, the engines run in this thread, which saves most of the time.
+ * The argument `pgbouncer` or `distant` selects that route to the server, and runs each engine in a worker thread, as
+ * in production. Otherwise, the engines run in this thread, which is much faster.
  *
- * `old-schema` runs the contracts on the functions of 1.2.0, as a role that may not upgrade them.
+ * `old-schema` runs the contracts against the SQL functions of 1.2.0, as a role that isn't allowed to upgrade them.
  */
 const [variant] = process.argv.slice(2)
 const route = variant === 'pgbouncer' || variant === 'distant' ? variant : 'postgres'

@@ -1,4 +1,4 @@
-/** `JOBS=1000000` repeats the count of rows with a larger queue. */
+/** Set `JOBS=1000000` to check the row counts with a larger queue. */
 import t from 'tap'
 import { openQueue } from '../../../lib/work/index.js'
 import { fileMs } from '../../fixtures/limits.js'

@@ -13,7 +13,7 @@ t.test('a lease', { skip: noPostgres ?? false }, async (t) => {
   t.test('is renewed while a step waits for a row, and so is that of an entity', async (t) => {
     const schema = new TestSchema(server.url)
     const { engine } = await schema.open(t)
-    // the step waits for 3 s at most, so no connection is opened meanwhile
+    // Connect up front, because the statement waits for only 3 s.
     const [client, admin] = [await schema.connect(), await schema.connect()]
     const ask = async (text: string) => (await admin.query<{ expires: string }>(schema.expand(text))).rows
     t.teardown(() => Promise.all([client.end(), admin.end()]))
@@ -37,7 +37,7 @@ t.test('a lease', { skip: noPostgres ?? false }, async (t) => {
     const schema = new TestSchema(server.url)
     const tap = await schema.open(t)
     await Promise.all([1, 2, 3, 4].map((n) => tap.engine.add(job(`j${n}`, { bytes: Buffer.alloc(250_000) }))))
-    // the buffers of a Unix socket are as small as those of a real network
+    // Use a Unix socket, whose buffers are as small as those of a real network connection.
     const silent = new pg.Client({ connectionString: `${server.url}?host=${server.folder}/..` })
     await silent.on('error', () => undefined).connect()
     const { stream } = silent.connection

@@ -7,9 +7,9 @@ import { reconcileIntervalMs, type BatchRunner } from '../../../lib/queue/postgr
 import { groupEvents, type BatchArguments, toHex } from '../../../lib/queue/postgres/wire.js'
 
 /**
- * Processes without notices that share one lock, on virtual time. A step takes 1 ms.
+ * Simulates processes that compete for one lock without notifications, on virtual time. Each statement takes 1 ms.
  *
- * @param reportsPlaces false stands for the functions before version 4
+ * @param reportsPlaces whether the server reports a waiter's position. The SQL functions before version 4 don't.
  */
 function sharedLock(t: Test, count: number, reportsPlaces = true) {
   const clock = sinon.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'setInterval', 'clearInterval'] })
@@ -45,7 +45,7 @@ function sharedLock(t: Test, count: number, reportsPlaces = true) {
     setInterval(() => step(true), reconcileIntervalMs)
     return locks
   })
-  /** Requests the lock in the processes by turns, and holds it for `holdMs` each time. */
+  /** Requests the lock from each process in rotation, and holds it for `holdMs` each time. */
   const request = async (requests: number, holdMs: number): Promise<void> => {
     for (let n = 0; n < requests; n++) {
       const locks = processes[n % count] as PgLocks

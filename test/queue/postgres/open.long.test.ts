@@ -92,7 +92,7 @@ t.test('opening a queue on PostgreSQL', { skip: noPostgres ?? false }, async (t)
   })
 
   await t.test('a queue opens while the program is still importing pg', async (t) => {
-    // A chain of modules takes many turns to load, and `pg` runs only after the last one.
+    // A long chain of modules takes many event loop iterations to load, and `pg` is evaluated only after the last one.
     const chain = Array.from({ length: 300 }, (_, n) => [`${n}.mjs`, n < 299 ? `import './${n + 1}.mjs'` : ''] as const)
     const application = `import '${import.meta.resolve('pg')}'; import './0.mjs'`
     const folder = t.testdir({ ...Object.fromEntries(chain), 'application.mjs': application })

@@ -36,7 +36,7 @@ async function start(t: Test, release: typeof present, url: string, { name }: Te
 
 type Member = Awaited<ReturnType<typeof start>>
 
-/** Uses the features that the functions of version 1 lack, and a lock. */
+/** Exercises a lock, and the features that version 1 of the SQL functions lacks. */
 async function cooperate(t: Test, producer: Member, worker: Member, name: string): Promise<void> {
   const { work, queue, url } = producer
   const deduped = await work.enqueue(name, 'a', { dedupe: 'id' })
@@ -61,7 +61,7 @@ t.test('beside release 1.3.0', { skip: noPostgres ?? false }, async (t) => {
   t.teardown(() => server.remove())
   await sql(server.url, `create role plain login password '${password}'`)
   const plainUrl = server.url.replace('//telepathine:', '//plain:')
-  /** The role gets its rights once, after the first migration. */
+  /** Creates a schema and applies the upgrades. The role is granted its privileges only once, before any upgrade. */
   const migrated = async (create: typeof schemaSql, ...upgrades: (typeof schemaSql)[]): Promise<TestSchema> => {
     const schema = new TestSchema(server.url)
     const grants = [...create(schema.name).matchAll(/^-- +(grant .*)<role>;$/gm)].map(([, grant]) => `${grant}plain;`)

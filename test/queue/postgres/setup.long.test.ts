@@ -28,7 +28,7 @@ t.test('the schema of a queue', { skip: noPostgres ?? false }, async (t) => {
     t.teardown(() => engine.close())
     return engine
   }
-  /** Runs a job and one that waits for it. */
+  /** Runs a job, and a second job that depends on it. */
   const runChain = async (producer: Engine, worker: Engine, service: string): Promise<void> => {
     await producer.add(job(`${service} 1`, { service }))
     await producer.add(job(`${service} 2`, { service, ...after(`${service} 1`) }))
@@ -129,7 +129,7 @@ t.test('the schema of a queue', { skip: noPostgres ?? false }, async (t) => {
       let revision = (await source.values.replace('g', 'k', 0, success)) as number
       await source.close()
       let engine: Engine | undefined
-      // the second move happens under an open process
+      // The second reset happens while a process has the queue open.
       for (const move of ['first', 'second']) {
         await schema.sql('alter sequence @.serials restart')
         engine ??= await openAs(t, open, schema)

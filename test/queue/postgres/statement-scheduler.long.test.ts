@@ -34,7 +34,7 @@ for (const route of ['directly', 'through PgBouncer']) {
     await alter(`set synchronous_standby_names = 'standby'`)
     await until(async () => (await waiters()).length > 0)
 
-    // the second try finds the job of the first, which no standby has either
+    // The second try finds the job from the first, which hasn't been replicated either.
     for (const attempt of ['first', 'second']) {
       let result: unknown
       void engine.add(job('k', { isKeyed: true })).then(
@@ -103,7 +103,7 @@ t.test('an engine with a limit of three connections', { skip: noPostgres ?? fals
     const forgotten = await pids()
     relay.forget()
     const added = engine.add(job('lost')).catch((error: unknown) => error)
-    // a renewal may have met the silence first
+    // A lease renewal may have hit the dead connection first.
     t.match(await lease('first').then(String, String), /^\d+$|stopped responding/)
     t.ok(await lease('second'))
     t.match(await added, { code: 'ERR_QUEUE', message: /no response/ })
@@ -178,7 +178,7 @@ t.test('a database that fails', { skip: noPostgres ?? false }, async (t) => {
         errors.map(() => ({ code: 'ERR_QUEUE', message })),
       )
       await end()
-      // nothing calls the engine until it has taken this job
+      // Insert the job directly, to check that the engine recovers without any call to it.
       await schema.sql(`insert into @.inbox values (nextval('@.serials'), $1, 's', '', 0, false)`, [`${name} later`])
       await until(() => deliveryOf(`${name} later`) !== undefined)
       await engine.finish(deliveryOf(name) as Delivery, success)

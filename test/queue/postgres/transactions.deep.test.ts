@@ -1,4 +1,7 @@
-/** Runs the guide's line for each driver. The drivers come from the registry, so this is not in the gate. */
+/**
+ * Runs the snippet from docs/postgres.md for each driver. This isn't a required check, because it installs the drivers
+ * from the npm registry.
+ */
 import { execFile } from 'node:child_process'
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -17,7 +20,7 @@ t.setTimeout(fileMs)
 
 const packages = ['pg@8.23.1', 'postgres@4.4.0', 'knex@3.3.0', 'drizzle-orm@0.45.4', 'kysely@0.28.21']
 
-/** For each driver: a program with `db`, `transact`, `migrate` and `end`. */
+/** For each driver, the source of a module that defines `db`, `transact`, `migrate` and `end`. */
 const programs: Readonly<Record<string, string>> = {
   pg: `import pg from 'pg'
     const db = new pg.Client(url)

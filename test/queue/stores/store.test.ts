@@ -6,7 +6,10 @@ import { keysOf, times } from '../fixtures/store-contract.js'
 
 const add = (old = 0): number => old + 1
 
-/** A queue whose engine has these methods in place of its own, and changes nothing in place. */
+/**
+ * Returns a copy of `queue` with some of its engine's store methods overridden, and without support for in-place
+ * updates.
+ */
 function withStores(queue: Queue, replace: (own: EngineStores) => Partial<EngineStores>): Queue {
   const own = queue.engine.stores as EngineStores
   const stores = { get: own.get, change: own.change, keys: own.keys, clear: own.clear, ...replace(own) }

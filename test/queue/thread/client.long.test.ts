@@ -32,12 +32,12 @@ t.test('the thread of a queue on PostgreSQL', { skip: noPostgres ?? noOpenssl },
 
   await t.test('starts no further thread for a preloaded file that opens a queue', async (t) => {
     const cwd = t.testdir({
-      // the limit ends a chain of threads
+      // The `threadId` check keeps a runaway chain of threads finite.
       'glue.cjs': `if (require('node:worker_threads').threadId < 4) {
         globalThis.queue = ${opened()}
         require('node:fs').appendFileSync('runs', 'x')
       }`,
-      // The second queue takes as long to open as the next thread of a chain.
+      // Opening a second queue gives a recursively spawned thread enough time to start.
       'app.cjs': `queue.then((it) => it.lock('l', async () => {
         await ${opened()}
         console.log('works')
@@ -86,7 +86,7 @@ t.test('the thread of a queue on PostgreSQL', { skip: noPostgres ?? noOpenssl },
   const skip = !('setDefaultCACertificates' in tls) && 'this Node.js cannot change its default authorities'
   await t.test('trusts the default authorities of the program', { skip }, async (t) => {
     const cwd = t.testdir({
-      // puts TLS in front of the server
+      // This script puts a TLS proxy in front of the server.
       'app.mjs': `import { once } from 'node:events'
         import net from 'node:net'
         import tls from 'node:tls'

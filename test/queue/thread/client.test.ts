@@ -7,15 +7,15 @@ import type { ThreadReport, ThreadRequest } from '../../../lib/queue/thread/mess
 
 const methods = 'join consume isCurrent finish requeue bury outcome watch revive depths close values.get'.split(' ')
 
-/** A thread whose requests the test reads and answers. */
+/** A fake worker thread whose requests the test inspects and responds to. */
 class FakeThread extends EventEmitter {
   readonly requests: ThreadRequest[] = []
   /** Whether the thread keeps the process alive. */
   isReferenced = false
 
-  /** An engine with its first thread; `next` resolves to the thread that replaces it. */
+  /** Creates an engine and its first thread. `next` resolves to the replacement thread. */
   static async replaced(t: Test): Promise<{ engine: Engine; first: FakeThread; next: () => Promise<FakeThread> }> {
-    // a peer keeps the process alive, which a thread that is being replaced does not
+    // Keep the process alive, as a peer would, because nothing else does while a thread is being replaced.
     const peer = setInterval(() => undefined, 1_000)
     t.teardown(() => clearInterval(peer))
     const starts = new EventEmitter()
@@ -58,15 +58,15 @@ class FakeThread extends EventEmitter {
     this.emit('message', reports)
   }
 
-  /** The requests since the last call; waits for the next ones if there are none. */
+  /** Returns the requests since the last call, waiting for the next batch if there are none. */
   async take(): Promise<ThreadRequest[]> {
-    // requests are sent at the end of a turn
+    // Requests are sent at the end of the event loop iteration.
     await new Promise((resolve) => setImmediate(resolve))
     if (this.requests.length === 0) await once(this, 'requests')
     return this.requests.splice(0)
   }
 
-  /** The only request, which must call this method. */
+  /** Returns the next request. Throws unless it is the only one and calls `method`. */
   async one(method: string): Promise<ThreadRequest> {
     const [request, ...others] = await this.take()
     if (request?.method !== method || others.length > 0) throw new Error(`expected ${method}, got ${request?.method}`)
@@ -116,7 +116,7 @@ t.test('a job is requeued if it arrives for a consumer that could not be started
   thread.failed(request, 'ERR_QUEUE')
   await t.rejects(consuming, { code: 'ERR_QUEUE', message: 'the engine failed' })
   thread.report({ kind: 'deliver', consumer: request.serial, delivery: delivery(1) })
-  // if this fails as well, the server delivers the job again
+  // If the requeue also fails, the server redelivers the job.
   thread.failed(await thread.one('requeue'), 'ERR_QUEUE')
 })
 
@@ -185,7 +185,7 @@ t.test('a new thread continues the consumers and watches of a failed one', async
   first.emit('exit', 1)
   const down = { code: 'ERR_QUEUE', message: /thread failed: out of memory/ }
   await t.rejects(engine.depths(), down)
-  // the next thread cannot open the engine
+  // The first replacement thread fails to open the engine.
   const failing = await replaced
   const again = next()
   failing.report({ kind: 'failed', serial: 0, error: { code: 'ERR_QUEUE', message: 'no server' } })
@@ -230,7 +230,7 @@ t.test('a new thread tries to start a consumer until it succeeds, or the consume
   second.done(await second.one('stopConsuming'))
   await stopping
   second.done(request)
-  // stopped again, as it had not started the first time
+  // The consumer is stopped again, because it hadn't started yet the first time.
   t.strictSame((await second.one('stopConsuming')).args, [request.serial])
 })
 

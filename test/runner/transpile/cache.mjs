@@ -1,22 +1,25 @@
-/** TypeScript as esbuild has transpiled it, with source maps. An entry is named by its source, so none is outdated. */
+/**
+ * A cache of TypeScript transpiled by esbuild, with source maps. Entries are keyed by a hash of their source, so they
+ * are never stale.
+ */
 import { hash, randomUUID } from 'node:crypto'
 import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
 
-// Most processes find each entry, and never load esbuild.
+// Load esbuild lazily, because most processes find every file in the cache.
 const require = createRequire(import.meta.url)
 const { version } = require('esbuild/package.json')
 const folder = join(import.meta.dirname, '../../../node_modules/.cache/telepathine/transpiled')
 
-/** The JavaScript for the URL of a source. */
+/** Returns the transpiled JavaScript for a source file URL. */
 export function transpiled(url) {
   const { file, text, options } = entryOf(url)
   if (!existsSync(file)) store(file, require('esbuild').transformSync(text, options))
   return readFileSync(file, 'utf8')
 }
 
-/** Transpiles many sources side by side. One with an error fails later, in the tests that import it. */
+/** Transpiles many files concurrently. Errors are ignored here, and surface later in the tests that import the file. */
 export async function transpileAll(urls) {
   const missing = urls.map(entryOf).filter(({ file }) => !existsSync(file))
   await Promise.allSettled(
@@ -37,7 +40,7 @@ function entryOf(url) {
   return { file: join(folder, hash('sha256', JSON.stringify([version, options]) + text)), text, options }
 }
 
-/** Another process must not read half a file. */
+/** Writes an entry atomically, so that other processes never read a partial file. */
 function store(file, { code }) {
   const draft = `${file}.${randomUUID()}`
   mkdirSync(folder, { recursive: true })

@@ -1,12 +1,12 @@
 /**
- * Module hooks that give each source its transpiled code, under its own URL. tsx takes about twice as long to load the
- * library, and its code is slower, as it names each closure at run time.
+ * Module hooks that load the cached, transpiled code of each source file under its original URL. tsx takes about twice
+ * as long to load the library, and its output is slower because it sets each closure's name at run time.
  */
 import { existsSync } from 'node:fs'
 import { transpiled } from './cache.mjs'
 
 export function resolve(specifier, context, next) {
-  // In the sources, the thread of a queue registers tsx for itself.
+  // When run from source, a queue's worker thread registers tsx. Give it these hooks instead.
   if (specifier === 'tsx/esm/api') return { url: new URL('register.mjs', import.meta.url).href, shortCircuit: true }
   if (!/^(\.{0,2}\/|file:).*\.js(\?|$)/.test(specifier) || !context.parentURL?.startsWith('file:')) {
     return next(specifier, context)

@@ -1,6 +1,6 @@
-// For `node --import`, in place of tsx.
+// A replacement for tsx in `node --import`.
 import { register } from './register.mjs'
 
 register()
-// Set by `run.ts --compress`. Child processes inherit it, whereas tests clear NODE_OPTIONS.
+// `run.ts --compress` sets this variable. Unlike NODE_OPTIONS, which tests clear, it reaches child processes.
 if (process.env.TELEPATHINE_TEST_SAVINGS) await import('../force-compression.ts')

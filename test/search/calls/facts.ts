@@ -1,35 +1,38 @@
 import type { CallKind } from './plan.js'
 
-/** What a program reports about its calls and handlers. */
+/** The facts that a program reports about its calls and handlers. */
 export type CallFactData =
   | {
       readonly is: 'called'
       readonly id: number
       readonly kind: CallKind
-      /** Undefined: the default. */
+      /** Undefined if the call uses the default timeout. */
       readonly timeoutMs: number | undefined
-      /** When its signal aborts. */
+      /** The delay until the call's signal aborts. */
       readonly abortMs: number | undefined
-      /** How long its reader may pause in all. */
+      /** The total time that the caller may spend pausing between the values that it reads. */
       readonly pausesMs: number
       readonly idempotent: boolean
       readonly key: string | undefined
       readonly waits: boolean
-      /** A small call to a peer of a settled cluster. */
+      /** Whether this is a small test call to a specific peer in a settled cluster. */
       readonly isProbe: boolean
     }
   | { readonly is: 'executed'; readonly id: number; readonly input: number }
-  /** A call has succeeded, or its reader has left. */
+  /** A call succeeded, or the caller stopped reading its results early. */
   | { readonly is: 'answered'; readonly id: number; readonly result: number }
   | { readonly is: 'failed'; readonly id: number; readonly code: string; readonly maybeExecuted: boolean }
-  /** The places of the values that a stream gave. `expected`: their number, if the stream ended without an error. */
+  /**
+   * `places` lists the indices of the values that a stream yielded. `expected` is the number of values that were sent,
+   * if the stream ended without an error.
+   */
   | {
       readonly is: 'streamed'
       readonly id: number
       readonly places: readonly number[]
       readonly expected: number | undefined
     }
-  /** The dispatcher has counted further dropped pushes. */
+  /** The dispatcher has dropped `count` more pushes. */
   | { readonly is: 'dropped'; readonly count: number }
-  /** What the calls of a process hold in a settled cluster. */
+  /** The resources that a process's calls still hold once the cluster has settled. */
   | { readonly is: 'rested'; readonly held: Readonly<Record<string, number>> }

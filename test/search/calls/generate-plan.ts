@@ -9,10 +9,10 @@ export function generateCallLimits(random: Random): CallLimits {
 
 type CallTrait = 'fail' | 'select' | 'pieces' | 'burst' | 'block' | 'abort' | 'hang' | 'wait'
 
-/** Bytes that the calls of one command carry at most, unless it is a single call. */
+/** Maximum total size of the calls in one command, in bytes. A single call may exceed it. */
 const maxCommandBytes = 4 << 20
 
-/** Draws the calls of a run. */
+/** Generates random call commands for a plan. */
 export class CallGenerator {
   readonly #random: Random
   readonly #chances: Record<CallTrait, number>
@@ -45,7 +45,7 @@ export class CallGenerator {
     const isBacklog = kind === 'push' && randomChance(this.#random, 0.4)
     const count = Math.min(isBacklog || this.#happens('burst') ? this.#oneOf(10, 60) : wanted, 300, affordable)
     const hasSource = randomChance(this.#random, kind === 'stream' ? 0.9 : 0.1)
-    // a hanging push holds its slot until its deadline, and a queue of them would outlast the run
+    // A hanging push holds its slot until its deadline, so a queue of them would outlast the run.
     const hangs = hasSource && kind !== 'push' && this.#happens('hang')
     const timeout = this.#oneOf(undefined, undefined, this.#randomDelayMs() + 1, 2_000, 30_000)
     const isEndless = hangs && timeout === undefined
@@ -74,7 +74,9 @@ export class CallGenerator {
     }
   }
 
-  /** A time in the course of a call: on its way, between its pieces, in the queue or in the handler. */
+  /**
+   * Picks a delay that may end at any stage of a call: in transit, between fragments, in the queue or in the handler.
+   */
   #randomDelayMs(): number {
     return this.#random.below(this.#oneOf(3, 10, 100, 12_000))
   }

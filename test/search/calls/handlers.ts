@@ -6,17 +6,17 @@ import type { HandlerBehavior } from './plan.js'
 
 export type CallInput = readonly [id: number, behaviour: HandlerBehavior, value: unknown]
 
-/** A value of a source. */
+/** One value from a streaming handler. */
 export interface Chunk {
   readonly place: number
   readonly value: unknown
 }
 
-/** The handlers of a program. Each does what its input says, and returns the value in it. */
+/** A program's call handlers. Each one behaves as its input specifies, and echoes the value in that input. */
 export class CallHandlers {
-  /** Handlers that wait for a timer. */
+  /** Number of handlers that are waiting for a timer. */
   sleeping = 0
-  /** Sources that have neither ended nor been told to. */
+  /** Number of stream sources that have neither finished nor been closed. */
   openSources = 0
   mayBlock = true
   maySleep = true
@@ -33,7 +33,7 @@ export class CallHandlers {
     if (blocksMs !== undefined && this.mayBlock) {
       host.report({ is: 'stalled', ms: blocksMs })
       host.block(blocksMs)
-      // a simulated block holds back only timers and input
+      // Simulated blocking only delays timers and I/O, so the handler has to wait for a timer.
       await this.#sleep(1)
     }
     if (takesMs > 0 && this.maySleep) await this.#sleep(takesMs)
@@ -71,7 +71,7 @@ export class CallHandlers {
     return readable
   }
 
-  /** Counts a source, and returns a function that closes it. */
+  /** Counts a stream source as open, and returns a function that marks it as closed. */
   #trackSource(): () => void {
     let isOpen = true
     this.openSources++

@@ -1,15 +1,15 @@
 import type { Release } from '../../../simulation/release.js'
 import type { FactData } from '../facts.js'
 
-/** What the calls need of their program and process. */
+/** The functions that the call workload needs from its program and process. */
 export interface CallHost {
   readonly release: Pick<Release, 'Dispatcher'>
   after(ms: number, run: () => void): void
   block(ms: number): void
   report(happening: FactData): void
-  /** Reports from a handler, and runs the command that waits for one. */
+  /** Reports a fact from a handler, and runs any command that is waiting for a handler to run. */
   handle(happening: FactData): void
   nextId(): number
-  /** Holds on to a value, and returns its number. */
+  /** Retains a received value so that it can be checked again later, and returns its ID. */
   keep(value: unknown): number
 }

@@ -3,9 +3,9 @@ import type { RuleChecker } from '../model/rules.js'
 import type { SubModel, ProcessState, RunGroundTruth } from '../model/truth.js'
 import { defaultTimeoutMs } from './plan.js'
 
-/** Calls wait for a silent peer for five minutes. */
+/** Slightly less than the five minutes that a call waits for an unresponsive peer. */
 const maxSilenceMs = 290_000
-/** Deadlines are kept in spans of time, and can be late by one. */
+/** Deadlines are grouped into time buckets, so a call can time out up to one bucket late. */
 const deadlineToleranceMs = 300
 const expectedErrorCodes = new Set([
   'ERR_OVERLOAD',
@@ -23,13 +23,13 @@ const expectedErrorCodes = new Set([
 
 interface CallRecord extends FactOf<'called'> {
   readonly caller: ProcessState
-  /** The process of each execution. */
+  /** The process that ran each attempt. */
   readonly workers: ProcessState[]
-  /** The code of an error which says that the call was not executed. */
+  /** The error code, if the call failed with an error that says it didn't run. */
   notExecutedCode: string | undefined
 }
 
-/** Calls: how often each runs, where, how it ends, and what it leaves behind. */
+/** Checks how often and where each call runs, how it settles, and that it leaks no resources. */
 export class CallModel implements SubModel {
   readonly #truth: RunGroundTruth
   readonly #check: RuleChecker
@@ -42,7 +42,7 @@ export class CallModel implements SubModel {
     this.#check = check
   }
 
-  /** The network has a fault until the cluster settles. */
+  /** Records a network fault, which is assumed to last until the cluster settles. */
   onNetworkFault(): void {
     this.#round.isNetworkHealthy = false
   }
@@ -136,7 +136,7 @@ export class CallModel implements SubModel {
     const truth = this.#truth
     const round = this.#round
     if (!round.isNetworkHealthy || truth.delaySince(at) > maxSilenceMs) return true
-    // A process that starts with a wrong clock may begin another incarnation while it runs.
+    // A process that starts with a skewed clock may switch to a new incarnation while it is running.
     const hasChanged = (process: ProcessState): boolean =>
       !process.isRunning || process.startedAt > at || (truth.hasClockSkew && !truth.startedBeforeRound(process))
     return hasChanged(caller) || workers.some(hasChanged)
@@ -152,7 +152,10 @@ export class CallModel implements SubModel {
     }
   }
 
-  /** A caller does not learn which worker took its push. So any worker that ended later may have held it. */
+  /**
+   * Checks that accepted pushes ran. The caller doesn't learn which worker accepted a push, so any worker that exited
+   * later could have been holding it.
+   */
   #checkPushes(): void {
     const { accepted, killedAt, stoppedAt, dropped } = this.#round
     let missing = 0
@@ -173,11 +176,11 @@ export class CallModel implements SubModel {
   }
 }
 
-/** What has happened since the cluster last settled. */
+/** Tracks what has happened since the cluster last settled. */
 class RoundState {
-  /** The worker of each key. */
+  /** The worker for each routing key. */
   readonly workers = new Map<string, ProcessState>()
-  /** The last call that was begun, by caller and key. */
+  /** The ID of the last call that started, by caller and routing key. */
   readonly lastStarted = new Map<string, number>()
   readonly accepted: CallRecord[] = []
   dropped = 0
@@ -195,7 +198,7 @@ class RoundState {
     if (fact.is === 'started' || fact.is === 'stopping' || fact.is === 'killed') this.#haveProcessesChanged = true
   }
 
-  /** Whether a caller may see other workers than when the cluster settled. */
+  /** Whether a caller's set of workers may have changed since the cluster settled. */
   mayHaveMembershipChanged(caller: ProcessState): boolean {
     return this.#haveProcessesChanged || this.#sawDeath.has(caller)
   }

@@ -9,33 +9,33 @@ export interface CallLimits {
 
 export const defaultCallLimits: CallLimits = { concurrency: 256, queue: 1_024, maxPending: 10_000 }
 
-/** What a handler does. */
+/** Specifies how a handler behaves. */
 export interface HandlerBehavior {
   readonly takesMs: number
   readonly fails: boolean
-  /** For how long it blocks its process. */
+  /** How long the handler blocks its event loop. */
   readonly blocksMs?: number
-  /** How it sends several values, and how many. */
+  /** How the handler streams its values. `chunks` is the number of values. */
   readonly source?: 'generator' | 'readable' | 'iterator' | 'emit'
   readonly chunks?: number
-  /** Whether the source then neither yields nor ends. */
+  /** Whether the source hangs after its last value, instead of ending. */
   readonly hangs?: boolean
 }
 
 export interface CallCommand extends Payload, HandlerBehavior {
   readonly op: 'call'
-  /** Default: a request. */
+  /** Defaults to `request`. */
   readonly kind?: CallKind
   readonly count: number
   readonly timeout?: number
   readonly idempotent: boolean
-  /** For `select: { key }`. */
+  /** The routing key, passed as `select: { key }`. */
   readonly key?: string
-  /** The option `wait`. */
+  /** The value of the `wait` option. */
   readonly waits?: boolean
-  /** When the signal aborts, which all these calls share. */
+  /** The delay until the signal that all of these calls share is aborted. */
   readonly abortMs?: number
-  /** The reader of a stream or gather pauses after each value, and leaves after so many. */
+  /** How long the reader of a stream or gather waits after each value. It stops early after `reads` values. */
   readonly readMs?: number
   readonly reads?: number
 }

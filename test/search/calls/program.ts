@@ -5,11 +5,11 @@ import { CallHandlers, type Chunk, type CallInput } from './handlers.js'
 import type { CallHost } from './host.js'
 import type { CallCommand, CallLimits } from './plan.js'
 
-/** While the cluster settles, handlers stay slow for this long. Then the overload ends. */
+/** How long handlers stay slow once the cluster starts to settle. After that, the overload ends. */
 const overloadMs = 40_000
-/** More than the workers of any run. */
+/** An upper bound on the number of workers in any run. */
 const maxGatherResponses = 100
-/** Larger buffers of a call are sent without a copy, and must stay as they are. */
+/** Buffers larger than this are sent without being copied, so the caller must not modify them. */
 const maxCopiedBytes = 48 << 10
 const probe = { op: 'call', shape: 'number', size: 0, count: 1, takesMs: 0, fails: false, idempotent: false } as const
 
@@ -52,7 +52,7 @@ export class CallProgram {
     return this.#work.stop()
   }
 
-  /** The cluster begins to settle. */
+  /** Called when the cluster starts to settle. Handlers stop blocking now, and stop sleeping after `overloadMs`. */
   disarm(): void {
     const settleCount = this.#settleCount
     this.#handlers.mayBlock = false
@@ -61,13 +61,13 @@ export class CallProgram {
     })
   }
 
-  /** A number that changes while calls go on. */
+  /** Returns a number that keeps changing as long as calls are in flight. */
   activityCount(): number {
     if (this.#openCalls + this.#handlers.sleeping > 0) this.#activity++
     return this.#activity + this.#work.stats.served
   }
 
-  /** The cluster has settled. */
+  /** Called once the cluster has settled. Reports the resources that are still held, and re-enables slow handlers. */
   onSettled(): void {
     const handlers = this.#handlers
     const { pending, waiting, inflight, heldBytes } = this.#work.stats
@@ -79,7 +79,7 @@ export class CallProgram {
   }
 
   #reportDropped(): void {
-    // earlier releases do not count them
+    // Earlier releases don't count dropped pushes.
     const { dropped = 0 } = this.#work.stats as Partial<WorkStats>
     if (dropped > this.#dropped) this.#host.report({ is: 'dropped', count: dropped - this.#dropped })
     this.#dropped = dropped
@@ -94,7 +94,7 @@ export class CallProgram {
     report({ is: 'called', id, kind, ...times, idempotent, key, waits, isProbe: options.target !== undefined })
     this.#openCalls++
     const outcome = this.#collectResults(command, [id, command, value], { ...options, timeout, idempotent })
-    // a call that waits for room encodes its input later
+    // A call that waits for capacity encodes its input later, so its value must not be overwritten.
     if (command.size <= maxCopiedBytes && !waits) overwriteBuffers(value)
     try {
       const results = await outcome
@@ -108,11 +108,11 @@ export class CallProgram {
       report({ is: 'failed', id, code: String(code), maybeExecuted })
     }
     this.#openCalls--
-    // the worker learns of the end a moment later
+    // This is treated as activity, because the worker only learns a moment later that the call has ended.
     this.#activity++
   }
 
-  /** Makes a call, and resolves to all values that it gave. */
+  /** Makes a call, and resolves to all the values that it produced. */
   async #collectResults(command: CallCommand, input: CallInput, options: CallOptions): Promise<unknown[]> {
     const work = this.#work
     const { kind = 'request', source, chunks } = command
@@ -135,7 +135,7 @@ export class CallProgram {
     }
   }
 
-  /** Resolves to whether the reader stayed until the end. */
+  /** Reads values into `into`, and resolves to false if it stopped before the end. */
   async #read<T>({ readMs = 0, reads }: CallCommand, from: AsyncIterable<T>, into: T[]): Promise<boolean> {
     for await (const value of from) {
       if (into.push(value) === reads) return false

@@ -1,4 +1,4 @@
-/** The promises about calls. Their source is docs/work.md. */
+/** The guarantees for calls, as documented in docs/work.md. */
 export const callRules = {
   callOnce: 'a call is begun at most once, and not at all if its error says so',
   callEnds: 'a call has its outcome by its deadline, or when its signal aborts',

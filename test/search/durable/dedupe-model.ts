@@ -1,4 +1,6 @@
-/** Checks the history of jobs with `dedupe`. Each `enqueue` has its own input, and several can share a token. */
+/**
+ * Checks the history of jobs that use `dedupe`. Each `enqueue` call has its own input, but several can share a token.
+ */
 import type { CommandCall, DurableHistory, Execution } from './history.js'
 import type { JobStep, World } from './plan.js'
 import type { Check } from './rules.js'
@@ -12,15 +14,15 @@ export function checkDedupes(world: World, history: DurableHistory, check: Check
   for (const calls of byId.values()) new DedupeIdModel(world, history, check, calls).check()
 }
 
-/** The jobs of one name and id. */
+/** Checks the jobs that share one job name and `dedupe` ID. */
 class DedupeIdModel {
   readonly #world: World
   readonly #history: DurableHistory
   readonly #check: Check
-  /** By the number in their input. */
+  /** The `enqueue` calls, by the job number in their input. */
   readonly #calls: Map<unknown, CommandCall<JobStep>>
   readonly #runs: readonly Execution[]
-  /** Of any handler. */
+  /** The longest time that any job's handler takes. */
   readonly #longestHandlerMs: number
 
   constructor(world: World, history: DurableHistory, check: Check, calls: readonly CommandCall<JobStep>[]) {
@@ -48,12 +50,13 @@ class DedupeIdModel {
       const isDue = from >= call.from + call.command.delay - 1
       this.#check('early', isDue, from, () => `job ${subject} began before its delay had ended`)
     }
-    // a job that is added after a cancellation does not wait, and a retried dead letter is outside the order
+    // A job that is added after a cancellation doesn't wait for its predecessor, and a retried dead letter isn't
+    // ordered.
     if (before === undefined || this.#wasCalled(['retry'], from) || this.#wasCancelled(before.subject, from)) return
     this.#check('successor', before.to <= from, from, () => `job ${subject} began while job ${before.subject} ran`)
   }
 
-  /** The run that gives a call its outcome has begun after the call, with the input that counts. */
+  /** Checks that the run that produced a call's outcome started after the call, and used the correct input. */
   #checkOutcome(call: CommandCall<JobStep>): void {
     const history = this.#history
     const { job, dedupe } = call.command
@@ -77,10 +80,13 @@ class DedupeIdModel {
     }
   }
 
-  /** A new token shows that a worker had taken the job before, or that it had ended. */
+  /**
+   * Checks that `enqueue` only returned a new token if the previous job had already been claimed by a worker or had
+   * ended.
+   */
   #checkToken(before: CommandCall<JobStep>, call: CommandCall<JobStep>): void {
     const [token, until] = [before.response?.value, call.to + 1 + 4 * this.#world.latencyMs[1]]
-    // a taken job may wait for a process, or for the slot of a cancelled handler
+    // A claimed job may still be waiting for its process, or for the slot of a canceled handler.
     const hadFault =
       this.#history.hadFault(['stall', 'cut', 'away', 'fail'], 0, until) ||
       this.#history.processes.some(({ leavesAt }) => leavesAt <= until) ||
@@ -98,7 +104,7 @@ class DedupeIdModel {
     )
   }
 
-  /** Whether a waiting job may have expired by then, or have lost its last attempt with a worker. */
+  /** Whether a waiting job may have expired by this time, or lost its last attempt when a worker was killed. */
   #mayHaveEndedUnrun(at: number): boolean {
     return (
       this.#history.processes.some(({ wasKilled, to }) => wasKilled && to <= at) ||

@@ -1,4 +1,4 @@
-/** Draws a plan of durable work. Each seed first draws which commands and faults it has at all. */
+/** Generates a plan for durable work. Each run first picks which commands and faults to include. */
 import { randomChance, pick, seededRandom, shuffle, type Random } from '../../../lib/common/pure/random.js'
 import { scheduleIds, type Command, type Fault, type JobStep, type Plan, type Step, type World } from './plan.js'
 import { varyStop } from '../shutdown.js'
@@ -36,7 +36,7 @@ class DurableStepGenerator {
   readonly #faults: readonly FaultKind[]
   readonly #random: Random
   readonly #steps: Step[] = []
-  /** A schedule keeps its definition, so that all its times are known. */
+  /** A schedule is never redefined, so that all of its scheduled times are known. */
   readonly #schedules = new Map<string, Command>()
   readonly #deduped = new Set<number>()
   #jobs = 0
@@ -92,7 +92,10 @@ class DurableStepGenerator {
     }
   }
 
-  /** A job that kills its workers, among healthy jobs. One of those may outlast its turn in the quarantine. */
+  /**
+   * Adds a job that kills its workers, surrounded by healthy jobs. One of those may run for longer than its quarantine
+   * slot lasts.
+   */
   #addPoisonJob(machine: number): void {
     this.#poisonJobsLeft--
     const healthy = { delay: 0, attempts: 5, throws: 0, takesMs: 1_500 }
@@ -157,7 +160,7 @@ class DurableStepGenerator {
     }
   }
 
-  /** Ends all processes, so that schedules miss their times. */
+  /** Terminates all processes, so that scheduled times are missed. */
   #addOutage(first: number): void {
     const machines = Array.from({ length: this.#world.machines }, (_, machine) => machine)
     for (const machine of machines) this.#add(machine, this.#oneOf<Fault>({ op: 'crash' }, { op: 'stop', grace: 200 }))

@@ -1,46 +1,50 @@
-/** What the programs of a run did and saw. All times are true unix times, in milliseconds. */
+/**
+ * Records what the programs in a run did and observed. All times are Unix times in milliseconds, without clock skew.
+ */
 import type { Command, Fault } from './plan.js'
 
-/** `to` is Infinity while it lasts. */
+/** A time interval. `to` is Infinity until it ends. */
 export interface Span {
   readonly from: number
   to: number
 }
 
-/** The life of a process. */
+/** The lifetime of a process. */
 export interface ProcessLifetime extends Span {
   readonly machine: number
-  /** When it began to stop, or was killed. */
+  /** When the process started to shut down, or was killed. */
   leavesAt: number
-  /** From when on its stops let it take no job. */
+  /** The time after which the shutting-down process may no longer start jobs. */
   drainEndsAt?: number
-  /** The earliest end of the graces that its stops have named. */
+  /** The earliest time at which an explicit `grace` period of one of its `stop()` calls ends. */
   graceEndsAt?: number
   wasKilled: boolean
-  /** The number of the job that killed it. */
+  /** The number of the job that killed the process. */
   killedByJob?: number
 }
 
-/** A command, from its call to its answer. Without an answer it may have had its effect or not. */
+/** A command, from the call until its response. If there is no response, it may or may not have taken effect. */
 export interface CommandCall<C extends Command = Command> extends Span {
   readonly command: C
   readonly by: ProcessLifetime
   response?: { readonly value: unknown }
 }
 
-/** A handler at work, or a function that holds a lock. It ends with its process, and when its signal aborts. */
+/**
+ * One run of a job handler, or of a function that holds a lock. It also ends if its process exits or its signal aborts.
+ */
 export interface Execution extends Span {
   readonly by: ProcessLifetime
-  /** The number of a job, the `call.key` of a scheduled one, or the name of a lock. */
+  /** A job's number, a scheduled job's `call.key`, or a lock's name. */
   readonly subject: number | string
-  /** Its attempt, or the token of a lock. */
+  /** The job's attempt number, or the lock's fencing token. */
   readonly count: number
   end?: 'returned' | 'threw' | 'aborted'
-  /** Whether a stop has aborted it. */
+  /** Whether a shutdown aborted the handler. */
   wasWithdrawn?: boolean
 }
 
-/** An outcome, as a process without faults has read it. `code` is undefined for a success. */
+/** A job's outcome, as read by the fault-free observer process. `code` is undefined if the job succeeded. */
 export interface ObservedOutcome {
   readonly at: number
   readonly job: number
@@ -60,9 +64,9 @@ export class DurableHistory {
   readonly holds: Execution[] = []
   readonly outcomes: ObservedOutcome[] = []
   readonly faults: FaultSpan[] = []
-  /** Errors that no program should get. */
+  /** Unexpected errors that programs received. */
   readonly errors: { readonly at: number; readonly message: string }[] = []
-  /** From here on there are no faults, pauses and limits, and each machine has a process. */
+  /** After this time there are no faults, paused job names or rate limits, and every machine has a running process. */
   healedAt = Infinity
   endedAt = Infinity
 
@@ -72,7 +76,7 @@ export class DurableHistory {
     >[]
   }
 
-  /** Whether a machine, or any, had such a trouble between two times. */
+  /** Whether one of these faults was active between two times, on `machine` or, if that is omitted, on any machine. */
   hadFault(ops: readonly Fault['op'][], from: number, to: number, machine?: number): boolean {
     return this.faults.some(
       (each) =>
@@ -80,7 +84,7 @@ export class DurableHistory {
     )
   }
 
-  /** All of it in the order of time, for a reader. */
+  /** Yields the history as human-readable lines, in chronological order. */
   *lines(): Iterable<string> {
     const lines: (readonly [at: number, text: string])[] = []
     const add = ({ from, to }: Span, machine: number, text: string, end: unknown): void => {

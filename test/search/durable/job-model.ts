@@ -3,11 +3,11 @@ import type { CommandCall, DurableHistory, Execution } from './history.js'
 import type { JobStep, World } from './plan.js'
 import type { Check } from './rules.js'
 
-/** Starts that a limit lets catch up at once, as a time. */
+/** A rate limit allows a burst of this many milliseconds' worth of jobs. */
 const burstMs = 100
-/** After so many lost workers a job is quarantined. */
+/** A job is quarantined once it has lost this many workers. */
 const maxWorkerLosses = 2
-/** The longest time for which a quarantined job keeps the next one from beginning. */
+/** The longest time that a quarantined job can prevent the next one from starting. */
 const quarantineSlotMs = 60_000
 
 export class JobModel {
@@ -15,7 +15,7 @@ export class JobModel {
   readonly #history: DurableHistory
   readonly #check: Check
   readonly #enqueues: Map<number, CommandCall<JobStep>>
-  /** Longest time from a decision of the engine to the begin of a handler, without faults. */
+  /** The longest time between the engine dispatching a job and its handler starting, if there are no faults. */
   readonly #slackMs: number
 
   constructor(world: World, history: DurableHistory, check: Check) {
@@ -47,7 +47,9 @@ export class JobModel {
     }
   }
 
-  /** Whether a second `enqueue` with the same key may have come after the first job was forgotten. */
+  /**
+   * Whether a retried `enqueue` may have created a second job, because the first one with that key was already removed.
+   */
   #mayBeDuplicated({ command, from, to, by }: CommandCall<JobStep>): boolean {
     const isLate = to - from >= this.#world.keepMs || this.#history.hadFault(['jump'], from, to)
     return command.isKeyed && isLate && this.#history.hadFault(['fail', 'away'], from, to, by.machine)
@@ -62,7 +64,7 @@ export class JobModel {
     const history = this.#history
     if (response === undefined || this.#mayBeDuplicated(enqueue)) return
     const seen = history.outcomes.filter((each) => each.job === job)
-    // the outcome can be gone before the token is known
+    // The outcome may already have been removed by the time the token is known.
     const mayBeMissed = enqueue.to - from >= this.#world.keepMs || this.#mayBeAffectedByClockJump(enqueue)
     if (!mayBeMissed) this.#check('stored', seen.length > 0, history.endedAt, () => `job ${job} has no outcome`)
     const changes = this.#callsAbout(job, 'retry', 'discard', 'cancel')
@@ -74,14 +76,16 @@ export class JobModel {
       this.#check('outcome', isTrue, at, () => `job ${job} has the outcome ${code ?? 'done'} without a cause`)
       const before = seen[i - 1]
       if (before === undefined) return
-      // each failure can be that of a dead letter
+      // Any failed job may be a dead letter, whose outcome can change.
       const isChanged = changes.some((call) => call.from <= at && call.response?.value !== false)
       const mayChange = before.code !== undefined && isChanged
       this.#check('outcome', mayChange, at, () => `the outcome of job ${job} went from ${before.code} to ${code}`)
     })
   }
 
-  /** Whether a wrong clock may have set the delay of a job or of one that it waits for, or the end of its outcome. */
+  /**
+   * Whether a clock jump may have affected the delay of a job or of its dependencies, or the expiration of its outcome.
+   */
   #mayBeAffectedByClockJump({ command: { after }, from }: CommandCall<JobStep>): boolean {
     const isUnfinished = (job: number): boolean => !this.#history.outcomes.some((each) => each.job === job)
     return (
@@ -114,15 +118,15 @@ export class JobModel {
     const history = this.#history
     if (this.#mayBeDuplicated(enqueue)) return
     const retries = this.#callsAbout(job, 'retry').filter(({ response }) => response?.value !== false).length
-    // an attempt that an orderly stop has aborted does not count
+    // An attempt that was aborted by a graceful shutdown doesn't count.
     const counted = runs.filter(({ end, by, to }) => end !== 'aborted' && !(to >= by.leavesAt && !by.wasKilled))
     const isWithin = counted.length <= attempts * (retries + 1) && runs.every(({ count }) => count <= attempts)
     if (!history.hadFault(['fail', 'away'], from, Infinity)) {
       this.#check('attempts', isWithin, from, () => `job ${job} was begun ${counted.length} times, of ${attempts}`)
     }
-    // otherwise a crash can come between a delivery and its begin
+    // With latency or these faults, a crash can occur after a job is delivered but before its handler starts.
     if (this.#world.latencyMs[1] > 0 || history.hadFault(['stall', 'fail', 'away'], from, Infinity)) return
-    // a job can kill its process before the others of that delivery begin, but not once they are quarantined
+    // A job can kill its process before other jobs in the same batch start, but only until those are quarantined.
     const kills = history.processes.filter(({ killedByJob, to }) => killedByJob !== undefined && to >= from).length
     const unstarted = Math.min(kills, maxWorkerLosses * (retries + 1))
     runs.forEach(({ count, from: at }, earlier) => {
@@ -159,7 +163,7 @@ export class JobModel {
     const { processes, outcomes, endedAt } = this.#history
     const [killer, ...others] = new Set(processes.flatMap((life) => (life.wasKilled ? [life.killedByJob] : [])))
     if (killer === undefined || others.length > 0 || this.#callsAbout(killer, 'retry').length > 0) return
-    // a queue that fails may not take back the jobs of a process that stops
+    // While the queue is failing, a process that shuts down may be unable to return its jobs.
     if (this.#history.hadFault(['fail', 'away'], 0, Infinity)) return
     for (const [job, { command }] of this.#enqueues) {
       if (job === killer || command.attempts < 5 || command.throws > 0 || command.dedupe !== undefined) continue
@@ -176,7 +180,7 @@ export class JobModel {
     for (const first of after) {
       const enqueue = this.#enqueues.get(first) as CommandCall<JobStep>
       const seen = history.outcomes.filter((each) => each.job === first)
-      // an unknown token counts as done
+      // A dependency whose token is unknown is treated as finished.
       const endedAt = seen.length === 0 ? enqueue.from : Math.max(enqueue.from, (seen[0]?.at ?? 0) - 500)
       const storedAt = Math.min(to, run.from)
       if (storedAt >= endedAt + this.#world.keepMs - this.#slackMs) continue
@@ -217,7 +221,7 @@ export class JobModel {
       const started = runs.filter((run) => run.from < until && this.#wasDispatchedAfter(run, to))
       for (const [i, first] of started.entries()) {
         for (const [later, last] of started.slice(i + 1, i + 40).entries()) {
-          // a process that stood still begins at once what it got meanwhile
+          // After a stall, a process immediately starts all the jobs that it received in the meantime.
           if (history.hadFault(['stall', 'jump'], first.from - this.#slackMs - 1_000, last.from)) continue
           const ms = last.from - first.from
           const holds = later + 2 <= 1 + Math.ceil((perSecond * (ms + this.#slackMs + burstMs)) / 1_000)
@@ -227,7 +231,7 @@ export class JobModel {
     }
   }
 
-  /** Whether the engine must have known at `at` what it decided about this begin. */
+  /** Whether the engine definitely dispatched this run after time `at`. */
   #wasDispatchedAfter({ from, by }: Execution, at: number): boolean {
     return from > at + this.#slackMs && !this.#history.hadFault(['stall'], at - this.#slackMs, from, by.machine)
   }
@@ -237,7 +241,7 @@ export class JobModel {
   }
 }
 
-/** Checks the begins of one job against each other. */
+/** Checks that a job's runs don't overlap, and that it only runs again after a failure or the loss of its worker. */
 export function checkRetries(runs: readonly Execution[], check: Check): void {
   for (const [i, run] of runs.entries()) {
     const before = runs[i - 1]
@@ -248,12 +252,12 @@ export function checkRetries(runs: readonly Execution[], check: Check): void {
   }
 }
 
-/** The settings that certainly held from their answer on, and until when. */
+/** Returns each confirmed setting, with the time until which it was definitely in effect. */
 function settingsInEffect<C extends CommandCall>(calls: readonly C[], settingOf: (command: C['command']) => unknown) {
   return calls
     .filter(({ response }) => response !== undefined)
     .map((call) => {
-      // a call of a killed process can have its effect until that is killed
+      // A call that got no response because its process was killed can take effect up until the kill.
       const others = calls.filter(
         (other) => settingOf(other.command) !== settingOf(call.command) && Math.min(other.to, other.by.to) >= call.from,
       )

@@ -9,16 +9,16 @@ import { DurableHistory } from './history.js'
 import type { Fault, Plan, Step } from './plan.js'
 import { DurableProgram, type DurableContext } from './program.js'
 
-/** Time between two looks at the outcomes; below the least `keep`. */
+/** How often outcomes are polled. This is shorter than the lowest `keep` option. */
 const pollIntervalMs = 500
-/** After the last fault, the work has this long to end. */
+/** Time limit for all jobs to finish after the last fault. */
 const settleTimeoutMs = 600_000
-/** A supervisor restarts a process that a job has killed. */
+/** How long the supervisor takes to restart a process that a job has killed. */
 const restartDelayMs = 300
-/** The run goes on for so long after that, to show what schedules and leaders do without faults. */
+/** How long the run continues after the jobs have finished, to check that schedules and leader election recover. */
 export const faultFreeMs = 30_000
 
-/** Runs a plan on a queue in memory. Then ends all faults, and waits until the work is done. */
+/** Runs a plan on an in-memory queue, then removes all faults and waits for the jobs to finish. */
 export async function executePlan(plan: Plan): Promise<DurableHistory> {
   return new DurableOperator(plan, await openQueue('memory:', { keep: plan.world.keepMs })).run()
 }
@@ -28,10 +28,10 @@ class DurableOperator {
   readonly #sim: Simulation
   readonly #context: DurableContext
   readonly #programs: DurableProgram[]
-  /** A peer without faults, which serves nothing, issues no scheduled jobs, and reads the outcomes. */
+  /** A fault-free peer that only reads outcomes. It doesn't serve jobs or run schedules. */
   readonly #observer: Dispatcher
   readonly #lastSeen = new Map<number, string>()
-  /** The present troubles, by kind and machine. */
+  /** The faults that are currently active, by kind and machine. */
   readonly #activeFaults: ActiveFaults
 
   constructor(plan: Plan, queue: MemoryQueue) {
@@ -43,7 +43,7 @@ class DurableOperator {
     const tokens = new Map<number, string>()
     const onEnqueued = (job: number, token: string): void => {
       tokens.set(job, token)
-      // a clock that is ahead can remove an outcome between two looks
+      // Read the outcome as soon as it exists, because a process whose clock is ahead can remove it between polls.
       this.#observer.outcome(token).then(
         () => this.#pollOutcome(job, token),
         () => this.#pollOutcome(job, token),
@@ -59,7 +59,7 @@ class DurableOperator {
     queue.setFaults({ latencyMs: world.latencyMs })
     this.#programs = sim.peers.slice(0, -1).map((peer, machine) => new DurableProgram(this.#context, machine, peer))
     queue.of(observer).setFaults({})
-    // a peer without records runs no schedules, so times are missed while no program runs
+    // Without `records`, the observer runs no schedules, so scheduled times are missed while all programs are down.
     Object.assign(queue.of(observer).engine, { records: undefined })
     this.#observer = new Dispatcher(observer, { queue })
     observer.every(pollIntervalMs, () => tokens.forEach((token, job) => this.#pollOutcome(job, token)))
@@ -69,13 +69,13 @@ class DurableOperator {
     const { history, world, tokens } = this.#context
     await this.#activeFaults.wait(1_000)
     for (const step of this.#plan.steps) await this.#performStep(step)
-    // stalls, stops and commands that are under way end by themselves
+    // Wait for any stalls, shutdowns and commands that are still in flight.
     await this.#activeFaults.wait(16_000)
     for (let machine = 0; machine < world.machines; machine++) await this.#performStep({ op: 'start', machine })
     await this.#activeFaults.wait(1_000)
     const killed = (): number => history.processes.filter(({ killedByJob }) => killedByJob !== undefined).length
     const isBusy = (): boolean => [...tokens.keys()].some((job) => !this.#lastSeen.has(job))
-    // a job that kills a process is a fault too, so the healing then begins again
+    // A job that kills a process is also a fault, so the recovery starts over whenever that happens.
     for (let before = -1; before < killed();) {
       before = killed()
       for (const name of Object.keys(world.names)) {
@@ -100,7 +100,7 @@ class DurableOperator {
     if (!program.isRunning) return
     switch (step.op) {
       case 'crash':
-        // a latency lets a kill fall between a step of the queue and its answer; without one, no kill does
+        // Let pending promises settle, so that only latency can put a kill between a queue operation and its response.
         await this.#activeFaults.wait(0)
         program.ended(true)
         return this.#sim.crash(machine)
@@ -111,14 +111,14 @@ class DurableOperator {
       case 'jump':
         return this.#injectFault(step, program)
       default:
-        // a stalled process does nothing
+        // A stalled process can't run commands.
         if (this.#activeFaults.has(`stall ${machine}`)) return
         if (step.op === 'stop') void program.stop(step)
         else program.run(step)
     }
   }
 
-  /** Starts a process, unless the machine has one that is not stopping. Returns whether it did. */
+  /** Starts a process, unless the machine already has one that isn't shutting down. Returns true if it started one. */
   #start(machine: number): boolean {
     const program = this.#programs[machine] as DurableProgram
     if (program.isRunning) return false

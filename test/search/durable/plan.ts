@@ -1,43 +1,43 @@
-/** A run of durable work as plain data. A step for a machine without a process is left out. */
+/** The configuration of a durable work plan. Plans are plain data, and skip any step whose machine has no process. */
 import type { StopStep } from '../shutdown.js'
 
 export interface World {
   readonly seed: number
   readonly machines: number
-  /** The option `keep` of the queue. */
+  /** The queue's `keep` option. */
   readonly keepMs: number
-  /** Of each way to the queue. */
+  /** The range of the one-way latency to the queue. */
   readonly latencyMs: readonly [number, number]
-  /** Each process serves all these names, with their concurrency. */
+  /** The job names that every process serves, each with its concurrency. */
   readonly names: Readonly<Record<string, number>>
-  /** Whether each process stands for leader. */
+  /** Whether the processes take part in leader election. */
   readonly leads: boolean
 }
 
 export interface JobStep {
   readonly op: 'enqueue'
-  /** The number by which other steps name it. */
+  /** The number by which other steps refer to this job. */
   readonly job: number
   readonly name: string
   readonly delay: number
   readonly attempts: number
   readonly priority: number
-  /** With a key, the program repeats an `enqueue` that fails. */
+  /** Whether the job has a key, in which case the program retries a failed `enqueue` once. */
   readonly isKeyed: boolean
   readonly after: readonly number[]
-  /** Such a job has no key and no predecessors, and is no predecessor. */
+  /** A job with `dedupe` has no key or dependencies, and no other job depends on it. */
   readonly dedupe?: { readonly id: string; readonly replace: boolean }
   readonly expiresInMs?: number
   readonly takesMs: number
-  /** So many attempts throw. */
+  /** The number of attempts that throw before one succeeds. */
   readonly throws: number
-  /** Whether the handler ends when its signal aborts. */
+  /** Whether the handler stops early when its signal aborts. */
   readonly heeds: boolean
   /** Each attempt kills its process after this time, and a supervisor starts a new one. */
   readonly killsInMs?: number
 }
 
-/** Each has a job name of its own, so that the backlog of one does not hold up the others. */
+/** Each schedule has its own job name, so that one schedule's backlog doesn't delay the others. */
 export const scheduleIds = ['tick', 'tock', 'tack'] as const
 
 export interface ScheduleStep {
@@ -49,24 +49,24 @@ export interface ScheduleStep {
   readonly takesMs: number
 }
 
-/** What a program does. */
+/** An operation that a program performs. */
 export type Command =
   | JobStep
   | ScheduleStep
   | { readonly op: 'cancel' | 'retry' | 'discard'; readonly job: number }
   | { readonly op: 'pause' | 'resume'; readonly name: string }
-  /** 0: no limit. */
+  /** Sets a rate limit, or removes it if `perSecond` is 0. */
   | { readonly op: 'limit'; readonly name: string; readonly perSecond: number }
   | { readonly op: 'lock'; readonly name: string; readonly takesMs: number; readonly wait: number }
 
-/** What happens to a machine. */
+/** A lifecycle change or fault that affects one machine. */
 export type Fault =
   | { readonly op: 'start' }
   | { readonly op: 'crash' }
   | StopStep
   | { readonly op: 'stall' | 'cut' | 'away'; readonly ms: number }
   | { readonly op: 'fail'; readonly ms: number; readonly failures: number }
-  /** Its clock is wrong for `ms`. */
+  /** Skews the machine's clock by `byMs`, for a duration of `ms`. */
   | { readonly op: 'jump'; readonly ms: number; readonly byMs: number }
 
 export type Step = ((Command | Fault) & { readonly machine: number }) | { readonly op: 'wait'; readonly ms: number }

@@ -7,30 +7,30 @@ import type { CommandCall, DurableHistory, ProcessLifetime, Execution } from './
 import { scheduleIds, type Command, type JobStep, type ScheduleStep, type World } from './plan.js'
 import { runStop, type StopStep } from '../shutdown.js'
 
-/** Errors that a command may get while the queue fails, or its process stops. */
+/** The errors that a command may receive while the queue is failing or its process is shutting down. */
 const expectedCodes = new Set(['ERR_QUEUE', 'ERR_STOPPED', 'ERR_BUSY', 'ERR_ABORTED'])
 
-/** What the programs of a run have in common. */
+/** The state that all programs in a run share. */
 export interface DurableContext {
   readonly world: World
   readonly queue: MemoryQueue
   readonly history: DurableHistory
-  /** Of the jobs whose `enqueue` has resolved, by number. */
+  /** The tokens of the jobs whose `enqueue` has resolved, by job number. */
   readonly tokens: Map<number, string>
   now(): number
   onEnqueued(job: number, token: string): void
-  /** Kills a process, and starts another soon. */
+  /** Kills a process, and restarts it shortly afterward. */
   crash(machine: number): void
 }
 
-/** One process. It serves all names, runs commands, and writes both into the history. */
+/** One process, which serves all job names and runs commands. It records both in the history. */
 export class DurableProgram {
   readonly life: ProcessLifetime
   readonly queue: MemoryQueue
   readonly #context: DurableContext
   readonly #peer: Telepathine
   readonly #work: Dispatcher
-  /** Its timers outlast a stop of the peer. */
+  /** The process's clock, whose timers keep running after the peer has stopped. */
   readonly #clock: Clock
 
   constructor(context: DurableContext, machine: number, peer: Telepathine) {
@@ -65,7 +65,7 @@ export class DurableProgram {
   run(command: Command): void {
     const { history, tokens } = this.#context
     if (command.op !== 'enqueue' && 'job' in command && !tokens.has(command.job)) return
-    // the history has only the predecessors that the job really names
+    // Record only the dependencies that have a token, because only those are passed to `enqueue`.
     const given = command.op === 'enqueue' ? { ...command, after: command.after.filter((n) => tokens.has(n)) } : command
     const call: CommandCall = { command: given, by: this.life, from: this.#context.now(), to: Infinity }
     history.calls.push(call)
@@ -146,7 +146,7 @@ export class DurableProgram {
     await this.#simulateWork(this.#context.history.holds, name, token, signal, takesMs, true)
   }
 
-  /** Takes some time, and records that. `heeds`: it ends early when the signal aborts. */
+  /** Waits for `ms`, and records the execution in `list`. If `heeds` is true, resolves early when the signal aborts. */
   #simulateWork(
     list: Execution[],
     subject: Execution['subject'],
@@ -179,7 +179,7 @@ export class DurableProgram {
     })
   }
 
-  /** Stops, and then exits. */
+  /** Shuts down gracefully, and then exits. */
   async stop(step: StopStep): Promise<void> {
     const { life } = this
     const { now } = this.#context
@@ -208,7 +208,7 @@ export class DurableProgram {
     for (const work of [...handlers, ...holds]) if (work.by === life) work.to = Math.min(work.to, life.to)
   }
 
-  /** Promises of a killed process can still settle. */
+  /** This has to be checked because a killed process's promises can still settle. */
   get #isAlive(): boolean {
     return this.life.to === Infinity
   }

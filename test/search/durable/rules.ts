@@ -1,6 +1,6 @@
 import type { RuleCheck } from '../findings.js'
 
-/** The promises that the search checks. Their sources are the guides on jobs, schedules and locks. */
+/** The guarantees that the search checks, as documented in the guides on jobs, schedules and locks. */
 export const rules = {
   errors: 'a program gets only the documented errors',
   stored: 'each stored job gets an outcome',

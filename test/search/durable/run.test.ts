@@ -56,7 +56,7 @@ const runsOf = (history: DurableHistory, id: string) =>
   history.handlers.filter(({ subject }) => `${subject}`.includes(id))
 const moved = (work: Execution, by: number) => Object.assign(work, { from: work.from + by, to: work.to + by })
 
-/** Each changes a right history as a faulty library would. */
+/** For each rule, a function that corrupts a valid history as a library bug would. */
 const planted: Record<Exclude<Rule, 'quarantine' | 'bystander'>, (history: DurableHistory) => unknown> = {
   errors: (history) => history.errors.push({ at: 0, message: 'TypeError' }),
   stored: (history) =>

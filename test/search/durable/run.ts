@@ -10,7 +10,7 @@ import type { Rule } from './rules.js'
 import { checkSchedules } from './schedule-model.js'
 import { checkShutdowns } from './stop-model.js'
 
-/** The first finding of each broken rule, the earliest first, and what the run has tested. */
+/** The first violation of each rule, in chronological order, and statistics on what the run covered. */
 export interface DurableOutcome {
   readonly findings: readonly RuleFinding<Rule>[]
   readonly tally: Tally
@@ -21,7 +21,7 @@ export async function run(plan: Plan): Promise<DurableOutcome> {
   return checkHistory(plan.world, await executePlan(plan))
 }
 
-/** Compares a history with the rules. */
+/** Checks a history against the rules. */
 export function checkHistory(world: World, history: DurableHistory): DurableOutcome {
   const findings = new FindingCollector<Rule>(history.processes[0]?.from ?? 0)
   const { tally, check } = findings

@@ -5,13 +5,13 @@ import { faultFreeMs } from './operator.js'
 import type { ScheduleStep } from './plan.js'
 import type { Check } from './rules.js'
 
-/** A time is missed if no peer runs within so long after it. */
+/** A scheduled time is missed if no peer is running during this period after it. */
 const missedAfterMs = 10_000
-/** The scheduler counts whole milliseconds. */
+/** The scheduler rounds to whole milliseconds. */
 const roundingMs = 2
-/** Longest time until a peer notices a schedule that another one has defined. */
+/** The longest time that a peer takes to notice a schedule that another peer defined. */
 const pollIntervalMs = 5_000
-/** Longest time that a peer takes to read a schedule and to issue its jobs, at the highest latency. */
+/** The longest time that a peer takes to read a schedule and enqueue its jobs, at the highest latency. */
 const maxSchedulingMs = 2_000
 
 export function checkSchedules(history: DurableHistory, check: Check): void {
@@ -43,7 +43,7 @@ function checkTimes(
   const { id, everyMs, missed, overlap } = command
   const { endedAt } = history
   const hasJumped = history.hadFault(['jump'], 0, Infinity)
-  // with `all`, the times up to the wrong one have had their jobs
+  // With `missed: 'all'`, a forward clock jump has already produced the jobs for all times up to the skewed time.
   if (hasJumped && missed === 'all') return
   const isStillFiring = [...byTime.keys()].some((time) => time > endedAt - faultFreeMs && time <= endedAt)
   check('times', isStillFiring, endedAt, () => `${id} gave no job in the last ${faultFreeMs} ms`)
@@ -54,13 +54,13 @@ function checkTimes(
       `${id} gave ${hasJob ? 'a' : 'no'} job for ${new Date(time).toISOString()}, with missed: ${missed}`
     const isMissed = !wasAnyProcessUp(history, time, time + missedAfterMs + roundingMs)
     if (isMissed && (missed !== 'all' || overlap === 'skip')) {
-      // a peer that starts before the next time finds this one to be the last
+      // A peer that starts before the next scheduled time sees this one as the last missed time.
       const mayBeLast = missed !== 'none' && wasAnyProcessUp(history, time, time + everyMs)
       check('missed', mayBeLast || !hasJob, time, message)
     }
     if (overlap === 'skip') continue
     const decidedAt = latestDecisionTime(history, to, time)
-    // a peer that starts later takes the time for missed, and may be faster than a troubled one that ran
+    // A peer that starts later treats this time as missed, and may decide sooner than a running peer that has a fault.
     const isInTime = !history.processes.some(
       ({ from }) => from > time + missedAfterMs - roundingMs && from <= decidedAt,
     )
@@ -69,12 +69,14 @@ function checkTimes(
   }
 }
 
-/** Whether any process ran between two times. */
+/** Whether any process was running at some point between `from` and `to`. */
 function wasAnyProcessUp({ processes }: DurableHistory, from: number, to: number): boolean {
   return processes.some((life) => life.from <= to && life.to >= from)
 }
 
-/** The latest moment by which a process without troubles has issued a time, or has passed over it. */
+/**
+ * Returns the time by which some process, allowing for its faults, must have enqueued or skipped the job for `time`.
+ */
 function latestDecisionTime({ processes, faults }: DurableHistory, definedAt: number, time: number): number {
   return Math.min(
     ...processes.map(({ machine, from, leavesAt }) => {

@@ -1,7 +1,7 @@
 import type { DurableHistory } from './history.js'
 import type { Check } from './rules.js'
 
-/** A stop looks at its limits this often. */
+/** A shutdown checks its deadlines periodically, so it can be this late. */
 const slackMs = 11
 
 export function checkShutdowns(history: DurableHistory, check: Check): void {

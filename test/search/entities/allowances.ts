@@ -8,20 +8,20 @@ import {
 } from './history.js'
 import type { World } from './plan.js'
 
-/** Faults that can cost a process its lease. */
+/** The faults that can cause a process to lose its lease. */
 export const leaseFaults = ['stall', 'away', 'fail', 'slow', 'late'] as const
-/** The peers of a simulation join through so many machines. */
+/** The number of machines that act as seed peers in a simulation. */
 const seedPeerCount = 3
-/** A method is given up when it runs for so long after its abort, or while its entity has to move. */
+/** A method is abandoned if it keeps running this long after it was aborted, or while its entity needs to move. */
 const abandonAfterMs = 30_000
 
-/** The exceptions that the table of guarantees makes. The rules make no others. */
+/** Implements the exceptions that the entity guarantees list. The rules allow no others. */
 export class Allowances {
   readonly world: World
   readonly history: EntityHistory
-  /** Whether processes only joined and stopped in good order, while another host stayed. */
+  /** Whether the only disruptions were joins and graceful shutdowns, each while another host stayed up. */
   readonly isGraceful: boolean
-  /** The exceptions that this run needed. */
+  /** The names of the exceptions that this run relied on. */
   readonly used = new Set<string>()
 
   constructor(world: World, history: EntityHistory) {
@@ -42,43 +42,49 @@ export class Allowances {
     this.isGraceful = faults.every(({ op }) => op === 'jump') && processes.every(isGracefulProcess)
   }
 
-  /** From when on each key has one owner and loses nothing. Without a queue, a fault ends that until it has healed. */
+  /**
+   * The time from which each key must have a single owner and lose no state. Without a queue, a run with faults only
+   * guarantees this once they have healed.
+   */
   get safeFrom(): number {
     return this.world.hasQueue || this.isGraceful ? 0 : this.history.healedAt
   }
 
-  /** Since when others may have taken an entity from this live owner, because its port refused; otherwise `at`. */
+  /**
+   * Returns the earliest time at which other peers may have taken over this live owner's entity because its port
+   * refused connections, or `at` if they can't have.
+   */
   replacedSince({ by }: Instance, at: number): number {
     const { leaseMS, waitForLease } = this.world
     const [refuseFault] = waitForLease ? [] : this.history.faultsBetween(['refuse'], at - leaseMS, at, by.machine)
     return refuseFault === undefined ? at : Math.max(refuseFault.from, at - leaseMS)
   }
 
-  /** The earliest time whose state an instance may show at this time. */
+  /** Returns the earliest time whose state an instance may still return at time `at`. */
   staleSince(instance: Instance, at: number): number {
     return Math.min(at, Math.max(this.replacedSince(instance, at), this.successorOpenedAt(instance)))
   }
 
-  /** When a later owner opened the entity; Infinity if none did. */
+  /** Returns when a later owner opened the entity, or Infinity if none did. */
   successorOpenedAt(instance: Instance): number {
     const successor = this.history.instances.find(({ key, token }) => key === instance.key && token > instance.token)
     return successor?.from ?? Infinity
   }
 
-  /** Whether an instance may have missed that it has a successor at this time. */
+  /** Whether an instance may not have noticed by time `at` that another owner has replaced it. */
   mayNotKnowItWasReplaced(instance: Instance, at: number): boolean {
     const { history, world } = this
     const { machine } = instance.by
     if (this.replacedSince(instance, at) < at) return this.#markUsed('two:refuse')
-    // a short stall is enough for a lease whose renewals have failed before
+    // Even a short stall can lose a lease if earlier renewals have failed.
     const isShaky = history.faultsBetween(leaseFaults, at - world.leaseMS, at, machine).length > 1
     const stalls = history.faultsBetween(['stall'], at - 1, at, machine)
     return stalls.some(({ from }) => isShaky || at - from >= world.leaseMS / 2) && this.#markUsed('two:stall')
   }
 
   /**
-   * Whether a listener may hear this call's event before it learns of a gap. That is a known fault: an owner that was
-   * replaced because its port refused still sends the events that need no write.
+   * Whether a listener may receive this call's event before it is notified of a gap. This is a known issue: an owner
+   * that was replaced because its port refused connections still sends events that don't require a write.
    */
   isEventOfReplacedOwner(call: EntityCall | undefined): boolean {
     const run = call?.runs[0]
@@ -86,7 +92,7 @@ export class Allowances {
     return this.world.hasQueue && this.staleSince(run.instance, run.to) < run.to && this.#markUsed('gap:refuse')
   }
 
-  /** Whether a method or hook may have been given up by this time. */
+  /** Whether a method or hook may have been abandoned by time `at`. */
   mayBeAbandoned({ instance, from, abortedAt }: MethodRun, at: number): boolean {
     const { history, world } = this
     const { machine, leavesAt, grace } = instance.by

@@ -6,14 +6,14 @@ import type { Check } from './rules.js'
 
 const expectedCodes = /^ERR_(TIMEOUT|ABORTED|BUSY|STOPPED|PEER_LOST|QUEUE|HANDLER|NO_WORKER)$/
 
-/** Checks the end of each call, and the order of the calls of each key. */
+/** Checks the outcome of every call, and that each key's calls are linearizable. */
 export function checkCalls(allowances: Allowances, check: Check): void {
   const { world, history, safeFrom } = allowances
   for (const call of history.calls) checkOutcome(allowances, call, check)
   for (let key = 0; key < world.keys; key++) {
     const calls = history.calls.filter(({ step, from }) => step.key === key && from >= safeFrom)
     const strict = calls.flatMap((call) => toOperation(allowances, call) ?? [])
-    // the state that has outlasted the faults is unknown
+    // The state that survived the faults is unknown, so assume that it is whatever the first call found.
     if (safeFrom > 0) strict.push({ id: 0, from: 0, to: 0, found: 0, left: strict[0]?.found ?? 0 })
     let end = findDeadEnd(strict)
     if (end !== undefined) {
@@ -55,7 +55,10 @@ function checkOutcome(allowances: Allowances, call: EntityCall, check: Check): v
   if (allowances.isGraceful) check('orderly', wouldFailAnyway(allowances, call), to, describe)
 }
 
-/** Whether a call would have failed without any move, or met a method that a move cannot wait for. */
+/**
+ * Whether a call would have failed even without a handoff, or overlapped a method that is too slow for a handoff to
+ * wait for.
+ */
 function wouldFailAnyway({ world, history }: Allowances, { step, by, from, to, error }: EntityCall): boolean {
   if (by.leavesAt < to || step.abortMs !== undefined || step.timeout < 10_000 || step.surge !== undefined) return true
   if (error?.code === 'ERR_HANDLER' && step.method === 'throw') return true
@@ -68,7 +71,7 @@ function wouldFailAnyway({ world, history }: Allowances, { step, by, from, to, e
   return error?.code === 'ERR_TIMEOUT' && busyMs > step.timeout / 2
 }
 
-/** Undefined for a call that neither changed nor showed the state. */
+/** Converts a call to a register operation, or returns undefined if it neither changed nor returned the state. */
 function toOperation(allowances: Allowances, call: EntityCall): Operation | undefined {
   const { history } = allowances
   const { id, step, from, to, response, error } = call
@@ -80,7 +83,7 @@ function toOperation(allowances: Allowances, call: EntityCall): Operation | unde
   if (error?.code === 'ERR_HANDLER')
     return error.message.includes('as planned') ? { id, from, to, found, left } : undefined
   if (found === left) return undefined
-  // an event proves that its change was stored
+  // An event proves that the call's change was stored.
   const events = history.listeners.flatMap(({ key, heard }) => (key === step.key ? heard : []))
   const heardAt = Math.min(...events.flatMap((event) => (event.id === id ? event.at : [])))
   const { key, token, from: openedAt } = run.instance
@@ -88,7 +91,7 @@ function toOperation(allowances: Allowances, call: EntityCall): Operation | unde
   return { id, from: run.from, to: heardAt, until: next?.from ?? Infinity, found, left }
 }
 
-/** A read by an owner whose port refuses may show the state of the moment at which it was replaced. */
+/** Allows a read on an owner whose port refuses connections to return the state from when that owner was replaced. */
 function allowStaleRead(allowances: Allowances, operation: Operation): Operation {
   const run = allowances.history.calls[operation.id - 1]?.runs[0]
   if (run === undefined || operation.found !== operation.left) return operation

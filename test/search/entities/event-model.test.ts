@@ -9,13 +9,14 @@ const known = {
   waitForLease: false,
   replacedAt: 200,
   lateMethod: 'delete' as Method,
-  /** The listener hears these after the first event, from 410 ms on. */
+  /** What the listener receives after the first event, starting at 410 ms. */
   later: [3, 'missed'] as ReceivedEvent['id'][],
 }
 
 /**
- * The owner writes (1), and its port begins to refuse. A successor deletes the state (2), which the listener misses.
- * The old owner then runs another call (3), and the successor a write (4).
+ * Checks a history with four calls. The owner writes (1), and then its port starts refusing connections. A successor
+ * deletes the state (2), which the listener misses. The old owner then runs another call (3), and the successor writes
+ * (4).
  */
 function judge(changes: Partial<typeof known>) {
   const { refusingMachine, waitForLease, replacedAt, lateMethod, later } = { ...known, ...changes }

@@ -2,7 +2,7 @@ import type { Allowances } from './allowances.js'
 import { type EntityCall, type EntityHistory, valueAfter, type Listener } from './history.js'
 import type { Check } from './rules.js'
 
-/** Checks what each listener heard. `call-model.ts` checks that the change of each event was stored before it. */
+/** Checks the events that each listener received. `call-model.ts` checks that an event's change was stored first. */
 export function checkEvents(allowances: Allowances, check: Check): void {
   const { history } = allowances
   history.listeners.forEach((listener, index) => {
@@ -18,7 +18,7 @@ function checkOrder(allowances: Allowances, { key, heard }: Listener, name: stri
   const { history, safeFrom } = allowances
   const known = new Set<number>()
   let last: EntityCall | undefined
-  /** The state that the next event must follow. Undefined if a gap was reported. */
+  /** The state that the next event's call must have found, or undefined if a gap was reported. */
   let expected: number | undefined
   for (const { at, id } of heard) {
     if (id === 'missed') {
@@ -40,12 +40,12 @@ function checkOrder(allowances: Allowances, { key, heard }: Listener, name: stri
     }
     known.add(id)
     last = call
-    // The report of the gap is still due after an excused event.
+    // After an excused event, the gap must still be reported.
     if (!isExcused) expected = call && valueAfter(call)
   }
 }
 
-/** Whether the change of one call is known to be later than that of another. */
+/** Whether the change made by `later` is known to have happened after the change made by `earlier`. */
 function isKnownToFollow({ calls }: EntityHistory, later: EntityCall, earlier: EntityCall): boolean {
   if (earlier.response !== undefined && earlier.to < later.from && valueAfter(earlier) !== earlier.runs[0]?.saw)
     return true
@@ -54,7 +54,7 @@ function isKnownToFollow({ calls }: EntityHistory, later: EntityCall, earlier: E
   return false
 }
 
-/** A listener hears each confirmed change, or of a gap before any later change. */
+/** Checks that a listener either receives each confirmed change, or is notified of a gap before any later change. */
 function checkGaps(allowances: Allowances, listener: Listener, name: string, check: Check): void {
   const { history, safeFrom } = allowances
   const { key, readyAt, heard } = listener

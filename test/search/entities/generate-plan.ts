@@ -1,4 +1,4 @@
-/** Draws a plan of entities. Each seed first draws which methods and faults it has at all. */
+/** Generates a plan for entities. Each run first picks which methods and faults to include. */
 import { randomChance, pick, seededRandom, shuffle, type Random } from '../../../lib/common/pure/random.js'
 import {
   recoveryTimeMs,
@@ -50,11 +50,14 @@ export function generatePlan(seed: number): Plan {
   return { world, steps: isDuel ? script.generateOwnershipConflicts(oneOf(2, 5)) : script.generate(oneOf(10, 20, 40)) }
 }
 
-/** One key is overloaded, by slow methods or a slow queue, until the cause ends. No other fault hides the recovery. */
+/**
+ * Generates a plan in which slow methods or a slow queue temporarily overload one key. It has no other faults, which
+ * could mask the recovery.
+ */
 function generateOverloadPlan(baseWorld: World, random: Random): Plan {
   const oneOf = <T>(...items: T[]): T => pick(random, items) as T
   const world = { ...baseWorld, keys: 3, nests: false, maxWaiting: 10_000, maxPending: oneOf(30, 10_000) }
-  // hosts without a queue wait for their seeds
+  // Without a queue, hosts first wait for their seeds.
   const steps: Step[] = [{ op: 'wait', ms: 6_000 }]
   for (let left = oneOf(1, 2); left > 0; left--) {
     const isQueue = world.hasQueue && randomChance(random, 0.5)
@@ -63,7 +66,7 @@ function generateOverloadPlan(baseWorld: World, random: Random): Plan {
     if (isQueue) {
       const byMs = oneOf(150, 400, 3_000)
       for (let machine = 0; machine < world.machines; machine++) steps.push({ op: 'slow', machine, ms, byMs })
-      // an answer that is on its way stays slow
+      // Responses that are already in flight are still slow after the fault ends.
       ms += 2 * byMs
     }
     const [slowMs, takesMs] = [isQueue ? 0 : timeout * oneOf(0.15, 0.6, 3), timeout * oneOf(0, 0.05, 0.3)]
@@ -102,7 +105,7 @@ class EntityStepGenerator {
       else this.#add(this.#machine(), { op: 'start' })
       this.#wait(this.#oneOf(0, 0, 1, 10, 40, 200, 1_000, 3_000))
     }
-    // no call follows this move, so only `keepOpen` opens an entity again
+    // No call follows this handoff, so only `keepOpen` can reopen an entity.
     if (this.#features.includes('keep')) {
       this.#wait(20_000)
       this.#add(this.#machine(), this.#faults.includes('crash') ? this.#exitStep('crash') : gracefulStop)
@@ -110,7 +113,10 @@ class EntityStepGenerator {
     return this.#steps
   }
 
-  /** Two owners at once are rare among random faults. Here an owner loses its lease, while all call its keys. */
+  /**
+   * Generates rounds in which an owner loses its lease while all processes call its keys, because random faults rarely
+   * produce two simultaneous owners.
+   */
   generateOwnershipConflicts(count: number): Step[] {
     const { leaseMS, waitForLease } = this.#world
     for (let left = count; left > 0; left--) {
@@ -123,7 +129,7 @@ class EntityStepGenerator {
       const op = this.#oneOf<'refuse' | 'stall' | 'cut'>('refuse', 'refuse', 'stall', 'cut')
       const ms = op !== 'refuse' || waitForLease ? leaseMS + 4_000 : this.#oneOf(300, 1_500)
       const fault = op === 'refuse' ? { op, ms, isMutual: true } : { op, ms }
-      // a firewall may come first; the second step is then left out
+      // Sometimes start the fault before the load. The same fault is then ignored when it is added again below.
       if (op === 'refuse' && randomChance(this.#random, 0.5)) this.#add(machine, fault)
       for (const caller of this.#machines()) this.#addLoad(caller, op === 'refuse' ? 1_200 : ms + 300, 40)
       this.#wait(this.#random.below(100))
@@ -134,13 +140,13 @@ class EntityStepGenerator {
         this.#add(machine, { op: 'away', ms })
       }
       this.#wait(ms + this.#oneOf(500, 3_000))
-      // a host takes a refused port for a death only until that has proved wrong
+      // Restart the hosts, because they stop treating a refused connection as a death once that has proved wrong.
       if (op === 'refuse') this.#replace(this.#machines())
     }
     return this.#steps
   }
 
-  /** Reads that still run when the next step begins, and whose caller outlasts a stall. */
+  /** Starts reads that are still running at the next step, with a timeout long enough to outlast a stall. */
   #startReads(machine: number): void {
     for (let key = 0; key < this.#world.keys; key++) {
       this.#add(machine, { op: 'call', key, method: 'read', takesMs: 100, heeds: false, timeout: 20_000 })
@@ -163,7 +169,7 @@ class EntityStepGenerator {
   }
 
   #addLoad(machine: number, ms: number, calls = this.#oneOf(10, 30, 60)): void {
-    // a write ends an instance that has been replaced, so only a load of reads keeps one stale
+    // A write closes an instance that has been replaced, so only a read-only load keeps a stale instance open.
     const methods = this.#oneOf(this.#methods, this.#methods, ['read' as const])
     const everyMs = Math.max(2, ms / calls)
     this.#add(machine, { op: 'load', ms, everyMs, methods, takesMs: this.#oneOf(0, 0, 5, 30) })
@@ -182,7 +188,7 @@ class EntityStepGenerator {
     const op = this.#oneOf(...this.#faults)
     const { leaseMS } = this.#world
     const ms = this.#oneOf(30, 1_000, Math.round(leaseMS * (0.6 + this.#random.unit())), 2 * leaseMS, 15_000)
-    // most races need calls at the moment of the fault, or at its end
+    // Most race conditions require calls to be in flight when the fault starts or ends.
     for (const caller of [machine, this.#machine()]) {
       if (randomChance(this.#random, 0.6)) this.#addLoad(caller, this.#oneOf(300, ms + 1_000))
     }
@@ -215,7 +221,7 @@ class EntityStepGenerator {
     this.#wait(300)
   }
 
-  /** Replaces some processes in turn, each after the one before has joined. */
+  /** Performs a rolling deploy of some processes, replacing each one after the previous one has joined. */
   #deploy(): void {
     for (const machine of shuffle(this.#random, this.#machines()).slice(0, this.#oneOf(1, 2, 5))) {
       this.#addLoad(this.#machine(), 500)
@@ -227,7 +233,7 @@ class EntityStepGenerator {
     }
   }
 
-  /** Ends all processes, and starts them again. */
+  /** Terminates all processes, and then restarts them. */
   #addOutage(): void {
     for (const machine of this.#machines()) this.#add(machine, this.#exitStep(this.#oneOf('crash', 'stop')))
     this.#wait(this.#oneOf(0, 500, 15_000))

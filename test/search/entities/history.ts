@@ -1,59 +1,59 @@
 /**
- * What the programs of a run did and saw. Times are true milliseconds since its start. No two are equal, so they also
- * order what happens within one virtual instant.
+ * A process in the history of an entity run. All times in the history are milliseconds since the run started, without
+ * clock skew. They are unique, so they also order the events within one virtual instant.
  */
 import type { Violation } from '../../../simulation/checks/checker.js'
 import type { ProcessLifetime, Span } from '../durable/history.js'
 import type { CallStep, TimedFault } from './plan.js'
 
 export interface EntityProcess extends ProcessLifetime {
-  /** Of its stop; Infinity before that. */
+  /** The grace period of the process's shutdown, or Infinity if it hasn't started one. */
   grace: number
 }
 
-/** What each method returns: the state that it found. */
+/** The state that a method found, which is also its return value. */
 export interface ObservedState {
-  /** The id of the call that wrote it; 0 for a new or deleted state. */
+  /** The ID of the call that wrote the state, or 0 if the state is new or was deleted. */
   readonly last: number
   readonly isKept: boolean
 }
 
-/** A call, until its answer or error. With neither, its process was killed. */
+/** A call, from its start until its response or error. If it has neither, the calling process was killed. */
 export interface EntityCall extends Span {
-  /** From 1. */
+  /** IDs start at 1. */
   readonly id: number
   readonly step: CallStep
   readonly by: EntityProcess
-  /** The runs of its method. */
+  /** Each execution of the call's method. */
   readonly runs: MethodRun[]
   response?: ObservedState
   error?: { readonly code: string; readonly maybeExecuted: boolean; readonly message: string }
 }
 
-/** The value that a call leaves if it takes effect. */
+/** Returns the register's value after a call, assuming that the call takes effect. */
 export function valueAfter({ id, step: { method }, runs }: EntityCall): number {
   if (method === 'read' || method === 'throw') return runs[0]?.saw ?? 0
   return method === 'delete' ? 0 : id
 }
 
-/** An instance, from its `open` until its signal aborts or its process ends. */
+/** An entity instance, from its `open` hook until its signal aborts or its process exits. */
 export interface Instance extends Span {
   readonly key: number
   readonly by: EntityProcess
   readonly token: number
 }
 
-/** A method or hook at work. */
+/** One execution of a method or hook. */
 export interface MethodRun extends Span {
   readonly instance: Instance
   readonly what: 'open' | 'close' | number
-  /** {@link Seen.last} when it began. */
+  /** The value of {@link ObservedState.last} when the execution started. */
   readonly saw: number
-  /** When the signal of its call aborted. */
+  /** When the call's signal aborted. */
   abortedAt: number
 }
 
-/** An event names the call that emitted it. */
+/** An event that a listener received, identified by the call that emitted it, or a notification of missed events. */
 export type ReceivedEvent = { readonly at: number; readonly id: number | 'missed' }
 
 export interface Listener extends Span {
@@ -70,26 +70,28 @@ export interface EntityFaultSpan extends Span {
 
 export class EntityHistory {
   readonly processes: EntityProcess[] = []
-  /** In the order of their ids. */
+  /** All calls, in ID order. */
   readonly calls: EntityCall[] = []
   readonly instances: Instance[] = []
   readonly runs: MethodRun[] = []
   readonly listeners: Listener[] = []
-  /** A firewall is the trouble of each machine whose port it closes. */
+  /** The injected faults. A `refuse` fault is recorded once for each machine whose port it blocks. */
   readonly faults: EntityFaultSpan[] = []
-  /** Errors that no program should get. */
+  /** Unexpected errors that programs received. */
   readonly errors: { readonly at: number; readonly message: string }[] = []
   readonly violations: Violation[] = []
-  /** From here on the cluster has had time to recover from the last fault, and each machine has a process. */
+  /** By this time, the cluster should have recovered from the last fault, and every machine has a running process. */
   healedAt = Infinity
 
-  /** The troubles of these kinds that a machine, or any, had between two times. */
+  /**
+   * Returns the faults of these kinds that were active between two times, on `machine` or, if omitted, on any machine.
+   */
   faultsBetween(ops: readonly TimedFault['op'][], from: number, to: number, machine?: number): EntityFaultSpan[] {
     const during = this.faults.filter((each) => each.from <= to && each.to >= from && ops.includes(each.op))
     return machine === undefined ? during : during.filter((each) => each.machine === machine)
   }
 
-  /** All of it in the order of time, for a reader. */
+  /** Returns the history as human-readable lines, in chronological order. */
   lines(): string[] {
     const lines: (readonly [at: number, machine: number, text: string])[] = []
     const span = ({ from, to }: Span, machine: number, text: string, start = '', end = ''): void => {

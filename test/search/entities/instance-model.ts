@@ -2,10 +2,10 @@ import { leaseFaults, type Allowances } from './allowances.js'
 import type { Instance, MethodRun } from './history.js'
 import type { Check } from './rules.js'
 
-/** The moves that a join, a leave or a lost lease causes are over after this time. */
+/** Entities finish moving within this time after a host joins, leaves or loses its lease. */
 const maxRebalanceMs = 60_000
 
-/** Checks where and when the instances of each key were open, and what ran in them. */
+/** Checks where and when each key's instances were open, and which methods and hooks ran in them. */
 export function checkInstances(allowances: Allowances, check: Check): void {
   const { world, history, safeFrom } = allowances
   for (let key = 0; key < world.keys; key++) {
@@ -28,7 +28,7 @@ function checkOwnerChange(allowances: Allowances, earlier: readonly Instance[], 
   const at = Math.max(next.from, safeFrom)
   const text = (old: Instance) => (): string =>
     `k${next.key} opens on ${next.by.machine} (token ${next.token}) after ${old.by.machine} (token ${old.token})`
-  // the one that was replaced may be the last to open
+  // An owner that was replaced may open its instance after its successor did.
   const isReplaced = allowances.replacedSince(next, at) < at
   for (const old of earlier) {
     if (old.to > at)
@@ -47,7 +47,7 @@ function checkOwnerChange(allowances: Allowances, earlier: readonly Instance[], 
       (index >= world.machines && each.from > since && each.from < at) || (each.leavesAt < at && each.to > since),
   )
   const faults = history.faultsBetween([...leaseFaults, 'refuse'], since, at)
-  // a key without an owner opens on the caller's side of a partition, and moves when that heals
+  // A key without an owner opens on the caller's side of a partition, and moves when the partition heals.
   const isFirstOwner = earlier.every(({ by, token }) => by === old.by && token === old.token)
   const firstAt = earlier[0]?.from ?? at
   const isHealed =
@@ -74,7 +74,7 @@ function checkRuns(allowances: Allowances, runs: readonly MethodRun[], check: Ch
 
 function mayOverlap(allowances: Allowances, earlier: MethodRun, later: MethodRun): boolean {
   const at = later.from
-  // `close` still runs in an instance that was given up
+  // The `close` hook still runs in an instance that was abandoned.
   if (allowances.mayBeAbandoned(earlier, at) || (later.what === 'close' && allowances.mayBeAbandoned(later, at))) {
     return earlier.instance !== later.instance || later.what === 'close'
   }

@@ -3,7 +3,7 @@ import t from 'tap'
 import { findDeadEnd, type Operation } from './linearizable.js'
 import { holds } from '../../fixtures/holds.js'
 
-/** Tries every order, and gives each operation the earliest moment that it can have. */
+/** Checks linearizability by brute force: tries every order, with each operation taking effect as early as possible. */
 function hasOrder(rest: readonly Operation[], value = 0, now = 0): boolean {
   if (rest.every(({ to }) => to === Infinity)) return true
   return rest.some((next) => {

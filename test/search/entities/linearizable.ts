@@ -1,32 +1,43 @@
-/** Decides whether the history of one register is linearizable, by the search of Wing and Gong with Lowe's memo. */
+/**
+ * Checks whether the history of a register is linearizable, using Wing and Gong's algorithm with Lowe's memoization.
+ */
 
-/** An operation that found one value and left another, at one moment between `from` and `to`. */
+/** An operation that atomically read `found` and left `left` in the register, at some time between `from` and `to`. */
 export interface Operation {
   readonly id: number
   readonly from: number
-  /** Infinity if it may never have happened. */
+  /** Infinity if the operation may never have taken effect. */
   readonly to: number
-  /** For one that may never have happened: when it no longer can. */
+  /** If `to` is Infinity, the latest time at which the operation could have taken effect. */
   readonly until?: number
   /** NaN for a write that replaces any value. */
   readonly found: number
   readonly left: number
 }
 
-/** Where the longest order ends: the value there, and the operation that ends first and cannot follow. */
+/**
+ * The point where the longest valid ordering gets stuck: the register's value, and the earliest-ending operation that
+ * can't come next.
+ */
 export interface DeadEnd {
   readonly value: number
   readonly operation: Operation
 }
 
-/** The beginning of an order: the value after it, the earliest time of its end, and what is left, sorted by `to`. */
+/**
+ * A partial ordering: the resulting value, the earliest time that it can end, and the remaining operations sorted by
+ * `to`.
+ */
 interface Prefix {
   readonly value: number
   readonly now: number
   readonly rest: readonly Operation[]
 }
 
-/** The register begins with 0. Returns undefined if some order explains all operations. */
+/**
+ * Returns undefined if the operations are linearizable, or otherwise where the search got stuck. The register starts at
+ * 0.
+ */
 export function findDeadEnd(operations: readonly Operation[]): DeadEnd | undefined {
   const visited = new Set<string>()
   const open: Prefix[] = [{ value: 0, now: 0, rest: operations.toSorted((a, b) => a.to - b.to || 0) }]
@@ -39,7 +50,7 @@ export function findDeadEnd(operations: readonly Operation[]): DeadEnd | undefin
     const name = `${value} ${now} ${rest.map(({ id }) => id).join()}`
     if (visited.has(name)) continue
     visited.add(name)
-    // the one that ends first is tried first
+    // Push in reverse, so that the operation that ends first is tried first.
     for (const next of rest.toReversed()) {
       if ((next.found !== value && !Number.isNaN(next.found)) || next.from > first.to) continue
       open.push(applyOperations({ value: next.left, now, rest }, [next]))
@@ -48,7 +59,9 @@ export function findDeadEnd(operations: readonly Operation[]): DeadEnd | undefin
   return furthest
 }
 
-/** A read of the present value harms no order, unless another operation would have to come before it. */
+/**
+ * Applies all reads of the current value. This never rules out an ordering, unless another operation must come first.
+ */
 function applyReads(prefix: Prefix): Prefix {
   const { value, rest } = prefix
   const isRead = ({ found, left }: Operation): boolean => found === value && left === value

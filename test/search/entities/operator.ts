@@ -15,7 +15,7 @@ import { EntityProgram, type EntityContext } from './program.js'
 /** After the last fault and the last call, the cluster has this long to recover. */
 const recoveryMs = 15_000
 
-/** Runs a plan. Then ends all faults, waits, and calls each key from each process. */
+/** Runs a plan, removes all faults, waits for recovery, and then calls every key from every process. */
 export async function executePlan(plan: Plan): Promise<EntityHistory> {
   const operator = new EntityOperator(plan, plan.world.hasQueue ? await openQueue('memory:') : undefined)
   const { history, now } = operator.context
@@ -33,10 +33,10 @@ class EntityOperator {
   readonly #steps: readonly Step[]
   readonly #sim: Simulation
   readonly #random: Random
-  /** The present troubles, by kind and machine. */
+  /** The faults that are currently active, by kind and machine. */
   readonly #activeFaults: ActiveFaults
   readonly #programs: EntityProgram[]
-  /** How late the writes of a machine may be, while it has that trouble. */
+  /** The maximum write delay for each machine that currently has a `late` fault. */
   readonly #lateMs = new Map<number, number>()
 
   constructor({ world, steps }: Plan, queue: MemoryQueue | undefined) {
@@ -75,7 +75,7 @@ class EntityOperator {
     history.violations.push(...this.#sim.violations)
   }
 
-  /** Gives up after two minutes; the rules then find what is missing. */
+  /** Gives up after two minutes, leaving it to the rules to report whatever didn't finish. */
   async #waitUntil(isDone: () => boolean): Promise<void> {
     for (let ms = 0; ms < 120_000 && !isDone(); ms += 10) await this.#activeFaults.wait(10)
   }
@@ -98,14 +98,14 @@ class EntityOperator {
       return this.#sim.crash(machine, { silent: step.isSilent })
     }
     if (step.op === 'call' || step.op === 'load' || step.op === 'surge' || step.op === 'listen' || step.op === 'stop') {
-      // a stalled process does nothing
+      // A stalled process can't run commands.
       if (this.#activeFaults.has(`stall ${machine}`)) return
       if (step.op !== 'stop') return program.perform(step)
       void program.stop(step)
       if (step.waits) await this.#waitUntil(() => program.process.to < Infinity)
       return
     }
-    // promises of this instant settle before a stall begins
+    // Let pending promises settle before a stall starts.
     await this.#activeFaults.wait(0)
     this.#injectFault(step, program)
   }
@@ -118,7 +118,7 @@ class EntityOperator {
     const name = isNetwork ? 'network' : `${isQueue ? 'queue' : op} ${machine}`
     if (this.#activeFaults.has(name) || ((isQueue || op === 'late') && program.queue === undefined)) return
     const from = this.context.now()
-    // an answer that is on its way stays slow
+    // Responses that are already in flight are still slow after the fault ends.
     const to = from + ms + (fault.op === 'slow' || fault.op === 'late' ? 2 * fault.byMs : 0)
     for (const each of fault.op === 'refuse' && fault.isMutual ? this.#programs.keys() : [machine]) {
       this.context.history.faults.push({ op, machine: each, from, to })
@@ -126,7 +126,7 @@ class EntityOperator {
     this.#activeFaults.add(name, ms, this.#applyFault(fault, program))
   }
 
-  /** Returns the function that ends the fault. */
+  /** Applies a fault, and returns a function that removes it. */
   #applyFault(fault: TimedFault, { process: { machine }, queue }: EntityProgram): () => void {
     const sim = this.#sim
     const { latencyMs } = this.context.world
@@ -168,7 +168,7 @@ class EntityOperator {
     return new EntityProgram(this.context, machine, peer)
   }
 
-  /** A server may execute a request after its client has given up; a queue in memory does not do that by itself. */
+  /** Simulates a server that executes a request after the client has given up, which an in-memory queue never does. */
   #allowLateWrites(machine: number, peer: Telepathine, queue: MemoryQueue): void {
     const { engine } = queue.of(peer)
     const [own, server] = [

@@ -1,27 +1,27 @@
-/** A run of entities as plain data. A step for a machine without a process is left out. */
+/** The configuration of an entity plan. Plans are plain data, and skip any step whose machine has no process. */
 import type { StopStep } from '../shutdown.js'
 
 export interface World {
   readonly seed: number
   readonly machines: number
-  /** The first so many machines host entities; the others only call. */
+  /** The number of machines, starting from the first, that host entities. The others only make calls. */
   readonly hosts: number
   readonly keys: number
   readonly hasQueue: boolean
-  /** Of each way to the queue. */
+  /** The range of the one-way latency to the queue. */
   readonly latencyMs: readonly [number, number]
-  /** Error of the first machine's clock, for the whole run. */
+  /** The first machine's clock skew, which lasts for the whole run. */
   readonly skewMs: number
   readonly leaseMS: number
   readonly waitForLease: boolean
   readonly idleMS: number
   readonly maxWaiting: number
   readonly maxPending?: number
-  /** Time that `open` and `close` take. */
+  /** How long the `open` and `close` hooks take. */
   readonly hookMs: number
-  /** Whether they change a part of the state that the methods ignore. */
+  /** Whether the hooks modify a part of the state that the methods ignore. */
   readonly hooksWrite: boolean
-  /** Whether every third method waits for a call of the next key. */
+  /** Whether every third method makes a nested call to the next key, and waits for it. */
   readonly nests: boolean
 }
 
@@ -33,18 +33,19 @@ export interface CallStep {
   readonly key: number
   readonly method: Method
   readonly takesMs: number
-  /** Whether the method ends when one of its signals aborts. */
+  /** Whether the method stops early when one of its signals aborts. */
   readonly heeds: boolean
   readonly timeout: number
   /** The caller aborts after this time. */
   readonly abortMs?: number
-  /** The overload that it is a part of. */
+  /** The overload that this call is part of. */
   readonly surge?: { readonly key: number; readonly endsAt: number; readonly slowMs: number }
 }
 
 /**
- * Steady writes of one key, and a few of the next, until three deadlines after `ms`. For `ms`, those of the first key
- * take `slowMs`. Then they take `takesMs` until one is stored, and no time from then on, as in a cache.
+ * Writes steadily to one key, and occasionally to the next, until about three timeouts after `ms`. During the first
+ * `ms`, writes to the first key take `slowMs`. After that, they take `takesMs` until one is stored, and then no time at
+ * all, like a cache that has warmed up.
  */
 export interface OverloadStep {
   readonly op: 'surge'
@@ -57,11 +58,11 @@ export interface OverloadStep {
   readonly everyMs: number
 }
 
-/** What a program does. */
+/** An operation that a program performs. */
 export type Command =
   | CallStep
   | OverloadStep
-  /** Calls random keys for `ms`, without waiting for the answers. */
+  /** Calls random keys for `ms`, without waiting for the responses. */
   | {
       readonly op: 'load'
       readonly ms: number
@@ -69,28 +70,30 @@ export type Command =
       readonly methods: readonly Method[]
       readonly takesMs: number
     }
-  /** Without `ms`, it listens for as long as it runs. */
+  /** Listens to a key for `ms`, or for the lifetime of the process if `ms` is omitted. */
   | { readonly op: 'listen'; readonly key: number; readonly ms?: number }
 
 /** A fault that lasts for `ms`. */
 export type TimedFault =
-  /** `cut`: from all other peers. `away`: from the queue. */
+  /** `cut` disconnects the machine from all other peers, and `away` disconnects it from the queue. */
   | { readonly op: 'stall' | 'cut' | 'away'; readonly ms: number }
-  /** Other peers find its port closed. With `isMutual`, it finds theirs closed too. */
+  /** The machine refuses connections from other peers. With `isMutual`, they refuse its connections too. */
   | { readonly op: 'refuse'; readonly ms: number; readonly isMutual: boolean }
   | { readonly op: 'fail'; readonly ms: number; readonly failures: number }
-  /** Each way to the queue takes up to `byMs`. */
+  /** The one-way latency to the queue rises to as much as `byMs`. */
   | { readonly op: 'slow'; readonly ms: number; readonly byMs: number }
-  /** Half of its writes fail at once, and reach the queue up to `byMs` later, also after the end of the process. */
+  /**
+   * Half of the writes fail immediately, but still reach the queue up to `byMs` later, even if the process has exited.
+   */
   | { readonly op: 'late'; readonly ms: number; readonly byMs: number }
-  /** Its clock is wrong. */
+  /** The machine's clock is skewed by `byMs`. */
   | { readonly op: 'jump'; readonly ms: number; readonly byMs: number }
 
-/** What happens to a machine. */
+/** A lifecycle change or fault that affects one machine. */
 export type Fault =
   | { readonly op: 'start' }
   | { readonly op: 'crash'; readonly isSilent: boolean }
-  /** With `waits`, the next step follows the end of the process. */
+  /** If `waits` is true, the next step doesn't start until the process has exited. */
   | (StopStep & { readonly waits: boolean })
   | TimedFault
 
@@ -101,7 +104,10 @@ export interface Plan {
   readonly steps: readonly Step[]
 }
 
-/** How long a key may fail after the cause of its overload has ended. Shedding begins after eight late calls. */
+/**
+ * Returns how long a key's calls may keep failing after the cause of an overload ends. Load shedding starts after eight
+ * late calls.
+ */
 export function recoveryTimeMs({ timeout, takesMs }: Pick<CallStep, 'timeout' | 'takesMs'>): number {
   return 2 * timeout + 8 * takesMs
 }

@@ -19,7 +19,7 @@ import type {
 import { recoveryTimeMs, type CallStep, type Command, type Method, type OverloadStep, type World } from './plan.js'
 import { runStop, type StopStep } from '../shutdown.js'
 
-/** What the programs of a run have in common. */
+/** The state that all programs in a run share. */
 export interface EntityContext {
   readonly world: World
   readonly queue: MemoryQueue | undefined
@@ -41,7 +41,9 @@ interface RegisterBehavior {
   act(entity: Register, id: number): Promise<ObservedState>
 }
 
-/** A register: each write stores the id of its call, and each call returns what it found. */
+/**
+ * Defines an entity that acts as a register: each write stores its call ID, and each call returns the ID that it found.
+ */
 function defineRegister({ idleMS }: World, behavior: RegisterBehavior) {
   return defineEntity('register', {
     state: (): RegisterState => ({ last: 0, isKept: false, hooks: 0 }),
@@ -52,7 +54,7 @@ function defineRegister({ idleMS }: World, behavior: RegisterBehavior) {
   })
 }
 
-/** One process. It hosts and calls entities, and writes both into the history. */
+/** One process, which hosts and calls entities. It records both in the history. */
 export class EntityProgram {
   readonly process: EntityProcess
   readonly queue: MemoryQueue | undefined
@@ -60,7 +62,7 @@ export class EntityProgram {
   readonly #peer: Telepathine
   readonly #work: Dispatcher
   readonly #registers
-  /** Its timers outlast a stop of the peer. */
+  /** The process's clock, whose timers keep running after the peer has stopped. */
   readonly #clock: Clock
   readonly #instances = new WeakMap<object, Instance>()
   #pendingTasks = 0
@@ -87,7 +89,7 @@ export class EntityProgram {
     return this.process.leavesAt === Infinity
   }
 
-  /** Whether its loads, calls, methods and stop have ended. */
+  /** Whether the process has no load, call, method or shutdown in flight. */
   get isIdle(): boolean {
     return !this.#isAlive || (this.isRunning && this.#pendingTasks === 0)
   }
@@ -99,7 +101,7 @@ export class EntityProgram {
     else void this.#listen(command.key, command.ms)
   }
 
-  /** @param onEnd called after its answer or error */
+  /** @param onEnd called when the call succeeds or fails */
   call(step: CallStep, onEnd?: () => void): EntityCall {
     const { history, now } = this.#context
     const call: EntityCall = {
@@ -148,7 +150,7 @@ export class EntityProgram {
     }
   }
 
-  /** How long a method takes that finds the change of the call `last`. */
+  /** Returns how long a method should take, given that the current state was written by call `last`. */
   #methodDurationMs({ key, takesMs, surge }: CallStep, last: number): number {
     const { history, now } = this.#context
     if (surge?.key !== key) return takesMs
@@ -184,7 +186,7 @@ export class EntityProgram {
       const instance: Instance = { key, by: this.process, token: entity.token, from: now(), to: Infinity }
       this.#instances.set(entity, instance)
       if (this.#isAlive) history.instances.push(instance)
-      // each method that heeds it leaves a listener
+      // Every method that watches this signal leaves a listener on it.
       setMaxListeners(0, entity.signal)
       onAbort(entity.signal, () => (instance.to = Math.min(instance.to, now())))
     }
@@ -207,7 +209,7 @@ export class EntityProgram {
     onAbort(entity.call?.signal, () => (run.abortedAt = now()))
     if (heeds && takesMs > 0)
       for (const signal of [entity.call?.signal, entity.signal]) onAbort(signal, () => aborted.abort())
-    // the change comes first, so that an error or a second method would find it
+    // Change the state first, so that a missing rollback or a concurrent method would expose the change.
     if (method === 'delete') entity.delete()
     else if (method !== 'read') state.last = id
     if (method === 'keep' || method === 'release') entity.keepOpen((state.isKept = method === 'keep'))
@@ -231,7 +233,7 @@ export class EntityProgram {
     return run
   }
 
-  /** Stops, and then exits. */
+  /** Shuts down gracefully, and then exits. */
   async stop(step: StopStep): Promise<void> {
     const { process } = this
     const { now } = this.#context
@@ -275,7 +277,7 @@ export class EntityProgram {
     return controller.signal
   }
 
-  /** Promises of a killed process can still settle. */
+  /** This has to be checked because a killed process's promises can still settle. */
   get #isAlive(): boolean {
     return this.process.to === Infinity
   }

@@ -1,6 +1,6 @@
 import type { RuleCheck } from '../findings.js'
 
-/** The promises that the search checks. Their source is the table of guarantees in the guide on entities. */
+/** The guarantees that the search checks, as listed in the entities guide. */
 export const rules = {
   errors: 'a program gets only the documented errors',
   invariants: 'the invariants of the simulation hold, such as that a stopped peer has no timers',

@@ -9,7 +9,7 @@ import { executePlan } from './operator.js'
 import type { Plan, World } from './plan.js'
 import type { Rule } from './rules.js'
 
-/** The first finding of each broken rule, the earliest first, and what the run has tested. */
+/** The first violation of each rule, in chronological order, and statistics on what the run covered. */
 export interface EntityOutcome {
   readonly findings: readonly RuleFinding<Rule>[]
   readonly tally: Tally
@@ -20,7 +20,7 @@ export async function run(plan: Plan): Promise<EntityOutcome> {
   return checkHistory(plan.world, await executePlan(plan))
 }
 
-/** Compares a history with the rules. */
+/** Checks a history against the rules. */
 export function checkHistory(world: World, history: EntityHistory): EntityOutcome {
   const findings = new FindingCollector<Rule>(0)
   const { tally, check } = findings

@@ -15,7 +15,7 @@ const commands = {
   events: { op: 'say', ...writing, durationMS: 600_000, newcomers: true, buffer: false },
 } as const satisfies Record<string, Command>
 
-/** Process 1 writes, and process 2 reads. One of their links carries 50 kB a second. */
+/** Records a run in which process 1 writes and process 2 reads, with one of their links limited to 50 kB/s. */
 async function factsOf(command: Command, way: 'send' | 'receive' = 'receive', ...more: Step[]): Promise<Fact[]> {
   const facts: Fact[] = []
   const steps: Step[] = [
@@ -31,7 +31,9 @@ async function factsOf(command: Command, way: 'send' | 'receive' = 'receive', ..
   return facts
 }
 
-/** Judges a run up to its first poll, and then the same views again after `ms`. */
+/**
+ * Feeds the model a run up to its first poll, and then the same poll results `ms` later, as if replication had stalled.
+ */
 function stuckFor(ms: number, facts: readonly Fact[], isExact = true): SearchModel {
   const start = facts.slice(0, facts.findIndex(({ is }) => is === 'compared') + 1)
   const poll = start.filter(({ is }) => is === 'polled' || is === 'compared')

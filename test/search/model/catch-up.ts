@@ -3,9 +3,9 @@ import { agreementMs } from '../plan.js'
 import type { RuleChecker } from './rules.js'
 import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
-/** Copies may take so many times as long as the links need, beside `agreementMs`. The README gives the reason. */
+/** Catching up may take this many times the ideal transfer time, plus `agreementMs`. The README explains why. */
 const transferTimeFactor = 6
-/** A shorter event can expire without a report. */
+/** An event with a shorter lifetime can expire without being reported as missed. */
 const minEventLifetimeMs = 10_000
 
 interface Write {
@@ -13,26 +13,31 @@ interface Write {
   readonly fact: FactOf<'set'>
 }
 
-/** The bytes of one writer that one reader lacks. */
+/** How many bytes of one writer's data a reader is missing. */
 interface Gap {
   readonly writer: ProcessState
   readonly reader: ProcessState
   readonly bytes: number
 }
 
-/** When the writes ended, and how long the narrowest link needs for the gaps of that moment. */
+/** When the writes ended, and how long the slowest link needs to transfer the data that was missing then. */
 interface CatchUpStart {
   readonly at: number
   readonly neededMs: number
 }
 
-/** How soon copies are current on narrow links, once the writes have ended. */
+/** Checks how quickly peers on low-bandwidth links catch up once the writes have ended. */
 export class CatchUpModel implements SubModel {
   readonly #truth: RunGroundTruth
   readonly #check: RuleChecker
-  /** The latest write of each key in this round. Undefined: it does not last, or the key has several writers. */
+  /**
+   * The latest write to each key in this round. Undefined if it isn't a permanent value, or the key has several
+   * writers.
+   */
   readonly #writes = new Map<string, Write | undefined>()
-  /** The events of this round, and for each receiver those that it has heard, and its missed ones by sender. */
+  /**
+   * This round's events, by sender. `#received` has the IDs that each receiver got, and its missed counts by sender.
+   */
   readonly #published = new Map<ProcessState, FactOf<'said'>[]>()
   readonly #received = new Map<ProcessState, { readonly ids: Set<number>; readonly missed: Map<string, number> }>()
   readonly #views = new Map<ProcessState, PeerSnapshot>()
@@ -43,7 +48,7 @@ export class CatchUpModel implements SubModel {
     this.#check = check
   }
 
-  /** Whether some copy is behind, and still has time. */
+  /** Whether a peer is still behind, and its time limit hasn't passed yet. */
   get isPending(): boolean {
     return this.#start !== undefined
   }
@@ -69,7 +74,7 @@ export class CatchUpModel implements SubModel {
     }
   }
 
-  /** Judges the views of one poll. The first poll starts the time. */
+  /** Checks the views from one poll. The first poll starts the clock. */
   compare(): void {
     const truth = this.#truth
     const gaps = this.#gaps()
@@ -103,14 +108,17 @@ export class CatchUpModel implements SubModel {
     this.#writes.set(place, isOwn && isPlain && fact.ttlMs === Infinity ? { writer, fact } : undefined)
   }
 
-  /** A release without pulls sends repeats, and so fills the links of the other peers too. */
+  /**
+   * Whether the time limit applies. A release without pulls sends duplicates, which saturate the other peers' links
+   * too.
+   */
   #isGuaranteed(since: number): boolean {
     const truth = this.#truth
     const isSupported = (each: ProcessState): boolean => !each.lacksPulls && truth.startedBeforeRound(each)
     return truth.hasExactTiming && truth.reach.hasHealedBy(since) && truth.running().every(isSupported)
   }
 
-  /** One for each reader of each peer that has written in this round. */
+  /** Returns one gap for every reader of every peer that wrote in this round. */
   #gaps(): Gap[] {
     const writes = [...this.#writes.values()].filter((write) => write !== undefined)
     return [...this.#views.keys()].flatMap((writer) => {
@@ -131,7 +139,7 @@ export class CatchUpModel implements SubModel {
     })
   }
 
-  /** The events that a reader has neither heard nor reported as missed. */
+  /** Returns the events that a reader has neither received nor reported as missed. */
   #outstandingEvents(writer: ProcessState, reader: ProcessState): FactOf<'said'>[] {
     const { ids, missed } = this.#receivedBy(reader)
     return (this.#published.get(writer) ?? [])
@@ -139,7 +147,7 @@ export class CatchUpModel implements SubModel {
       .slice(missed.get(writer.name) ?? 0)
   }
 
-  /** The time of the slowest link, if each writer sends each missing byte once to each reader. */
+  /** Returns how long the slowest link would take if each writer sent each reader its missing bytes exactly once. */
   #idealTransferMs(gaps: readonly Gap[]): number {
     const seconds = this.#truth.running().flatMap((each) => {
       const { sendBytesPerSecond = Infinity, receiveBytesPerSecond = Infinity } = this.#truth.reach.bandwidthOf(each)

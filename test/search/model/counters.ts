@@ -4,10 +4,10 @@ import { isWriterIdEvent } from '../writer-ids.js'
 import type { RuleChecker, Rule } from './rules.js'
 import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
-/** Sums of fractions differ by their order. */
+/** Floating-point sums depend on the order of addition. */
 const roundingTolerance = 1e-6
 
-/** The least and the most that something can be. */
+/** The lowest and highest possible values of a number. */
 interface Range {
   low: number
   high: number
@@ -15,15 +15,15 @@ interface Range {
 
 interface Share {
   sum: number
-  /** What the cluster may hold of it, if the last additions are lost. */
+  /** The values that the cluster may have for this share, given that its last increments may have been lost. */
   readonly held: Range
-  /** All that it has ever been. */
+  /** The range of all values that the share has ever had. */
   readonly ever: Range
-  /** The writer IDs that it was added under. Empty for an earlier release. */
+  /** The writer IDs that the process incremented the counter under. Empty for an earlier release. */
   readonly ids: Set<string>
 }
 
-/** The counter: the sum of what each process has added, under its own writer IDs or inherited ones. */
+/** Checks that the counter equals the sum of all processes' increments, under their own or inherited writer IDs. */
 export class CounterModel implements SubModel {
   readonly #truth: RunGroundTruth
   readonly #check: RuleChecker
@@ -39,7 +39,7 @@ export class CounterModel implements SubModel {
   onFact(fact: Fact, process: ProcessState): void {
     if (isWriterIdEvent(fact)) this.#ids.record(fact, process.label)
     if (fact.is === 'id:used') this.#shares.get(process)?.ids.add(fact.id)
-    // A real process can be killed before it has reported that it gave up an ID.
+    // A real process can be killed before it reports that it released an ID.
     if (fact.is === 'killed' && !this.#truth.hasExactTiming) this.#ids.forget(process.label)
     if (fact.is === 'added') {
       const share = getOrCreate(this.#shares, process, () => ({
@@ -78,7 +78,10 @@ export class CounterModel implements SubModel {
     }
   }
 
-  /** The holder of a writer ID has all that was added under it, whatever faults there were during the handoff. */
+  /**
+   * Whether all these writer IDs have a running holder. A holder has every increment made under its ID, regardless of
+   * any faults during the handoff.
+   */
   #haveRunningHolders(ids: ReadonlySet<string>): boolean {
     const running = new Set<string | undefined>(this.#truth.running().map(({ label }) => label))
     return ids.size > 0 && [...ids].every((id) => running.has(this.#ids.holderOf(id)))

@@ -3,9 +3,9 @@ import { isLiveEverywhere, hasExpiredEverywhere, type Expiring } from './lifetim
 import type { RuleChecker } from './rules.js'
 import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
-/** An event that lasts so long reaches all peers that no fault touches. */
+/** An event with at least this lifetime must reach all peers that aren't affected by a fault. */
 const reliableLifetimeMs = 10_000
-/** What an event counts towards `maxEventBytes` beside its data. */
+/** How much an event counts toward `maxEventBytes`, in addition to its data. */
 const eventOverheadBytes = 110
 
 interface PublishedEvent extends Expiring {
@@ -15,19 +15,19 @@ interface PublishedEvent extends Expiring {
   readonly bytes: number
 }
 
-/** What one process has heard from one name. */
+/** The events that one process has received from one peer name. */
 interface ReceivedEvents {
   readonly ids: Set<number>
   lastId: number
   missed: number
 }
 
-/** Events: a list for each sender. */
+/** Checks that events arrive at most once and in order, and that they reach every peer that must receive them. */
 export class EventModel implements SubModel {
   readonly #truth: RunGroundTruth
   readonly #check: RuleChecker
   readonly #published = new Map<number, PublishedEvent>()
-  /** Those of this round, and earlier ones that still last. */
+  /** This round's events, and earlier ones that haven't expired. */
   #active: PublishedEvent[] = []
   readonly #bytes = new Map<ProcessState, number>()
   readonly #received = new Map<ProcessState, Map<string, ReceivedEvents>>()
@@ -60,7 +60,7 @@ export class EventModel implements SubModel {
     this.#check('eventOrder', id >= heard.lastId || !isSameSender, () => `${seen} after ${heard.lastId}`)
     this.#check('eventEnds', !hasExpiredEverywhere(truth, said), () => `${seen}, which ended at ${said.expiresAt}`)
     if (said.at < truth.settledAt && !truth.startedBeforeRound(receiver)) {
-      // a log that arrives after the join counts as one from the other side of a partition
+      // A log that arrives after the join is treated like one from the other side of a partition.
       const isInsider = receiver.joinedAt === Infinity || truth.holders.isInsider(receiver)
       const isDue = truth.isFaultFree || (isInsider && !receiver.isPastRelease && !truth.mayBeForgotten(said.sender))
       const rule = this.#hasMetDuringOtherJoin(receiver, peer) ? 'concurrentJoin' : 'eventEnds'
@@ -112,13 +112,13 @@ export class EventModel implements SubModel {
     if (receiver.omissions.own.size > 0 && receiver.mayOmit(sender, '', said.bytes)) return false
     const areMembers = truth.startedBeforeRound(sender) && truth.startedBeforeRound(receiver) && at >= truth.settledAt
     const lasts = said.expiresAt - at >= reliableLifetimeMs * truth.slowness
-    // A gap can be reported only while the sender's log is there.
+    // A gap can only be reported while the sender's log still exists.
     const isWellBelowLimit = (this.#bytes.get(sender) ?? 0) < this.#lowestEventLimit() / 2
     const isInReach =
       truth.isFaultFree ||
       (truth.reach.wasUnaffected(sender, truth.settledAt) && truth.reach.wasUnaffected(receiver, truth.settledAt))
     if (isInReach && areMembers && lasts && (sender.isRunning || isWellBelowLimit)) return true
-    // A newcomer is not informed of events that were dropped before its time.
+    // A joining peer isn't notified of events that were dropped before it joined.
     if (sender.isRunning && said.newcomers && isLiveEverywhere(truth, said) && isWellBelowLimit) return true
     if (areMembers && lasts) this.#check.excuse('eventArrives')
     return false

@@ -3,16 +3,21 @@ import { stopTimeoutMs } from '../plan.js'
 import type { RuleChecker } from './rules.js'
 import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
-/** What an entry counts towards `maxStateBytes` beside key and value; and a deletion in a map, at most. */
+/**
+ * How much an entry counts toward `maxStateBytes`, in addition to its key and value. A deletion in a map counts at most
+ * `deletionBytes`.
+ */
 const entryOverheadBytes = 100
 const deletionBytes = 500
 /** A signed entry also stores its proof: a head with an Ed25519 signature, and up to eight hashes. */
 const proofBytes = 250
-/** How much smaller than the limit the key or value of a shared entry may have to be. */
+/** How far below the size limit a shared entry's key or value may have to stay, to leave room for its header. */
 const sharedHeadBytes = 310
 
 interface ProcessUsage {
-  /** What each key counts towards `maxStateBytes`. Expired ones stay here, which errs on the peer's side. */
+  /**
+   * How much each key counts toward `maxStateBytes`. Expired keys aren't removed, which makes the check more lenient.
+   */
   readonly entries: Map<string, number>
   bytes: number
   eventBytes: number
@@ -21,13 +26,13 @@ interface ProcessUsage {
   unreported: number
 }
 
-/** Limits, backpressure and errors of each process. */
+/** Checks each process's limits, backpressure and errors. */
 export class LimitsAndErrorsModel implements SubModel {
   readonly #truth: RunGroundTruth
   readonly #check: RuleChecker
-  /** All that was ever written to maps. */
+  /** The total size of everything that was ever written to maps. */
   #sharedBytes = 0
-  /** Stopped peers whose machines have vanished, and peers that some other one has reported as failed. */
+  /** Stopped peers whose machines have gone down. `#failed` has the peers that another peer reported as failed. */
   readonly #silenced = new Set<string>()
   readonly #failed = new Set<string>()
   readonly #usage = new Map<ProcessState, ProcessUsage>()
@@ -53,7 +58,7 @@ export class LimitsAndErrorsModel implements SubModel {
         () => `${process.label} kept value ${altered[0]}, and that has changed`,
       )
     }
-    // Early releases count shared entries towards the limit of their writer.
+    // Releases 1.0.0 and 1.1.0 count shared entries toward their writer's limit.
     const isMixed = this.#truth.processes.some(({ isEarlyRelease }) => isEarlyRelease)
     const overhead = entryOverheadBytes + (this.#truth.world.signed === true ? proofBytes : 0)
     switch (fact.is) {
@@ -112,14 +117,14 @@ export class LimitsAndErrorsModel implements SubModel {
     }
   }
 
-  /** Whether the network has had the fault that a peer reports. */
+  /** Whether an injected network fault explains the rejection that a peer reported. */
   #isExpectedRejection(reason: string, process: ProcessState): boolean {
     const { reach, settledAt } = this.#truth
     if (reason.includes('another key')) return reach.rejectsUntil >= settledAt
     return reason.includes('does not get through') && !reach.wasUnaffected(process, settledAt)
   }
 
-  /** Whether a peer that stops may have been unable to reach another one. */
+  /** Whether a peer that is shutting down may have been unable to reach another peer. */
   #mayLackReceipts(process: ProcessState): boolean {
     const { isFaultFree, reach, processes } = this.#truth
     if (isFaultFree) return false
@@ -128,7 +133,10 @@ export class LimitsAndErrorsModel implements SubModel {
     return process.isPastRelease || !reach.isFaultless(process.endedAt) || processes.some(hasEndedUnseen)
   }
 
-  /** Whether a lowered threshold leaves so small a window that sending takes a good part of the time of `stop()`. */
+  /**
+   * Whether a lowered threshold makes the send window so small that flushing takes over a third of the `stop()`
+   * timeout.
+   */
   #isTooSlowToFlush({ bytes, eventBytes }: ProcessUsage): boolean {
     const {
       world: { thresholds, latencyMs },
@@ -156,7 +164,7 @@ function isAtLimit(
   sharedBytes?: number,
 ): boolean {
   const { op, bytes, keyBytes } = rejection
-  // half of the limit is left for what the peer stores for itself
+  // Allow half of the limit for the peer's internal data.
   const limit = op === 'say' ? limits.maxEventBytes : limits.maxStateBytes
   const isSharedFull = op !== 'delete' && 2 * ((sharedBytes ?? Infinity) + bytes) > (limits.maxSharedBytes ?? Infinity)
   const isOwnFull = 2 * ((op === 'say' ? usage.eventBytes : usage.bytes) + bytes) > limit

@@ -2,35 +2,37 @@ import type { Fact, FactOf } from '../facts.js'
 import type { ProcessState } from './process.js'
 import type { Reachability } from './reachability.js'
 
-/** What {@link Holders} use of the truth. */
+/** The part of the ground truth that {@link DataHolders} needs. */
 interface HoldersContext {
   readonly reach: Reachability
   readonly now: number
   readonly isFaultFree: boolean
   readonly hasExactTiming: boolean
-  /** Whether a peer sends datagrams to a silent seed at least once a second. */
+  /** Whether a peer sends datagrams to an unresponsive seed at least once per second. */
   readonly findsSilentSeeds: boolean
   readonly processes: readonly ProcessState[]
   running(): ProcessState[]
 }
 
 /**
- * Which processes must hold what the cluster held when it last settled.
+ * Tracks which processes must have the data that the cluster had when it last settled.
  *
- * - An **insider** has all of it: it was there, or has joined in a way that must bring it all.
- * - An **outsider** has joined in another way, as a founder does. It may lack data, and pass for a donor all the same.
- * - A **holder** has the shared data: it is an insider, or an heir of a holder that has stopped.
+ * - An **insider** has all of that data, because it was running at the time or joined in a way that guarantees a full
+ *   copy.
+ * - An **outsider** joined in another way, for example as a founder. It may be missing data, yet still act as a donor.
+ * - An **heir** is a process that a stopping peer had to hand off its writes and shared data to.
+ * - A **holder** has the shared data, because it is an insider or the heir of a holder.
  */
 export class DataHolders {
-  /** Whether at some time in this round no process had to hold the shared data. */
+  /** Whether there was a moment in this round when no process was guaranteed to have the shared data. */
   hadNoHolder = false
   readonly #run: HoldersContext
-  /** With the time from which each has been one. */
+  /** Maps each insider to the time that it became one. */
   readonly #insiders = new Map<ProcessState, number>()
-  /** With the time at which each has ended. */
+  /** Maps each outsider to the time that it exited, or Infinity if it hasn't. */
   readonly #outsiders = new Map<ProcessState, number>()
   readonly #holders = new Set<ProcessState>()
-  /** For each process that has stopped in this round: those that had to take its writes and shared data. */
+  /** For each process that stopped in this round, the processes that must have received its writes and shared data. */
   readonly #heirs = new Map<ProcessState, readonly ProcessState[]>()
 
   constructor(run: HoldersContext) {
@@ -41,12 +43,12 @@ export class DataHolders {
     return this.#insiders.has(process)
   }
 
-  /** Whether an outsider has run since a process started. */
+  /** Whether another process that may be missing data (an outsider) has run since this process started. */
   mayHaveMetOutsider(process: ProcessState): boolean {
     return [...this.#outsiders].some(([other, until]) => other !== process && until >= process.startedAt)
   }
 
-  /** Whether a process that has joined with this result must hold all that had settled. */
+  /** Whether a process that joined with this result must have all the settled data. */
   mustHaveData(process: ProcessState, { isComplete, isFounder }: FactOf<'joined'>): boolean {
     const run = this.#run
     if (run.isFaultFree) return true
@@ -56,13 +58,16 @@ export class DataHolders {
     )
   }
 
-  /** An insider that has been in reach since a process started, and that is its seed or had to dial it. */
+  /**
+   * Finds a process with all the settled data that has been reachable since `process` started, and that is either its
+   * seed or must have connected to it.
+   */
   findReachableInsider(process: ProcessState): ProcessState | undefined {
     const { reach, processes, hasExactTiming, findsSilentSeeds } = this.#run
     const { startedAt } = process
     const isSeed = (other: ProcessState): boolean =>
       process.seeds.includes(other) && (!process.usesDNSSeed || reach.lookupsFailUntil < startedAt)
-    // the answer of a seed ends the wait for other peers
+    // A response from a seed ends the wait for other peers to connect.
     const waits = !processes.some((other) => process.hasSeed(other) && other.goneAt >= startedAt)
     const dials = (other: ProcessState): boolean =>
       !other.usesDNSSeed && other.hasSeed(process) && (!process.wasSilent || (findsSilentSeeds && !other.isPastRelease))
@@ -80,7 +85,7 @@ export class DataHolders {
     return this.#heirs.get(process) ?? []
   }
 
-  /** Whether the shared entries that a process has written in this round must have reached a running one. */
+  /** Whether the shared entries that a process wrote in this round must have reached a running process. */
   mustRetainEntriesOf(process: ProcessState): boolean {
     return (
       process.isRunning || process.hasHandedOff || this.heirsOf(process).some((heir) => this.mustRetainEntriesOf(heir))
@@ -90,7 +95,7 @@ export class DataHolders {
   onFact(fact: Fact, process: ProcessState): void {
     if (fact.is === 'started') {
       this.#heirs.delete(process)
-      // 1.2.0 without seeds is complete from its start
+      // On 1.2.0, a peer without seeds considers itself complete as soon as it starts.
       if (process.isPastRelease && process.seedAddresses.length === 0) this.#outsiders.set(process, Infinity)
     } else if (fact.is === 'joined') {
       if (this.mustHaveData(process, fact)) this.#admit(process)
@@ -107,7 +112,10 @@ export class DataHolders {
     this.hadNoHolder ||= this.#holders.size === 0
   }
 
-  /** A peer that stops hands over to the live peers that it knows, or else to its seeds. */
+  /**
+   * Returns the processes that a stopping peer hands off to: the live peers that it knows or, if there are none, its
+   * seeds.
+   */
   #findHeirs(leaver: ProcessState): ProcessState[] {
     const run = this.#run
     if (!leaver.isConfirmed || run.processes.some(({ isEarlyRelease }) => isEarlyRelease)) return []

@@ -11,7 +11,7 @@ const gaveUp = [{ rule: 'founding', message: /^process 3 .* has given up without
 const start = (machine: number, seeds: number[]): Step => ({ op: 'start', machine, seeds, profile: 0, listens: false })
 const wait = (ms: number): Step => ({ op: 'wait', ms })
 
-/** The findings if the run had ended with a different result of one `joined()`. */
+/** Returns the findings that the model would report if one `joined()` call had produced a different result. */
 function findingsIf(changes: object, joined: Fact | undefined, facts: readonly Fact[], ofWorld = world) {
   const model = new SearchModel(ofWorld, true)
   for (const fact of facts.slice(0, facts.indexOf(joined!))) model.onFact(fact)
@@ -82,7 +82,7 @@ t.test('small link buffers extend the time for a join only by the data that it m
     machine: 0,
     command: { op: 'set', space: 'keys', key: 'a', shape: 'bytes', size, count: 1, heedsDrain: false },
   })
-  /** The broken rules if a join after these writes had taken `ms`. */
+  /** Returns the rules that would be violated if a join after these writes took `ms`. */
   const broken = async (ms: number, ...writes: Step[]): Promise<string[]> => {
     const facts: Fact[] = []
     const steps: Step[] = [start(0, []), ...writes, { op: 'settle' }, start(1, [0])]

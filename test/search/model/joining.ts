@@ -3,15 +3,17 @@ import type { Fact, FactOf, PeerSnapshot } from '../facts.js'
 import type { RuleChecker } from './rules.js'
 import type { SubModel, ProcessState, RunGroundTruth } from './truth.js'
 
-/** Longest time for `joined()` in a calm cluster, and if seeds or donors come and go. */
+/** Time limit for `joined()` in a fault-free cluster. `maxJoinWithFaultsMs` applies if seeds or donors come and go. */
 const maxJoinMs = 7_000
 const maxJoinWithFaultsMs = 16_000
-/** A founder waits at most so long for peers that dial it, and so long for seeds that do not answer. */
+/**
+ * The longest time that a founder waits for peers to connect to it. It waits `seedTimeoutMs` for unresponsive seeds.
+ */
 const founderGraceMs = 1_500
 const seedTimeoutMs = 5_000
-/** With a host name as its seed, a founder waits so much longer for peers that dial it. */
+/** How much longer a founder waits for peers to connect to it if its seed is a hostname. */
 const dnsGraceMs = 3_800
-/** Longest stop of the last peer. */
+/** Time limit for `stop()` on the last remaining peer. */
 const maxLoneStopMs = 1_100
 /** How long a rejection stays in effect. Until it expires, new peers wait for the rejected peer instead of founding. */
 const rejectionMs = 30_000
@@ -21,19 +23,25 @@ interface Write {
   until: number
 }
 
-/** The results of `joined()`, and the `stop()` of a lone peer. `holders.ts` knows what a peer must hold then. */
+/**
+ * Checks the results of `joined()`, and of `stop()` on a lone peer. `holders.ts` tracks which data a joined peer must
+ * have.
+ */
 export class JoinModel implements SubModel {
   readonly #truth: RunGroundTruth
   readonly #check: RuleChecker
-  /** Processes that have written anything, and those that have set a value since their start. */
+  /** The processes that have written anything. `#setters` has those that have set a value since they last started. */
   readonly #writers = new Set<ProcessState>()
   readonly #setters = new Set<ProcessState>()
   readonly #warned = new Set<ProcessState>()
   /** When a seed last rejected each process. */
   readonly #rejectedAt = new Map<ProcessState, number>()
-  /** The values and events that were written, and when each was replaced or expires. Only kept with small buffers. */
+  /**
+   * The size of each value and event, and when it was replaced or expires. Only recorded if `queuedBytesHigh` is
+   * lowered.
+   */
   readonly #writes: Write[] = []
-  /** The latest write of each process to each key. */
+  /** Each process's latest write to each key. */
   readonly #latest = new Map<string, Write>()
 
   constructor(truth: RunGroundTruth, check: RuleChecker) {
@@ -86,7 +94,10 @@ export class JoinModel implements SubModel {
     return (bytes / kernelBufferBytes(thresholds.highWaterMarkBytes ?? Infinity)) * latencyMs[1]
   }
 
-  /** Whether a process's seeds lead to a peer that a rejection kept from completing until just now. */
+  /**
+   * Whether a process's seeds lead to a peer that, until very recently, couldn't finish joining because it was
+   * rejected.
+   */
   #awaitsRejected(process: ProcessState, others: readonly ProcessState[]): boolean {
     const truth = this.#truth
     // After its rejection expires, a peer still has to query the members, found the cluster and respond.
@@ -116,12 +127,12 @@ export class JoinModel implements SubModel {
     const donors = others.filter((other) => other.hasEverJoined || other.isPastRelease || !other.isRunning)
     if (truth.hasExactTiming)
       this.#check('founding', donors.length > 0, () => `${label} is no founder, and had no donor`)
-    // a peer that stops reports no further peers, and a full or slow one is not waited for to the end
+    // A stopping peer doesn't report new peers, and a joining peer gives up waiting for a donor that is full or slow.
     const isWatched = others.every((other) => other.lastStopAt < startedAt && (other.isRunning || other.end !== 'stop'))
     if (!isWatched || !truth.hasExactTiming || truth.now - startedAt >= seedTimeoutMs)
       return this.#check.excuse('donorKnows')
     const isKnown = donors.some(({ discoveredAt }) => (discoveredAt.get(process.name) ?? -Infinity) >= startedAt)
-    // the copy is whole even if its donors die before they have heard of the newcomer
+    // The copy is complete even if its donors die before they learn of the joining peer.
     const met = donors.filter(({ name }) => process.discoveredAt.has(name))
     const areGone = met.length > 0 && met.every(({ isRunning }) => !isRunning)
     if (!isKnown && areGone) return this.#check.excuse('donorKnows')
@@ -131,7 +142,7 @@ export class JoinModel implements SubModel {
   #checkFounding(process: ProcessState, others: readonly ProcessState[]): void {
     const truth = this.#truth
     const { label, startedAt } = process
-    // `addPeer` makes a lone peer join again
+    // `addPeer` makes a lone peer join again.
     const insider = truth.addedSeedAt < startedAt ? truth.holders.findReachableInsider(process) : undefined
     this.#check('founding', insider === undefined, () => `${label} has founded a cluster beside ${insider?.label}`)
     const ms = truth.now - startedAt
@@ -170,7 +181,7 @@ export class JoinModel implements SubModel {
       this.#check('lastStop', hasWarned, () => `the writes of ${label} reached no peer, and stop() did not warn`)
     }
     if (ranSince(endedAt) || process.lastLive.length > 0) return
-    // a peer that still joins waits for its seeds, and a dispatcher for its calls
+    // A peer that is still joining waits for its seeds, and a dispatcher waits for its calls.
     if (!truth.hasExactTiming || process.joinedAt === Infinity || process.features.includes('calls')) {
       return this.#check.excuse('lastStop')
     }

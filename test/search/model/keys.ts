@@ -7,33 +7,36 @@ interface Write extends Expiring {
   readonly id: number
   readonly key: string
   readonly bytes: number
-  /** Since when the key has had a value without a TTL, and the size of its largest value since then. */
+  /**
+   * Since when the key has continuously had a value without a TTL. `maxBytes` is the size of its largest value since
+   * then.
+   */
   readonly presentSince: number
   readonly maxBytes: number
   deletedAt: number
 }
 
-/** What the handlers of one process have reported about the keys of one peer. */
+/** What one process's handlers have reported about one peer's keys. */
 interface HandlerReports {
-  /** The number of the latest value. Negative: it was then reported as gone, when that was true. */
+  /** The ID of each key's latest value. It is negated if the value was then correctly reported as deleted. */
   readonly latest: Map<string, number>
-  /** The copy that a program keeps with `know` and `delete`. */
+  /** The copy that a program would maintain from its `know` and `delete` handlers. */
   readonly copy: Map<string, number>
-  /** The number of the latest value of any key. */
+  /** The ID of the latest value of any key. */
   lastId: number
 }
 
-/** How long a dead peer may go unnoticed, on top of `forgetAfterMS`. */
+/** How long a peer's death may go undetected, which is allowed in addition to `forgetAfterMS`. */
 const maxDetectionMs = 30_000
 
-/** The peers' own keys: a plain map for each process. */
+/** Checks per-peer keys against a plain map for each process. */
 export class KeyModel implements SubModel {
   readonly #truth: RunGroundTruth
   readonly #check: RuleChecker
   readonly #writes = new Map<number, Write>()
   readonly #current = new Map<ProcessState, Map<string, Write>>()
   readonly #reports = new Map<ProcessState, Map<string, HandlerReports>>()
-  /** When each process last changed a key. */
+  /** When each process last changed each of its keys. */
   readonly #changedAt = new Map<ProcessState, Map<string, number>>()
 
   constructor(truth: RunGroundTruth, check: RuleChecker) {
@@ -78,12 +81,13 @@ export class KeyModel implements SubModel {
     const seen = `know of ${observer.label} reports ${key} of ${peer} as ${id}`
     const write = this.#findWrite(peer, key, id, () => seen)
     if (write === undefined) return
-    // a key that was left out arrives when there is room again or its owner returns, after later keys
+    // An omitted key arrives out of order, once there is room for it or its owner returns.
     const mayBeRefilled = ['maxStateBytes', 'source'].some((cause) => observer.omissions.own.has(cause)) && id > before
     if (mayBeRefilled && id < reports.lastId) this.#check.excuse('keyOrder')
     else this.#check('keyOrder', id > reports.lastId, () => `${seen}, after value ${reports.lastId}`)
     this.#check('keyReturns', id >= Math.abs(before) && id !== -before, () => `${seen}, which it knew to be gone`)
-    // A peer that missed a deletion passes the value on, but only while the owner runs or is remembered.
+    // A peer that missed a deletion can relay the old value, but only while the owner is running or hasn't been
+    // forgotten.
     const forgetMs = Math.max(...truth.world.profiles.map(({ forgetAfterMS }) => forgetAfterMS))
     const ageMs = at - write.deletedAt
     const isTimely = ageMs < forgetMs + maxDetectionMs * truth.slowness || writerOf(truth, id)?.isRunning === true
@@ -163,7 +167,7 @@ export class KeyModel implements SubModel {
     }
   }
 
-  /** Compares what a process reads of another with the keys that it has left alone since `until`. */
+  /** Compares an observer's view with an owner's keys, skipping any that the owner has changed since `until`. */
   #compare(rule: Rule, observer: ProcessState, view: PeerSnapshot, owner: ProcessState, until = Infinity): void {
     const ids = view.keys.get(owner.name) ?? new Map<string, number>()
     const current = this.#keysOf(owner)
@@ -176,7 +180,7 @@ export class KeyModel implements SubModel {
       const isRight =
         id === write?.id || (id === undefined && write !== undefined && !isLiveEverywhere(this.#truth, write))
       const reads = (): string => `${observer.label} reads ${key} of ${owner.label} as ${id} instead of ${write?.id}`
-      // Releases up to 1.4.0 never fetch a key that a relay had left out, even if its owner returns.
+      // Releases up to 1.4.0 never fetch a key that a relay omitted, even if its owner returns.
       const mayLack = observer.isPastRelease && observer.omissions.own.has('source')
       if (isRight || id !== undefined || !(mayLack || observer.mayOmit(owner, key, write?.bytes ?? 0))) {
         return this.#check(rule, isRight, reads)

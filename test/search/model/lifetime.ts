@@ -1,20 +1,22 @@
 import type { RunGroundTruth } from './truth.js'
 
-/** Expiry can be late by a tick of its timer. */
+/** Expiration can be late by one timer tick. */
 const expiryToleranceMs = 100
 
 export interface Expiring {
   readonly at: number
-  /** Infinity: never. */
+  /** Infinity if it never expires. */
   readonly expiresAt: number
 }
 
-/** Whether something has expired on every peer. Lifetimes travel as time left, so each delay lengthens them. */
+/**
+ * Whether a value or event has expired on every peer. A TTL is sent as the time remaining, so every delay extends it.
+ */
 export function hasExpiredEverywhere(truth: RunGroundTruth, { at, expiresAt }: Expiring): boolean {
   return truth.now > expiresAt && truth.now > expiresAt + expiryToleranceMs + truth.delaySince(at)
 }
 
-/** Whether something has expired on no peer. */
+/** Whether a value or event can't have expired on any peer yet. */
 export function isLiveEverywhere(truth: RunGroundTruth, { expiresAt }: Expiring): boolean {
   return truth.now < expiresAt - (truth.hasExactTiming ? expiryToleranceMs : 5_000)
 }

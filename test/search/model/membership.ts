@@ -2,13 +2,16 @@ import type { Fact, PeerSnapshot } from '../facts.js'
 import type { RuleChecker } from './rules.js'
 import type { SubModel, ProcessState, RunGroundTruth } from './truth.js'
 
-/** Longest times until all know of a crash, and of silence. */
+/** Time limit for all peers to detect a killed process. `silenceDetectionMs` applies to an unresponsive host. */
 const crashDetectionMs = 200
 const silenceDetectionMs = 5_000
-/** Silence if most peers fall silent. Too few remain to confirm a suspicion, and a peer may be the one cut off. */
+/**
+ * The detection time limit if most peers become unresponsive. It is longer because too few peers remain to confirm a
+ * suspicion, and an observer may itself be the one that is cut off.
+ */
 const unconfirmedDetectionMs = 10_000
 
-/** Who is alive, and how soon the others know. */
+/** Checks that peers know which others are alive, and that they detect failures in time. */
 export class MembershipModel implements SubModel {
   readonly #truth: RunGroundTruth
   readonly #check: RuleChecker
@@ -32,7 +35,7 @@ export class MembershipModel implements SubModel {
 
   #checkPeerStop(observer: ProcessState, name: string, reason: string): void {
     const truth = this.#truth
-    // With two incarnations in a round, the report could mean either.
+    // If the name had two incarnations in this round, the report could refer to either.
     const [peer, other] = truth.processes.filter((each) => each.name === name && each.endedAt > truth.settledAt)
     if (peer === undefined) return
     const rule = peer.end === undefined ? 'falseDeath' : peer.end === 'stop' ? 'leave' : 'detection'
@@ -40,7 +43,7 @@ export class MembershipModel implements SubModel {
     const areSettled = other === undefined && truth.startedBeforeRound(peer) && truth.startedBeforeRound(observer)
     const areUntouched = reach.wasUnaffected(peer, settledAt) && reach.wasUnaffected(observer, settledAt)
     if (!areSettled || !areUntouched || !peer.isConfirmed) return this.#check.excuse(rule)
-    // The repeats of releases up to 1.6.0 can crowd the heartbeats of any peer out of a narrow link.
+    // Duplicate transfers from releases up to 1.6.0 can crowd out any peer's heartbeats on a low-bandwidth link.
     const isCrowded = reach.hasThrottledLinks && truth.running().some(({ lacksPulls }) => lacksPulls)
     if (peer.isRunning && isCrowded) return this.#check.excuse(rule)
     const report = `${observer.label} reports ${peer.label} as ${reason}`

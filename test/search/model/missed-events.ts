@@ -2,24 +2,27 @@ import type { Fact, PeerSnapshot } from '../facts.js'
 import type { RuleChecker, Rule } from './rules.js'
 import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
-/** What one receiver has to account for in this round, of one incarnation of a sender. */
+/** The events from one incarnation of a sender that a receiver must account for in this round. */
 interface EventAccount {
-  /** The events since the receiver's join that it hasn't heard, each with the rule that covers it. */
+  /** The events published since the receiver joined that it hasn't received, each with the rule that applies to it. */
   readonly unheard: Map<number, Rule>
   missed: number
 }
 
-/** A joined peer hears every later event of a running sender, or counts it in `events:missed`. */
+/** Checks that a joined peer receives every later event from a running sender, or counts it in `events:missed`. */
 export class MissedEventModel implements SubModel {
   readonly #truth: RunGroundTruth
   readonly #check: RuleChecker
-  /** By receiver, and by name of the sender. */
+  /** Indexed by receiver, and then by sender name. */
   readonly #accounts = new Map<ProcessState, Map<string, EventAccount>>()
-  /** An event from before its sender's `start` event can expire without ever being published. */
+  /** The processes that have emitted `start`. An event from before that can expire without ever being published. */
   readonly #listening = new Set<ProcessState>()
-  /** The names at which an incarnation has ended. */
+  /** The peer names that have had an incarnation end. */
   readonly #endedNames = new Set<string>()
-  /** By receiver, the names whose latest `peer:new` may have been about such an incarnation, since it wasn't alive. */
+  /**
+   * For each receiver, the names whose latest `peer:new` may refer to an ended incarnation, because no `peer:start`
+   * followed.
+   */
   readonly #discoveredDeparted = new Map<ProcessState, Set<string>>()
 
   constructor(truth: RunGroundTruth, check: RuleChecker) {
@@ -78,13 +81,13 @@ export class MissedEventModel implements SubModel {
     }
   }
 
-  /** The known issue has its own rule, so that its switch hides nothing else. */
+  /** Picks the rule for an event. The known issue has its own rule, so that excusing it hides nothing else. */
   #ruleFor(receiver: ProcessState, sender: ProcessState): Rule {
     const hasMet = (receiver.discoveredAt.get(sender.name) ?? -Infinity) > sender.startedAt
     if (hasMet && this.#discoveredDeparted.get(receiver)?.has(sender.name) !== true) return 'eventCounted'
     // Peers compare their start times in whole milliseconds.
     if (sender.startedAt < receiver.startedAt + 1) return 'olderSender'
-    // An earlier release doesn't publish its age, so a wrong clock makes it look like an older sender.
+    // An earlier release doesn't publish its age, so clock skew can make it look like an older sender.
     return sender.isPastRelease && this.#truth.hasClockSkew ? 'olderSender' : 'eventCounted'
   }
 

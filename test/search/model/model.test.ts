@@ -22,7 +22,10 @@ const on = (machine: number, ...commands: Command[]): Step[] =>
 const set = (space: 'keys' | 'maps', key: string): Command => ({ op: 'set', space, key, ...one })
 const setDefault: Command = { op: 'default', space: 'maps', key: 'd', ...one }
 
-/** Processes 1 to 4 run on machines 0 to 3. Then process 5 joins, 3 stops and 4 is killed. At last, 5 is deaf. */
+/**
+ * Processes 1 to 4 run on machines 0 to 3. Then process 5 joins, 3 stops, and 4 is killed. Finally, 5 stops receiving
+ * traffic.
+ */
 const steps: Step[] = [
   start(0),
   start(1),
@@ -69,7 +72,7 @@ function first<Kind extends Fact['is']>(facts: Fact[], is: Kind, fits = (_: Fact
   return found as FactOf<Kind>
 }
 
-/** Replaces the first fact that fits. */
+/** Replaces the first matching fact. */
 function edit<Kind extends Fact['is']>(
   is: Kind,
   replace: (fact: FactOf<Kind>) => object[],
@@ -81,7 +84,10 @@ function edit<Kind extends Fact['is']>(
   }
 }
 
-/** Changes the views of a kind from the `round`th settled state on; of one process, or of all. */
+/**
+ * Modifies the views in facts of one kind, starting at the `round`th settled state. It applies to process `by`, or to
+ * all if that is undefined.
+ */
 function views(
   is: Fact['is'],
   by: number | undefined,
@@ -119,16 +125,16 @@ const deafened = first(right, 'disturbed')
 const dropsDeaf = ({ by, peer }: FactOf<'peer:stop'>) => by === 1 && peer === deafened.names[0]
 const whileDeaf = (other: object) => edit('peer:stop', beside(other), dropsDeaf)
 
-/** Repeats the poll when its time is over. The rule needs no narrow link for that. */
+/** Repeats the poll just after its deadline. The rule applies even without a low-bandwidth link. */
 const pollsAgain = (compared: Fact) => {
   const again = [...right.filter(({ is }) => is === 'polled'), compared]
   return [compared, ...again.flatMap(later(15_001))]
 }
 
-/** Process 2 neither meets process 1 nor hears its events. */
+/** Makes process 2 discover no peers and receive no events. */
 const unmet: Plant = (facts) => facts.filter(({ by, is }) => by !== 2 || (is !== 'peer:new' && is !== 'heard'))
 
-/** Process 2 receives the writer ID under which process 1 has added 3. */
+/** Hands process 2 the writer ID that process 1 used to add 3. */
 const handOff = (share: number, isReleased: boolean): Plant =>
   edit('id:used', (used) => [
     used,

@@ -15,13 +15,13 @@ import { RegisterModel } from './registers.js'
 import type { RuleChecker, Finding, Rule } from './rules.js'
 import { RunGroundTruth, type SubModel, type ProcessState } from './truth.js'
 
-/** Compares the facts of a run with the promises. It shares no code with the library. */
+/** Checks a run's facts against the guarantees. It shares no code with the library. */
 export class SearchModel {
-  /** The first finding of each rule, in the order of time. */
+  /** The first violation of each rule, in chronological order. */
   readonly findings: Finding[] = []
-  /** How often each rule had something to check. */
+  /** How many times each rule was checked. */
   readonly checks: Partial<Record<Rule, number>> = {}
-  /** How often each rule met a case in which it promises nothing. */
+  /** How many times each rule was skipped, because it guarantees nothing in that situation. */
   readonly excused: Partial<Record<Rule, number>> = {}
   readonly #truth: RunGroundTruth
   readonly #calls: CallModel
@@ -54,12 +54,12 @@ export class SearchModel {
     ]
   }
 
-  /** Whether the step `catchUp` must poll again. */
+  /** Whether the `catchUp` step must poll again. */
   get isCatchingUp(): boolean {
     return this.#catchUp.isPending
   }
 
-  /** Takes the next fact in the order of time. */
+  /** Processes the next fact. Facts must be passed in chronological order. */
   onFact(fact: Fact): void {
     const truth = this.#truth
     truth.now = fact.at

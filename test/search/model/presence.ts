@@ -2,13 +2,13 @@ import type { Fact, FactOf, PeerSnapshot } from '../facts.js'
 import type { RuleChecker } from './rules.js'
 import { getOrCreate, writerOf, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
-/** Presence: the entries that the running processes track. */
+/** Checks that presence lists contain exactly the entries that running processes are tracking. */
 export class PresenceModel implements SubModel {
   readonly #truth: RunGroundTruth
   readonly #check: RuleChecker
-  /** When each entry began that has not been ended. */
+  /** The start time of each entry that hasn't been untracked, by ID. */
   readonly #tracked = new Map<number, number>()
-  /** The list that each program keeps with `join` and `leave`. */
+  /** The list that each program would maintain from its `join` and `leave` handlers. */
   readonly #copies = new Map<ProcessState, Set<number>>()
 
   constructor(truth: RunGroundTruth, check: RuleChecker) {

@@ -1,11 +1,11 @@
 import type { FactOf } from '../facts.js'
 import type { defaultLimits, Feature, Limits } from '../plan.js'
 
-/** What the library can add to a key, and to a value. */
+/** The maximum overhead that the library adds to a key. `valueOverheadBytes` is the same for a value. */
 const keyOverheadBytes = 16
 const valueOverheadBytes = 310
 
-/** What is true of a process. */
+/** The ground truth about one process. */
 export class ProcessState {
   readonly number: number
   readonly name: string
@@ -16,34 +16,46 @@ export class ProcessState {
   readonly isEarlyRelease: boolean
   readonly lacksPulls: boolean
   readonly isPastRelease: boolean
-  /** Times of its current incarnation. */
+  /** `startedAt`, `joinedAt` and `endedAt` refer to the current incarnation. */
   startedAt = Infinity
   joinedAt = Infinity
   endedAt = Infinity
-  /** When it closed its port. A stop begins at `endedAt`. */
+  /** When the process closed its port. For a graceful shutdown, `endedAt` is when the shutdown started. */
   goneAt = Infinity
   end: 'stop' | 'kill' | 'vanish' | undefined
-  /** Over all its incarnations: how many have ended, when a stop last did, and whether one has joined. */
+  /**
+   * How many of the process's incarnations have ended. `lastStopAt` and `hasEverJoined` also cover all incarnations.
+   */
   exitCount = 0
   lastStopAt = -Infinity
   hasEverJoined = false
-  /** Whether its latest `stop()` has not rejected, and the live peers when that began. */
+  /**
+   * False if the latest `stop()` rejected. `lastLive` lists the peers that were considered alive when it was called.
+   */
   isConfirmed = true
   lastLive: readonly string[] = []
-  /** When it last reported each name as a new peer, in this incarnation. */
+  /** When this incarnation last emitted `peer:new` for each name. */
   readonly discoveredAt = new Map<string, number>()
-  /** Whether it has stopped in order while other peers could take its last writes, and nothing went wrong since. */
+  /**
+   * Whether the process shut down gracefully while other peers could receive its last writes, with no fault since then.
+   */
   hasHandedOff = false
-  /** Whether its host did not answer before it started. */
+  /** Whether the process's host was down before it started. */
   wasSilent = false
-  /** Whether its seed is a name, and whether that had no address at its start. */
+  /**
+   * Whether the seed is a hostname. `startedWithoutLookups` is true if DNS lookups were failing when the process
+   * started.
+   */
   usesDNSSeed = false
   startedWithoutLookups = false
-  /** The addresses that its seeds stood for at its start, without its own. */
+  /** The addresses that the seeds resolved to when the process started, excluding its own. */
   seedAddresses: readonly string[] = []
-  /** The running processes that its seeds led to. */
+  /** The processes that were running at those seed addresses when this process started. */
   seeds: readonly ProcessState[] = []
-  /** What it has reported about entries that it leaves out, and about its own that others leave out. */
+  /**
+   * The reported causes of omitted entries: `own` for entries that this process omits, and `others` for its entries
+   * that other processes omit.
+   */
   readonly omissions = { own: new Set<string>(), others: new Set<string>() }
 
   constructor({ by, name, limits, listens, features, ...release }: FactOf<'launched'>) {
@@ -62,17 +74,19 @@ export class ProcessState {
     return this.startedAt !== Infinity && this.end === undefined
   }
 
-  /** Whether its seeds can lead to another process. A name stands for all. */
+  /** Whether `other` may be one of this process's seeds. A hostname resolves to all processes. */
   hasSeed(other: ProcessState): boolean {
     return other !== this && (this.usesDNSSeed || this.seedAddresses.includes(other.name))
   }
 
-  /** Whether it took the present incarnation of another process for alive when it began to stop. */
+  /** Whether this process considered the current incarnation of `other` alive when it started to shut down. */
   consideredAliveAtStop(other: ProcessState): boolean {
     return this.lastLive.includes(other.name) && (this.discoveredAt.get(other.name) ?? -Infinity) >= other.startedAt
   }
 
-  /** Whether it may leave out an entry of a writer with higher limits. `bytes` is the size before encoding. */
+  /**
+   * Whether this process may omit an entry because its writer has higher limits. `bytes` is the size before encoding.
+   */
   mayOmit(writer: ProcessState, key: string, bytes: number): boolean {
     const isLower = (limit: keyof typeof defaultLimits): boolean => this.limits[limit] < writer.limits[limit]
     if (isLower('maxStateBytes') && this.omissions.own.has('maxStateBytes')) return true

@@ -1,18 +1,18 @@
 import type { Bandwidth } from '../../../simulation/world/bandwidth.js'
 import type { FactOf } from '../facts.js'
 
-/** After a fault of the network, dials time out and are repeated for so long. */
+/** How long after a network fault connection attempts may still be timing out and being retried. */
 const redialMs = 10_000
-/** After a stall, a peer refutes its death within this time. */
+/** After a stall, a peer refutes any report of its death within this time. */
 const refuteMs = 2_000
 
 interface Fault {
-  /** When its effects are over. */
+  /** When the fault's effects end. */
   until: number
-  /** The machines that it can make look dead; undefined: all. */
+  /** The machines that the fault can make appear dead, or undefined if it can affect all of them. */
   readonly names: readonly string[] | undefined
   readonly deafness?: Deafness
-  /** Whether it hinders messages between two machines. */
+  /** Whether the fault disrupts messages between two machines. */
   blocks(a: string, b: string): boolean
 }
 
@@ -25,9 +25,9 @@ interface Named {
   readonly name: string
 }
 
-/** Which machines could reach each other in this round, and when. */
+/** Tracks which machines could reach each other in this round, and when. */
 export class Reachability {
-  /** Until when look-ups of the seed name have failed, and until when some peers have rejected others. */
+  /** Until when DNS lookups for the seed hostname failed. `rejectsUntil` is until when some peers rejected others. */
   lookupsFailUntil = -Infinity
   rejectsUntil = -Infinity
   readonly #slowness: number
@@ -38,22 +38,22 @@ export class Reachability {
     this.#slowness = slowness
   }
 
-  /** Whether two machines have run and reached each other without a fault since a time. */
+  /** Whether two machines have been running and able to reach each other, without any fault, since the given time. */
   wereConnected(a: Named, b: Named, since: number): boolean {
     return !this.#faults.some((fault) => fault.until >= since && fault.blocks(a.name, b.name))
   }
 
-  /** Whether no fault since a time can have made any peer take this machine for dead. */
+  /** Whether no fault since the given time could have made any peer consider this machine dead. */
   wasUnaffected({ name }: Named, since: number): boolean {
     return !this.#faults.some(({ until, names }) => until >= since && names?.includes(name) !== false)
   }
 
-  /** Whether there has been no fault anywhere since a time. */
+  /** Whether there has been no fault anywhere since the given time. */
   isFaultless(since: number): boolean {
     return this.#faults.every(({ until }) => until < since)
   }
 
-  /** Whether all faults had ended by a time. Peers may still have had to dial again. */
+  /** Whether all faults had been removed by the given time, although peers may still have been reconnecting. */
   hasHealedBy(at: number): boolean {
     return this.#faults.every(({ until }) => until <= at + redialMs * this.#slowness)
   }
@@ -66,7 +66,7 @@ export class Reachability {
     return this.#bandwidths.get(name) ?? {}
   }
 
-  /** The machine that receives nothing, if that still lasts and is the only fault of this round. */
+  /** The machine that can't receive, if that fault is still active and is the only one in this round. */
   get deafness(): Deafness | undefined {
     const [fault] = this.#faults
     return this.#faults.length === 1 && fault?.until === Infinity ? fault.deafness : undefined
@@ -87,12 +87,12 @@ export class Reachability {
     this.#faults.push({ until: Infinity, names: isLink ? names : undefined, blocks, ...deaf })
   }
 
-  /** A narrow link is no fault: all messages still get through. */
+  /** Records a bandwidth limit, which isn't treated as a fault because all messages still get through. */
   onThrottled({ names, bandwidth }: FactOf<'throttled'>): void {
     for (const name of names) this.#bandwidths.set(name, { ...this.#bandwidths.get(name), ...bandwidth })
   }
 
-  /** The network has no faults from `at` on. */
+  /** Records that the network has no faults from `at` onward. */
   onHealed(at: number): void {
     this.#bandwidths.clear()
     for (const fault of this.#faults) if (fault.until === Infinity) fault.until = at + redialMs * this.#slowness

@@ -3,56 +3,59 @@ import { isLiveEverywhere, hasExpiredEverywhere, type Expiring } from './lifetim
 import type { RuleChecker } from './rules.js'
 import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
-/** Of two writes that are further apart, the later one wins if the clocks are right. */
+/** If two writes are more than this far apart and the clocks are correct, the later one wins. */
 const clockToleranceMs = 1_000
 /** A cluster needs up to this long to settle after a peer has returned. */
 const rejoinMs = 5_000
 
-/** How long the deletion of a believed key holds. */
+/** How long the tombstone of a `believe` key lasts. */
 const beliefDeletionMs = 86_400_000
 
-/** What a deletion counts beside its key, and the least share of `maxSharedBytes` that deletions can have. */
+/**
+ * The size of a tombstone, excluding its key. Tombstones can use at least `tombstoneBudgetFraction` of
+ * `maxSharedBytes`.
+ */
 const deletionBytes = 120
 const tombstoneBudgetFraction = 1 / 40
 
-/** A value, or without `id` a deletion. */
+/** A write of a value, or a deletion if `id` is undefined. */
 interface Write extends Expiring {
   readonly id: number | undefined
-  /** Position among all writes. */
+  /** The sequence number of this write among all writes. */
   readonly order: number
   readonly key: string
   readonly writer: ProcessState
-  /** What the writer read before. */
+  /** The ID of the value that the writer read just before writing. */
   readonly over: number | undefined
-  /** For a default: the time on its writer's clock. */
+  /** For a `setDefault` write, the time on the writer's clock. */
   readonly defaultAt: number | undefined
-  /** Processes whose handlers have reported it. */
+  /** The processes whose handlers have reported this write. */
   readonly readers: Set<ProcessState>
 }
 
-/** One key. Once the cluster has settled, only the winner matters. */
+/** The state of one key. Once the cluster has settled, only the winning write matters. */
 interface Register {
   winner: Write | undefined
-  /** The writes of this round, in the order of time. */
+  /** This round's writes, in chronological order. */
   writes: Write[]
-  /** Whether its writes could be lost or undone in an earlier round that could not be judged. */
+  /** Whether writes may have been lost or undone in an earlier round that couldn't be checked. */
   isUncertain: boolean
-  /** Whether the key has ever had a deletion or a lifetime. Until then its defaults have an order. */
+  /** Whether the key has ever been deleted or had a TTL. Until then, its `setDefault` writes are ordered by time. */
   mayHaveTombstone: boolean
 }
 
-/** Keys of which the last write wins: those of shared maps, or those that all peers believe. */
+/** Checks last-write-wins keys: either those in shared maps, or those that all peers `believe`. */
 export class RegisterModel implements SubModel {
   readonly #truth: RunGroundTruth
   readonly #check: RuleChecker
   readonly #space: 'maps' | 'beliefs'
   readonly #registers = new Map<string, Register>()
   readonly #values = new Map<number, Write>()
-  /** The copy that each program keeps with `change`. */
+  /** The copy that each program would maintain from its `change` handler. */
   readonly #copies = new Map<ProcessState, Map<string, number>>()
   readonly #lastViews = new Map<ProcessState, PeerSnapshot>()
   #count = 0
-  /** What all deletions and lifetimes so far would count towards their budget. */
+  /** How much all deletions and TTLs so far would count toward the tombstone budget. */
   #deletionBytes = 0
 
   constructor(truth: RunGroundTruth, check: RuleChecker, space: 'maps' | 'beliefs') {
@@ -85,7 +88,7 @@ export class RegisterModel implements SubModel {
 
   #checkDefault(process: ProcessState, { key, id, over, read }: FactOf<'defaulted'>): void {
     const before = over === undefined ? undefined : this.#values.get(over)
-    // a real clock runs on between the reads
+    // With a real clock, the value can expire between the two reads.
     if (!this.#truth.hasExactTiming && before !== undefined && !isLiveEverywhere(this.#truth, before)) return
     const message = (): string =>
       `${this.#describeRead(process, key, read)} after the default ${id}, and read ${over} before`
@@ -97,7 +100,7 @@ export class RegisterModel implements SubModel {
     if (id === undefined) return void copy.delete(key)
     copy.set(key, id)
     const write = this.#values.get(id)
-    // a believer passes on what it has adopted as its own
+    // A peer that adopts a value with `believe` republishes it as its own.
     const isTrue = write?.key === key && (this.#space === 'beliefs' || write.writer.name === peer)
     this.#check('intact', isTrue, () => `a handler of ${reader.label} reports ${key} as ${id} by ${peer}`)
     write?.readers.add(reader)
@@ -140,7 +143,7 @@ export class RegisterModel implements SubModel {
     for (const [key, register] of this.#registers) {
       const ids = views.map(([, view]) => view[this.#space].get(key))
       const [id] = ids
-      // Peers expire a value at different times. Judge it when all have.
+      // Peers expire a value at different times, so wait until all of them have.
       if (this.#isExpiring(register)) {
         register.isUncertain ||= this.#hadNoHolder || this.#mayHaveLostTombstones()
         continue
@@ -182,7 +185,7 @@ export class RegisterModel implements SubModel {
     }
   }
 
-  /** Checks that the value which all read may have won, and makes it the winner. */
+  /** Checks that the value that all peers read is allowed to have won, and records it as the winner. */
   #checkWinner(register: Register, id: number | undefined, reads: () => string): void {
     const truth = this.#truth
     const { winner, writes } = register
@@ -225,7 +228,10 @@ export class RegisterModel implements SubModel {
     return this.#space === 'maps' ? this.#truth.holders.hadNoHolder : this.#truth.hadNoInsider
   }
 
-  /** Whether a peer was away for longer than a deletion holds, or it went early. The guide lets the key return then. */
+  /**
+   * Whether a peer was away for longer than tombstones last, or a tombstone may have been evicted early. The
+   * documentation allows a deleted key to reappear in both cases.
+   */
   #mayHaveLostTombstones(): boolean {
     const truth = this.#truth
     const limit = Math.min(...truth.world.profiles.map(({ maxSharedBytes = Infinity }) => maxSharedBytes))
@@ -233,7 +239,7 @@ export class RegisterModel implements SubModel {
     return truth.separatedMs + rejoinMs > (this.#space === 'maps' ? truth.world.deletionMS : beliefDeletionMs)
   }
 
-  /** Whether the cluster must still have a write of this round, unless a later one has replaced it. */
+  /** Whether the cluster must still have a write from this round, unless a later one replaced it. */
   #mustSurvive({ writer, readers, at }: Write): boolean {
     if (writer.isRunning || writer.hasHandedOff) return true
     if (this.#space === 'maps' && this.#truth.holders.mustRetainEntriesOf(writer)) return true
@@ -252,7 +258,10 @@ export class RegisterModel implements SubModel {
     return !isDefault(write) && this.#isLater(write, other, register.winner)
   }
 
-  /** A default over a deletion ranks just above that deletion. Any other ranks below all writes. */
+  /**
+   * Whether `write` beats the `setDefault` write `other`. A default that follows a deletion ranks just above that
+   * deletion, and any other default ranks below all normal writes.
+   */
   #beatsDefault(write: Write, other: Write, { winner, writes, mayHaveTombstone }: Register): boolean {
     const truth = this.#truth
     if (write.defaultAt !== undefined) {
@@ -267,7 +276,8 @@ export class RegisterModel implements SubModel {
     const ends = [...(winner === undefined ? [] : [winner]), ...writes].filter(
       (end) => end.order < other.order && this.#isAbsent(end),
     )
-    // an earlier release leaves no room for defaults above a deletion, so only its clock puts it above them
+    // An earlier release doesn't leave a timestamp gap for defaults after a deletion, so its write only wins by the
+    // clock.
     const isAbove = (end: Write): boolean =>
       write.writer.isPastRelease ? this.#isLaterByClock(write, end) : this.#isLater(write, end, winner)
     return ends.every((end) => end !== write && isAbove(end))

@@ -1,7 +1,7 @@
 import { callRules } from '../calls/rules.js'
 import { writerIdRules } from '../id-ledger.js'
 
-/** The promises that the model checks. Their source is docs/guarantees.md and the pages that it links. */
+/** The guarantees that the model checks, as documented in docs/guarantees.md and the pages that it links to. */
 export const rules = {
   crash: 'the library does not end the process, and emits no error of its own',
   hang: 'stop() resolves, and drain follows a write that returned false',
@@ -55,7 +55,7 @@ export const rules = {
 
 export type Rule = keyof typeof rules
 
-/** A broken promise. */
+/** A violation of a rule. */
 export interface Finding {
   readonly rule: Rule
   readonly at: number
@@ -63,8 +63,8 @@ export interface Finding {
 }
 
 export interface RuleChecker {
-  /** Counts a check of a rule, and reports a finding unless it holds. */
+  /** Counts one check of a rule, and records a finding if `holds` is false. */
   (rule: Rule, holds: boolean, message: () => string): void
-  /** Counts a case that the rule is about, but in which it promises nothing. */
+  /** Counts a case in which the rule is skipped, because it guarantees nothing in that situation. */
   excuse(rule: Rule): void
 }

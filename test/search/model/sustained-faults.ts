@@ -5,8 +5,8 @@ import type { RuleChecker } from './rules.js'
 import { getOrCreate, type SubModel, type ProcessState, type RunGroundTruth } from './truth.js'
 
 /**
- * Failed dials of one address within `dialWindowMs`. Three timers add up: 14 dials of a seed, 8 of a neighbour, and
- * without UDP 23 exchanges with a dead member.
+ * Maximum failed connection attempts to one address within `dialWindowMs`. This covers three retry timers: 14 attempts
+ * for a seed, 8 for a neighbor and, without UDP, 23 to gossip with a dead member.
  */
 const maxFailedDials = 50
 
@@ -16,15 +16,19 @@ interface Write {
 }
 
 /**
- * What holds while one fault lasts: a deaf peer, a small MTU, or a seed that is down. A process is **healthy** if it
- * has run since before the round, and is not deaf. Any further fault of the network, and any stall, excuses the round.
+ * Checks the rules that apply during one sustained fault: a peer that can't receive ("deaf"), a small MTU, or a seed
+ * that is down. A process is **healthy** if it started before the round and isn't deaf. Any additional network fault or
+ * stall excuses the round.
  */
 export class SustainedFaultModel implements SubModel {
   readonly #truth: RunGroundTruth
   readonly #check: RuleChecker
-  /** The writes of this round, by key or by number of the event. Undefined: the key has changed again. */
+  /** This round's writes, by key or event ID. Undefined if the key was changed more than once. */
   readonly #writes = new Map<string, Write | undefined>()
-  /** The events that each process has heard in this round, and the senders of which it has reported a gap. */
+  /**
+   * For each process, the IDs of the events that it received in this round, and the senders for which it reported a
+   * gap.
+   */
   readonly #received = new Map<ProcessState, Set<number | string>>()
 
   constructor(truth: RunGroundTruth, check: RuleChecker) {
@@ -67,7 +71,7 @@ export class SustainedFaultModel implements SubModel {
     this.#received.clear()
   }
 
-  /** Without a deaf peer, `membership.ts` judges these reports. */
+  /** Checks `peer:start` and `peer:stop` while a peer is deaf. Otherwise, `membership.ts` checks them. */
   #checkMembershipChange(fact: { readonly is: string; readonly peer: string }, observer: ProcessState): void {
     const deaf = this.#findDeafProcess()?.process
     const peer = this.#truth.findByName(fact.peer)
@@ -119,7 +123,10 @@ export class SustainedFaultModel implements SubModel {
     )
   }
 
-  /** The deaf process, while that is the round's only fault, and no process has started or ended. */
+  /**
+   * Returns the process that can't receive, provided that this is the round's only fault and no process has started or
+   * exited.
+   */
   #findDeafProcess(): { readonly process: ProcessState; readonly since: number } | undefined {
     const truth = this.#truth
     const { deafness } = truth.reach
@@ -138,7 +145,9 @@ export class SustainedFaultModel implements SubModel {
     )
   }
 
-  /** Whether the cluster has had its time since then. Virtual time has fractions, so the difference is rounded. */
+  /**
+   * Whether the convergence time has passed since `at`. The difference is rounded, because virtual time is fractional.
+   */
   #hasHadTimeToConverge(at: number): boolean {
     return Math.round(this.#truth.now - at) >= agreementMs * this.#truth.slowness
   }

@@ -9,25 +9,28 @@ import type { Rule } from './rules.js'
 
 export type { ProcessState }
 
-/** How long a faulty network can hold a message back: a stream breaks before, and clogs are shorter. */
+/**
+ * The longest time that a network fault can delay a message. Connections break sooner than this, and clogs are shorter.
+ */
 const maxFaultDelayMs = 30_000
-/** How long a message can wait on a narrow link: no round with such links lasts longer. */
+/** The longest time that a message can be queued on a low-bandwidth link, because no such round lasts longer. */
 const maxThrottleDelayMs = 600_000
 
-/** One part of the model. */
+/** A part of the model that checks the rules for one feature. */
 export interface SubModel {
-  /** Called with each fact of a process, before {@link Truth} takes it. */
+  /** Called for each fact from a process, before {@link RunGroundTruth} is updated with it. */
   onFact(fact: Fact, process: ProcessState): void
   onSettled(views: ReadonlyMap<ProcessState, PeerSnapshot>): void
 }
 
 /**
- * What really happened in a run: which processes ran, and which faults there were. A **round** lasts from one settled
- * state to the next. It is **calm** until its first fault. After that, `reach` and `holders` show what still must hold.
+ * Records what actually happened in a run: which processes ran, and which faults occurred. A **round** lasts from one
+ * settled state to the next. Once a round has had a fault, `reach` and `holders` determine which guarantees still
+ * apply.
  */
 export class RunGroundTruth {
   readonly world: World
-  /** Whether times are exact; see `Stage.isExact`. */
+  /** Whether time limits can be checked. See `Stage.hasExactTiming`. */
   readonly hasExactTiming: boolean
   readonly slowness: number
   readonly processes: ProcessState[] = []
@@ -38,9 +41,12 @@ export class RunGroundTruth {
   addedSeedAt = -Infinity
   settledAt = -Infinity
   isFaultFree = false
-  /** Whether it is calm, and no process has started or ended in this round. */
+  /** Whether this round has had no fault, and no process has started or exited in it. */
   isMembershipStable = false
-  /** Whether at some time in this round no insider ran. Believed keys are not handed over, so they may be lost. */
+  /**
+   * Whether at some point in this round no running process had all the settled data. If so, `believe` keys may be lost,
+   * because they aren't handed off.
+   */
   hadNoInsider = false
   hasClockSkew = false
   /** When a peer was first cut off or away in this round. */
@@ -58,7 +64,7 @@ export class RunGroundTruth {
     return this.world.udp && this.slowness === 1
   }
 
-  /** Whether a peer may have been taken for dead for so long that others no longer pass on its log. */
+  /** Whether a peer may have been considered dead for so long that other peers no longer relay its log. */
   mayBeForgotten(process: ProcessState): boolean {
     const forgetMs = Math.min(...this.world.profiles.map(({ forgetAfterMS }) => forgetAfterMS))
     const isBounded = this.world.profiles.some(({ maxPeers }) => maxPeers < this.processes.length)
@@ -66,12 +72,12 @@ export class RunGroundTruth {
     return !this.isFaultFree && !isSafe && (isBounded || this.now - this.settledAt >= forgetMs / 2)
   }
 
-  /** The longest time for which a peer may have been cut off in this round. */
+  /** The longest time that a peer may have been cut off in this round. */
   get separatedMs(): number {
     return Math.max(0, this.now - this.#separatedAt)
   }
 
-  /** Whether a process runs a release that is known to break a rule. */
+  /** Whether a process runs a release that is known to violate a rule. */
   isExcused(rule: Rule, { isPastRelease }: ProcessState): boolean {
     return isPastRelease && this.world.excusedInReleases?.includes(rule) === true
   }
@@ -80,18 +86,17 @@ export class RunGroundTruth {
     return this.processes.filter(({ isRunning }) => isRunning)
   }
 
-  /** The process that has this name, or had it last. */
+  /** Returns the latest process with this name, whether or not it is still running. */
   findByName(name: string): ProcessState | undefined {
     return this.processes.findLast((process) => process.name === name)
   }
 
-  /** For how long stalls and the network can have held back messages since a time, all together. */
+  /** Returns the maximum total time that stalls and the network can have delayed messages since `at`. */
   delaySince(at: number): number {
     const usualMs = this.hasExactTiming ? 20 * this.world.latencyMs[1] : 5_000
     return this.#delays.reduce((sum, { until, ms }) => sum + (until >= at ? ms : 0), usualMs)
   }
 
-  /** Whether a process has been running since before this round. */
   startedBeforeRound(process: ProcessState): boolean {
     return process.startedAt < this.settledAt
   }
@@ -165,7 +170,7 @@ export class RunGroundTruth {
     process.joinedAt = process.endedAt = process.goneAt = Infinity
     process.end = undefined
     this.isMembershipStable = false
-    // the first release sends a newcomer no list of what it must wait for
+    // Release 1.0.0 doesn't tell a joining peer which data it must wait for.
     if (process.seeds.length === 0 || this.running().some(({ isFirstRelease }) => isFirstRelease)) this.#onFault()
   }
 
@@ -213,12 +218,12 @@ export class RunGroundTruth {
   }
 }
 
-/** The process that made the value with this number. */
+/** Returns the process that created the value with this ID. */
 export function writerOf(truth: RunGroundTruth, id: number): ProcessState | undefined {
   return truth.processes[Math.floor(id / idsPerProcess) - 1]
 }
 
-/** The entry of a map, which is made if it is missing. */
+/** Returns a map's entry for `key`, creating it first if it is missing. */
 export function getOrCreate<K, V>(map: Map<K, V>, key: K, create: () => NoInfer<V>): V {
   let value = map.get(key)
   if (value === undefined) map.set(key, (value = create()))

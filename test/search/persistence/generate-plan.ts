@@ -1,4 +1,4 @@
-/** Draws rounds of writes and faults, each followed by a restart of the whole cluster. */
+/** Generates rounds of writes and faults, each followed by a restart of the whole cluster. */
 import { randomChance, pick, seededRandom, shuffle, type Random } from '../../../lib/common/pure/random.js'
 import { loweredPersistenceThresholds, loweredThresholds } from '../thresholds.js'
 import { dayMs, type Plan, type Step, type World } from './plan.js'
@@ -120,7 +120,9 @@ class PersistenceStepGenerator {
     }
   }
 
-  /** Leaves a write that other peers can only get from the file. */
+  /**
+   * Saves a write during a partition and kills the writer, so that other peers can only get the write from its file.
+   */
   #orphanWrite(peer: number): void {
     this.#steps.push({ op: 'partition', peers: [peer] })
     this.#addWrite(peer)
@@ -154,7 +156,9 @@ class PersistenceStepGenerator {
     this.#steps.push({ op: this.#oneOf('kill', 'powerOff', 'powerOff'), peer })
   }
 
-  /** Most pauses last only a few disk operations, so that the next step interrupts a load, a save or a compaction. */
+  /**
+   * Delays usually last only a few disk operations, so that the next step interrupts a load, a save or a compaction.
+   */
   #addDelay(): void {
     const ms = this.#random.below(10 * this.#oneOf(0.1, 2, 10, 10, 30, 200, 1_500)) / 10
     if (ms > 0) this.#steps.push({ op: 'wait', ms })

@@ -2,12 +2,12 @@ import type { Random } from '../../../lib/common/pure/random.js'
 import { Disk } from '../../../simulation/world/disk.js'
 import { MinimumState } from './model.js'
 
-/** A disk, and what the processes that share it have been promised. */
+/** A disk, and the data that is guaranteed to be on it for the processes that share it. */
 export class DiskHost {
   readonly disk: Disk
   /** Everything that `flushShared()` or `stop()` has confirmed on this disk. */
   readonly confirmed = new MinimumState()
-  /** What each dead process had confirmed. */
+  /** The data that each dead process had confirmed. */
   readonly orphans: { readonly diedAt: number; readonly confirmed: MinimumState }[] = []
   #fullUntil = -Infinity
 

@@ -1,27 +1,27 @@
 import type { FindingCollector } from '../findings.js'
 import type { Rule } from './rules.js'
 
-/** A TTL travels as time left, so a message that a partition or a stall holds up extends it. */
+/** A TTL is sent as the time remaining, so it is extended when a partition or a stall delays the message. */
 const lateExpiryMs = 60_000
-/** Lifetimes are rounded whenever they are sent or saved. */
+/** TTLs are rounded whenever they are sent or saved. */
 const roundingMs = 100
 
 /** One write to a map. */
 export interface Write {
-  /** The names of the map and the key. */
+  /** The map name and the key, separated by a slash. */
   readonly key: string
   /** Unique to this write; undefined for a deletion. */
   readonly value: string | undefined
   /** The timestamp that the writer assigned. The main search checks that timestamps order writes correctly. */
   readonly stamp: number
   readonly at: number
-  /** When it becomes a tombstone; Infinity if never. */
+  /** When the write becomes a tombstone, or Infinity if it never does. */
   readonly endsAt: number
   readonly tombstoneMs: number
   readonly agesInDowntime: boolean
 }
 
-/** What a program reads through the public API. */
+/** The state that a program reads through the public API. */
 export interface PersistenceView {
   readonly values: ReadonlyMap<string, string>
   readonly counts: ReadonlyMap<string, number>
@@ -47,7 +47,7 @@ export class MinimumState {
 export class PersistenceModel {
   /** The sum of all additions, by counter. */
   readonly added = new Map<string, number>()
-  /** The periods in which no peer ran. */
+  /** The periods in which no peer was running. */
   readonly downtimes: { readonly from: number; readonly to: number }[] = []
   readonly clockJumps: { readonly at: number; readonly ms: number }[] = []
   readonly #writes = new Map<string, Write[]>()
@@ -67,7 +67,7 @@ export class PersistenceModel {
     return this.#writes.get(key) ?? []
   }
 
-  /** The write that a value came from. */
+  /** Returns the write that a value came from. */
   sourceOf(key: string, value: string | undefined): Write | undefined {
     return value === undefined ? undefined : this.writesOf(key).find((write) => write.value === value)
   }
@@ -91,7 +91,7 @@ export class PersistenceModel {
       const candidates = this.writesOf(key).filter(({ stamp }) => stamp >= least.stamp)
       const rule = least.endsAt <= now ? 'staysDeleted' : 'survives'
       const holds = candidates.some((write) => (read === undefined ? this.#earliestEnd(write) <= now : write === read))
-      // Only another peer can bring back a replaced value. A peer's own files never may.
+      // Only another peer may restore an overwritten value. A peer's own files must never do so.
       const isFromOwnFile = this.#hasOnePeer && read !== undefined && read.at < least.at
       const isExcused = !holds && !isFromOwnFile && candidates.some((write) => this.#mayHaveLostTombstone(write, now))
       if (isExcused) tally.addAll('excused', { [rule]: 1 })
@@ -99,7 +99,7 @@ export class PersistenceModel {
     }
   }
 
-  /** Once a tombstone is forgotten, any older copy of its key may return. */
+  /** Whether a write's tombstone may have been dropped, after which any older copy of its key may reappear. */
   #mayHaveLostTombstone(write: Write, now: number): boolean {
     const endedAt = this.#earliestEnd(write)
     let ageMs = now - endedAt
@@ -112,7 +112,10 @@ export class PersistenceModel {
     return write.endsAt - roundingMs - (write.value === undefined ? 0 : this.#jumpedMs(write, 1))
   }
 
-  /** How far clocks have jumped in one direction since a write. Only the wall clock can measure downtime. */
+  /**
+   * Returns how far clocks have jumped in one direction since a write. This matters because downtime is measured with
+   * the wall clock.
+   */
   #jumpedMs(write: Write, direction: 1 | -1): number {
     return this.clockJumps.reduce((sum, { at, ms }) => sum + (at >= write.at ? Math.max(0, direction * ms) : 0), 0)
   }

@@ -16,7 +16,7 @@ const settleMs = 15_000
 /** A call that is pending for this long is treated as hung. */
 const callTimeoutMs = 60_000
 
-/** The place of one peer, which successive processes fill. */
+/** One peer's machine and settings, which are reused by each process that runs that peer. */
 interface PeerSlot {
   readonly machine: Machine
   readonly host: DiskHost
@@ -25,7 +25,7 @@ interface PeerSlot {
   program?: PersistenceProgram | undefined
 }
 
-/** Performs the steps of a plan on virtual time. */
+/** Performs the steps of a plan in virtual time. */
 export class PersistenceOperator {
   readonly time = new VirtualTime()
   readonly lines: string[] = []

@@ -14,7 +14,7 @@ export interface World {
 
 export const dayMs = 86_400_000
 
-/** The maps of every program, with their `deletionMS`. */
+/** The maps that every program opens, each with its `deletionMS` option. */
 export const deletionMsByMap = { plain: undefined, brief: 30_000 } as const
 
 export type MapName = keyof typeof deletionMsByMap

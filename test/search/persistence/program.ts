@@ -19,7 +19,7 @@ import type { Rule } from './rules.js'
 
 /** A running peer merges the file of a dead process within this time. */
 const adoptionMs = 300_000
-/** A call can share the outcome of a save that was already failing. */
+/** A call made this soon after the disk was freed can still share the result of a save that was already failing. */
 const sharedFailureMs = 100
 
 export interface PersistenceSetup {
@@ -46,13 +46,13 @@ export class PersistenceProgram {
   readonly #peer: Telepathine
   readonly #writerIds: WriterIdWatcher
   readonly #maps: Record<MapName, SharedMap<string>>
-  /** What the peer must hold: its own writes, and whatever was confirmed on its disk before it started. */
+  /** The data that the peer must have: its own writes, and whatever was confirmed on its disk before it started. */
   readonly #minimumState = new MinimumState()
   readonly #confirmed = new MinimumState()
   #state: 'new' | 'starting' | 'ready' | 'stopped' | 'dead' = 'new'
   #readyAt = Infinity
   #stops = 0
-  /** The number of the latest stop that confirmed its data. */
+  /** The value of `#stops` for the latest `stop()` call that confirmed its data. */
   #savedStop = 0
   #writes = 0
 
@@ -93,7 +93,7 @@ export class PersistenceProgram {
       else if (command.op === 'add') this.#add()
       else this.#stop()
     } catch (error) {
-      // A start waits for the previous stop to finish.
+      // A restart waits for the previous `stop()` to finish, so writes can still be rejected.
       this.#checkError(command.op, error, errorCodeOf(error) === 'ERR_STOPPED' && this.pending.includes('stop()'))
     }
   }
@@ -103,7 +103,7 @@ export class PersistenceProgram {
     this.#setup.host.orphans.push({ diedAt: this.#clock.now(), confirmed: this.#confirmed })
   }
 
-  /** Checks what the peer reads now. `expected` is what it must have received from others. */
+  /** Checks the peer's current state. `expected` is the data that it must have received from other peers. */
   inspect(expected = new MinimumState()): void {
     const { host, model, label, persists } = this.#setup
     const now = this.#clock.now()
@@ -113,7 +113,7 @@ export class PersistenceProgram {
     model.checkView(label, this.#view(), this.#minimumState.merge(expected), now)
   }
 
-  /** Everything that the peer holds now, including what it has received. */
+  /** Returns all the data that the peer currently has, including what it received from other peers. */
   currentState(): MinimumState {
     const { model } = this.#setup
     const floor = new MinimumState().merge(this.#minimumState)
@@ -136,7 +136,7 @@ export class PersistenceProgram {
     return { values, counts: new Map(names.map((name) => [name, this.#peer.counter(name).value])) }
   }
 
-  /** The public API shows neither timestamps nor tombstones. */
+  /** Returns a map's internal table, because the public API doesn't expose timestamps or tombstones. */
   #table(map: string): Table | undefined {
     return (getPeerPort(this.#peer).getInstance(SharedRegistry) as SharedRegistry).tables.peer.gossip.tables.known(
       'M',
@@ -169,7 +169,10 @@ export class PersistenceProgram {
     this.#minimumState.add(write)
   }
 
-  /** In the common counter, a lost addition could hide a doubled one. So each process also has a counter to itself. */
+  /**
+   * Increments the shared counter and a per-process one, because in the shared counter a lost increment could mask a
+   * duplicate.
+   */
   #add(): void {
     const { model, label } = this.#setup
     for (const name of ['total', `count of ${label}`]) {
@@ -255,7 +258,7 @@ export class PersistenceProgram {
 
   #checkError(what: string, error: unknown, isExpected: boolean): void {
     const { findings, log, label } = this.#setup
-    // Promises of a killed process still settle, so its start can continue and fail to bind.
+    // A killed process's promises still settle, so its startup can continue and then fail to bind.
     if (this.#state === 'dead') return
     const message = `${label}: ${what} fails: ${errorReason(error)}`
     log(message)

@@ -2,7 +2,7 @@ import t from 'tap'
 import { AgreementCheck, agreementTimeoutMs } from '../../../simulation/checks/agreement.js'
 import { CheckHarness } from '../fixtures/harness.js'
 
-/** Two peers, each with a number that only rises. */
+/** Two peers, each with a number that only increases. */
 class Pair {
   readonly known = { observer: 0, owner: 0 }
   isCut = false
@@ -22,7 +22,7 @@ class Pair {
     return index === 0 ? this.known.observer : this.known.owner
   }
 
-  /** Time passes, with a sweep each second. */
+  /** Advances time by `ms`, running the check once per second. Returns the violations. */
   waits(ms: number, eachSecond = (): void => {}): string[] {
     const { harness } = this
     for (const untilMs = harness.nowMs + ms; harness.nowMs < untilMs; harness.nowMs += 1_000) {

@@ -4,11 +4,11 @@ import { CheckHarness } from '../fixtures/harness.js'
 
 interface Harness {
   readonly found: readonly string[]
-  /** The owner adds to its share, and the others do not know it yet. */
+  /** Increments the owner's share, without replicating it yet. */
   add(amount: number): void
-  /** The observer reads other shares. */
+  /** Sets the shares that the observer sees, and runs the check. */
   reads(shares: Readonly<Record<string, number>>): void
-  /** What the observer lacks of the owner's shares. */
+  /** Returns the owner's share that the observer hasn't caught up with, if any. */
   lacks(): string | undefined
 }
 

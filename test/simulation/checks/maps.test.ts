@@ -9,7 +9,7 @@ interface Harness {
   reads(next: MapReading): void
 }
 
-/** A check of one key, with a reading that the test changes. */
+/** Sets up the map check for one key, whose observed value the test controls. */
 function harness(): Harness {
   let reading: MapReading = { id: undefined, stamp: 0 }
   const c = new CheckHarness((context) => new SharedMapsCheck(context, () => reading))
@@ -77,7 +77,10 @@ t.test('catches a value that outlives its lifetime', async (t) => {
   t.strictSame(c.found, ['expired values stay away'])
 })
 
-/** The observer reads a lasting value with the stamp 5, and then the end of a rival that another peer has written. */
+/**
+ * Makes the observer read a value with timestamp 5 and no TTL, and then the expiry or deletion of a competing write
+ * from another peer.
+ */
 function losesTo(rival: Partial<MapWrite>): Harness {
   const c = harness()
   c.write({ stamp: 5, deadlineMs: 0, ...rival })

@@ -1,4 +1,4 @@
-/** Fixed seeds that have never failed. Those that once failed are in `chaos.long.test.ts`. */
+/** Runs fixed seeds that have never failed. Regression seeds are in `chaos.long.test.ts`. */
 import t from 'tap'
 import { chaos } from '../../../simulation/scenarios/chaos.js'
 import { hasPassed, formatReplayCommand } from '../../../simulation/scenarios/shrink.js'

@@ -4,7 +4,7 @@ import type { Scenario } from '../../../simulation/scenarios/scenario.js'
 import { hasPassed, formatReplayCommand } from '../../../simulation/scenarios/shrink.js'
 import { defaultSettings } from '../fixtures/settings.js'
 
-/** Seeds that failed before a fix. They ran without the message fuzzer. */
+/** Regression seeds, which originally failed without the message fuzzer. */
 const seeds = [2, 5, 7, 9, 16, 20, 1020, 1130, 1164, 1172, 2012, 3054, 3057, 5051, 10501]
 
 for (const seed of seeds) {
@@ -16,7 +16,10 @@ for (const seed of seeds) {
   })
 }
 
-/** Runs with all kinds of step, and the number of peers unless the seed chooses it. Add each seed that fails. */
+/**
+ * Regression runs with all step kinds enabled: the scenario, the seed, and optionally the number of peers. Add every
+ * seed that fails.
+ */
 const runs: readonly (readonly [Scenario, number, number?])[] = [
   [signed, 9],
   [signed, 23],

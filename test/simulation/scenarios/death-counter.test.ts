@@ -3,7 +3,7 @@ import type { Telepathine } from '../../../lib/telepathine.js'
 import { DeathCounter } from '../../../simulation/scenarios/death-counter.js'
 import { Simulation } from '../../../simulation/simulation.js'
 
-/** Four peers, of which the first is the sick one. */
+/** Starts four peers, and tracks drops with the first as the faulty peer. */
 async function counted(): Promise<{ sim: Simulation; drops: DeathCounter }> {
   const sim = new Simulation({ peers: 4 })
   await sim.run(2_000)

@@ -12,7 +12,7 @@ t.test('without loss, the bytes moved for each new byte agree with the bytes tha
 })
 
 t.test('the links limit the updates that reach the other peers', async (t) => {
-  // Each peer writes 100 values of 1 kB a second for 29 others, and its link carries 69 of them.
+  // Each peer writes 100 values of 1 kB per second for 29 readers, but its link has capacity for only 69.
   const { figures, isConverged } = overload.run({ seed: 1, peers: 30, seconds: 0.2, loss: 0 }, () => {})
   const spread = Number(figures.spreadPerPeerPerSecond)
   t.ok(spread < 75, `${spread} updates a second`)

@@ -9,7 +9,7 @@ import { defaultSettings } from '../fixtures/settings.js'
 
 const run = (seed: number): Outcome | Promise<Outcome> => maps.run({ ...defaultSettings, seed }, () => {})
 
-/** Whether a planted fault violates an invariant in one of the first runs. */
+/** Whether any of the first 20 seeds violates the named invariant. */
 async function isViolated(name: string): Promise<boolean> {
   for (let seed = 1; seed <= 20; seed++) {
     if ((await run(seed)).violations.some(({ invariant }) => invariant === name)) return true
@@ -17,7 +17,10 @@ async function isViolated(name: string): Promise<boolean> {
   return false
 }
 
-/** Replaces a method until the test ends. `t.intercept` takes a stack trace at each call, which is too slow here. */
+/**
+ * Replaces a method until the test ends. `t.intercept` is too slow here, because it captures a stack trace on each
+ * call.
+ */
 function plant<T, K extends keyof T>(t: Test, prototype: T, name: K, faulty: T[K]): void {
   const sound = prototype[name]
   prototype[name] = faulty

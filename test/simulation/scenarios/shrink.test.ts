@@ -5,7 +5,7 @@ import { defaultSettings } from '../fixtures/settings.js'
 
 const asked: Settings = { ...defaultSettings, seed: 5 }
 
-/** Fails from 40 steps on, unless `pause` is omitted. */
+/** A fake scenario that fails with 40 or more steps, unless `pause` steps are disabled. */
 const scenario: Scenario = {
   name: 'chaos',
   about: '',

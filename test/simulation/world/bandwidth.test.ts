@@ -19,7 +19,7 @@ function sendSegments(from: TestHost, to: TestHost, segments: number): void {
   from.transport.sendFrame(to.machine.name, [new Uint8Array(segments * 1_400)])
 }
 
-/** With its headers, the datagram takes 5 ms at {@link rate}. */
+/** Sends a datagram that takes 5 ms at {@link rate}, including its headers. */
 function sendDatagram(from: TestHost, to: TestHost): void {
   from.transport.sendDatagram(to.machine.name, [new Uint8Array(692)])
 }

@@ -41,7 +41,7 @@ class Host {
   }
 }
 
-/** The distinct results of 100 seeds. */
+/** Runs `run` with 100 seeds, and returns the distinct results. */
 async function outcomes(run: (host: Host) => Promise<string>): Promise<string[]> {
   const results = await Promise.all(Array.from({ length: 100 }, (_, seed) => run(new Host(seed))))
   return [...new Set(results)].toSorted()

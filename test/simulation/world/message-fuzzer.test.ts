@@ -50,7 +50,7 @@ long('random bytes after a valid header cause no exception and no large allocati
   for (let i = 0; i < 20_000; i++) {
     const head = pick(dice, heads) ?? new Uint8Array(0)
     const bytes = new Uint8Array(head.length + dice.below(200))
-    // lengths and counts are small numbers or, with the first bit set, huge ones
+    // Mix in small bytes, which decode as small lengths and counts, whereas a set high bit yields huge ones.
     for (let at = head.length; at < bytes.length; at++) bytes[at] = dice.below(dice.below(2) === 0 ? 16 : 256)
     bytes.set(head)
     const before = process.memoryUsage().arrayBuffers

@@ -7,7 +7,7 @@ function queueOf(sizes: readonly number[]): SendQueue {
   return queue
 }
 
-/** Empties the queue. Returns the sizes of its frames, in the order of their last chunks. */
+/** Drains the queue, and returns the frame sizes in the order that the frames complete. */
 function order(queue: SendQueue): number[] {
   const sizes: number[] = []
   for (; queue.first !== undefined; queue.shift()) if (queue.first.frame) sizes.push(queue.first.frame.length)

@@ -35,7 +35,10 @@ t.test('beside a server of 1.1.0, clients recover between new servers only', asy
     for (const server of servers) server.emit('news', text)
     await until(() => atOther.length === count + 3)
   }
-  /** Returns whether the client has recovered, and its packets since the loss of the connection. */
+  /**
+   * Reconnects the client to `uri`. Returns whether it recovered, and how many packets it has received since it was
+   * disconnected.
+   */
   const move = async (uri: string): Promise<unknown[]> => {
     client.io.reconnection(false)
     client.io.engine.close()

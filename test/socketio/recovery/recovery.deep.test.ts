@@ -1,4 +1,7 @@
-/** `recovery.deep.test.ts [seed]`: real processes and real clients. The seed repeats the choices, not their timing. */
+/**
+ * Tests recovery with real processes and clients. Usage: `recovery.deep.test.ts [seed]`. The seed reproduces the random
+ * choices, but not their timing.
+ */
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { io } from 'socket.io-client'
@@ -22,11 +25,11 @@ interface Process {
   readonly url: string
 }
 
-/** Three servers that send ticks, and 200 clients that lose connections by chance and return to any server. */
+/** Three servers that emit ticks, and 200 clients that randomly disconnect and reconnect to any server. */
 class Site {
   readonly all: Process[] = []
   readonly live = new Set<Process>()
-  /** For each client, its packets. A connection that did not recover begins a new list. */
+  /** Each client's packets, with a new list for each connection that didn't recover. */
   readonly clients: Tick[][][] = []
   recovered = 0
   readonly #t: Test
@@ -71,7 +74,10 @@ class Site {
     return server
   }
 
-  /** Lets the clients settle, and the live servers send their last ticks. Returns the flaws. */
+  /**
+   * Waits for the clients to reconnect, then has the live servers emit their last ticks. Returns any violations of the
+   * recovery guarantee.
+   */
   async end(): Promise<string[]> {
     await sleep(3_000)
     clearInterval(this.#drops)
@@ -82,7 +88,7 @@ class Site {
     await until(() => [...this.live].every(({ script }) => script.lines.length === 2))
     const last = [...this.live].map(({ sender, script }): Tick => [sender, Number(script.lines[1])])
     const flaws = (): string[] => this.clients.flatMap((runs, i) => flawsOf(runs, last).map((flaw) => `${i}: ${flaw}`))
-    // after the limit, the flaws say more than the error
+    // Ignores a timeout, because the list of violations is more informative than the error.
     await until(() => flaws().length === 0).catch(() => undefined)
     return flaws()
   }
@@ -92,7 +98,7 @@ class Site {
     const options = { transports: ['websocket'], forceNew: true, reconnectionDelay: 100, reconnectionDelayMax: 300 }
     const socket = io(any(this.live).url, options)
     socket.io.on('reconnect_attempt', () => Object.assign(socket.io, { uri: any(this.live).url }))
-    // the packets of a new connection are emitted before its event `connect`
+    // The client emits a new connection's packets before its `connect` event.
     let early: Tick[] | undefined = []
     socket.on('tick', (tick: Tick) => (early ?? runs.at(-1)!).push(tick))
     socket.on('disconnect', () => (early = []))

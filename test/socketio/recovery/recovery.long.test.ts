@@ -1,4 +1,4 @@
-/** `recovery.long.test.ts [first seed] [count]` */
+/** Usage: `recovery.long.test.ts [first seed] [count]` */
 import t from 'tap'
 import { underFault } from './fixtures/deploy.js'
 

@@ -8,7 +8,7 @@ import { type Options, VirtualClient, VirtualCluster, VirtualServer } from './fi
 
 type Setup = [VirtualCluster, VirtualClient, VirtualServer, VirtualServer, VirtualServer]
 
-/** Three servers, and a client of the first that is in the room `red`. */
+/** Creates three servers, and a client that is connected to the first one and has joined the room `red`. */
 async function setup(options: Options = {}): Promise<Setup> {
   const cluster = new VirtualCluster(3, options)
   await cluster.sim.run(1_000)

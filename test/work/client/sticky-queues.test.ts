@@ -6,7 +6,10 @@ import { Crew } from '../fixtures/crew.js'
 const byKey = { select: { key: 'account 7' } }
 const upTo = (count: number): number[] => Array.from({ length: count }, (_, n) => n)
 
-/** Peers 0 and 1 call. Peers 2 to 4 serve `apply`, which takes `takesMs` and throws for a negative number. */
+/**
+ * Creates a cluster in which peers 0 and 1 are callers and peers 2 to 4 serve `apply`. The handler runs for `takesMs`
+ * and throws if its input is negative.
+ */
 async function workshop(options: ServeOptions = {}, takesMs = 20, seed = 1) {
   const crew = await Crew.of(5, { seed })
   const begun: { n: number; worker: number }[] = []

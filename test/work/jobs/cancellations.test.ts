@@ -54,7 +54,7 @@ t.test('the outcome of a cancelled job is reported when its handler has ended', 
   )
   const token = await crew.work(0).enqueue('tidy')
   await sim.run(100)
-  // also while its service is being withdrawn
+  // This must also hold while the service is being withdrawn.
   void withdraw({ grace: 60_000 })
   for (const at of [0, 1])
     crew

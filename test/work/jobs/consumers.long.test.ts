@@ -1,4 +1,4 @@
-/** Workers of earlier releases share a queue with these sources. */
+/** Tests workers from earlier releases that share a queue with the current version. */
 import t from 'tap'
 import { openQueue } from '../../../lib/work/index.js'
 import { fileMs } from '../../fixtures/limits.js'
@@ -28,7 +28,7 @@ for (const { version, commit } of besideReleases) {
       const third = await work.enqueue('tick', '', { key: 'third', after: [second] })
       work.serve('own', () => work.peek(first), { durable: true })
       t.ok(await work.outcome(second), 'its predecessor was done')
-      // 1.0.0 cannot read a job with predecessors
+      // Release 1.0.0 can't decode a job that has dependencies.
       if (version === '1.0.0') await t.rejects(work.outcome(third), { code: 'ERR_VALUE' })
       else await work.outcome(third)
       const expected = version === '1.0.0' ? ['ready', 'first'] : ['ready', 'first', 'third']

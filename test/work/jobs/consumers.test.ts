@@ -9,7 +9,7 @@ import { forEver, queuedCrew } from '../fixtures/simulated.js'
 const enqueueAll = <T>(count: number, enqueue: (n: number) => Promise<T>): Promise<T[]> =>
   Promise.all(Array.from({ length: count }, (_, n) => enqueue(n)))
 
-/** The most times that lie within one second. */
+/** Returns the maximum number of timestamps in any one-second window. */
 function mostInASecond(times: readonly number[]): number {
   return Math.max(...times.map((from) => times.filter((time) => time >= from && time < from + 1_000).length))
 }

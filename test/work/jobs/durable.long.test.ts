@@ -16,7 +16,7 @@ import type { WorkerReport } from '../fixtures/worker-process.js'
 
 t.setTimeout(fileMs)
 
-/** A process that runs jobs of the queue and reports what it does. */
+/** A child process that runs jobs from the queue and reports its activity. */
 class WorkerProcess {
   readonly child: ChildProcess
   readonly reports: WorkerReport[] = []
@@ -58,7 +58,7 @@ t.test('another worker runs the job of a killed worker at once; a blocked worker
   const waits = await work.enqueue('wait', 'a')
   await until(() => [first, second].some(({ reports }) => reports.some(({ what }) => what === 'began')))
   const [holder, other] = first.reports.some(({ what }) => what === 'began') ? [first, second] : [second, first]
-  // a stopped process does not answer, so the other peers take it for dead
+  // A frozen process doesn't respond, so the other peers declare it dead.
   holder.signal('SIGSTOP')
   await until(() => peer.deadPeers().length === 1)
   t.equal(await work.peek(waits), undefined)
@@ -82,7 +82,7 @@ t.test('a synchronous handler keeps its job while it blocks the event loop', asy
   const { peer, work } = await peerWith(t, await openQueue(url))
   const [first, second] = [new WorkerProcess(t, url, peer.name), new WorkerProcess(t, url, peer.name)]
   await Promise.all([first, second].map((each) => until(() => each.reports.length > 0)))
-  // longer than it takes until the other peers count it as dead
+  // Block for long enough that the other peers declare the worker dead.
   const token = await work.enqueue('block', 4_500)
   const pid = await work.outcome(token)
   const begun = [...first.reports, ...second.reports].filter(({ what }) => what === 'began')

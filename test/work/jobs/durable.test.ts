@@ -15,7 +15,7 @@ function denied(message: string): TelepathineError {
   return new TelepathineError('ERR_DENIED', message)
 }
 
-/** A queue whose deliveries are all doubtful. */
+/** Creates a queue that marks every delivery as a possible redelivery. */
 function doubtful(): Queue {
   const engine = new ManualEngine()
   const consume = engine.consume.bind(engine)
@@ -203,7 +203,7 @@ t.test('a wait for an outcome fails when its dispatcher stops or the queue is cl
   await late.stop()
 })
 
-/** A peer on virtual time, with an engine that the test controls. */
+/** Creates a simulated peer whose queue engine is controlled by the test. */
 async function crewWith(): Promise<{ crew: Crew; engine: ManualEngine; queue: Queue; work: Dispatcher }> {
   const engine = new ManualEngine()
   const queue = new Queue('manual', engine)

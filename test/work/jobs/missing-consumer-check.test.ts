@@ -4,7 +4,7 @@ import { warningsOf } from '../../fixtures/warnings.js'
 import { World } from '../../fixtures/world.js'
 import { forEver } from '../fixtures/simulated.js'
 
-/** A producer that serves `mail` without `durable: true`. */
+/** Starts a producer that serves `mail` without `durable: true`. */
 async function setUp() {
   const world = new World()
   const queue = await openQueue('memory:')
@@ -14,7 +14,7 @@ async function setUp() {
   }
   const { peer, work } = await add()
   const withdraw = work.serve('mail', String)
-  /** The warnings about the option that `run` causes within 10 s. */
+  /** Returns the warnings about a missing `durable: true` that `run` causes within 10 s. */
   const warnings = async (run: () => Promise<unknown>): Promise<string[]> => {
     const all = await warningsOf(() => world.settle(run()).then(() => world.run(10_000)))
     return all.filter((text) => text.includes('durable: true'))

@@ -10,7 +10,7 @@ import { MemoryQueue } from '../../../lib/work/queues/memory-queue.js'
 import { until } from '../../fixtures/until.js'
 import { warningsOf } from '../../fixtures/warnings.js'
 
-/** A peer with a queue of its own, whose only job has lost two workers. */
+/** Creates a peer with its own queue, which holds one job that has been interrupted by two worker crashes. */
 async function withQuarantinedJob(t: Test) {
   const store = new MemoryQueueState(60_000)
   const [peer, queue] = [await new Telepathine(0).start().ready(), new MemoryQueue(store)]

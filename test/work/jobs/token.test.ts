@@ -11,7 +11,7 @@ t.test('each token is unique and has 24 letters, digits, - and _', (t) => {
 t.test('a token is random after its time', (t) => {
   const ends = Array.from({ length: 2_000 }, () => newToken(7).slice(8))
   for (let at = 0; at < 16; at++) {
-    // each of 64 digits has been at each place: the chance that one is missing is below 1e-10
+    // All 64 characters should occur at each position. The chance that one is missing is below 1e-10.
     t.equal(new Set(ends.map((end) => end[at])).size, 64, `place ${at}`)
   }
   t.end()

@@ -11,7 +11,7 @@ const reads = {
   jobs: (work: Dispatcher) => work.jobs('it', { state: 'running' }),
 }
 
-/** A job that never finishes, on a worker without seeds. */
+/** Starts a worker without seeds and gives it a job that never finishes. */
 async function setUp() {
   const world = new World()
   const queue = await openQueue('memory:')
@@ -23,7 +23,7 @@ async function setUp() {
   worker.work.serve('it', forEver, { durable: true, concurrency: 1 })
   const token = await world.settle(worker.work.enqueue('it'))
   await world.run(100)
-  /** The progress warnings that `run` causes within 3 s. */
+  /** Returns the warnings about job progress that `run` causes within 3 s. */
   const warnings = async (run: () => Promise<unknown>): Promise<string[]> => {
     const all = await warningsOf(() => world.settle(run()).then(() => world.run(3_000)))
     return all.filter((text) => text.includes('progress'))

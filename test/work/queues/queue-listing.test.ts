@@ -5,7 +5,7 @@ import { Dispatcher, openQueue, Queue } from '../../../lib/work/index.js'
 import { Simulation } from '../../../simulation/index.js'
 import { World } from '../../fixtures/world.js'
 
-/** A queue in memory with a directory that the test supplies. */
+/** Creates an in-memory queue with a peer directory supplied by the test. */
 async function queueWith(directory: Partial<EngineDirectory>): Promise<Queue> {
   const { engine } = await openQueue('memory:')
   const whole = { announce: async () => undefined, peers: async () => [], localAddress: async () => undefined }
@@ -13,7 +13,7 @@ async function queueWith(directory: Partial<EngineDirectory>): Promise<Queue> {
 }
 
 t.test('peers that all found an empty list meet without waiting for their next look', async (t) => {
-  // The first look of each peer ends before it is listed, or after.
+  // Each peer's first lookup finishes either before or after its own registration.
   for (const lookMs of [1, 200]) {
     const world = new World()
     const listed: string[] = []

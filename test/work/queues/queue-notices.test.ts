@@ -8,7 +8,7 @@ import { long } from '../../fixtures/long.js'
 
 const nothing: QueueNotice = { services: [], tokens: [], locks: [], hasCancelled: false }
 
-/** Connects an engine to a peer that only records what it gets. */
+/** Connects a fake engine to the peer. The engine only records the notifications that it receives. */
 function engineOn(peer: Telepathine, process: string) {
   const received: QueueNotice[] = []
   const refused: string[] = []

@@ -8,7 +8,10 @@ import { fileMs } from '../../fixtures/limits.js'
 
 const [size, concurrency, taskMs, runMs] = [32, 2, 3_000, 60_000]
 
-/** Keeps all workers 80 % busy. Returns the mean wait in tasks, and the further messages of a peer in a second. */
+/**
+ * Runs all workers at 80% utilization. Returns the mean wait as a multiple of the mean task duration, and the overhead
+ * in messages per peer per second.
+ */
 async function balance(callers: number, select: 'p2c' | 'least-loaded' | 'random') {
   const sim = new Simulation({ peers: size, seed: 1 })
   const random = seededRandom(1)

@@ -1,7 +1,10 @@
 import t from 'tap'
 import { AdvertBudget } from '../../../lib/work/routing/advert-budget.js'
 
-/** Each worker has news in each second. Returns how many adverts each could send in the second minute. */
+/**
+ * Simulates workers whose load changes every second for four minutes. Returns how many advertisements each worker was
+ * allowed to send in the last two minutes.
+ */
 function advertsOf(workers: number, foreignPerSecond = 0): number[] {
   const budget = new AdvertBudget(() => workers)
   const all = Array.from({ length: workers }, () => ({ at: 0, count: 0 }))

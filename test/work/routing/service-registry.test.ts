@@ -1,10 +1,10 @@
-/** What callers know of the free slots of workers. */
+/** Tests how accurately callers track the free slots of workers. */
 import t from 'tap'
 import { defineEntity, Entities } from '../../../lib/entities/index.js'
 import { type CallOptions, Dispatcher } from '../../../lib/work/index.js'
 import { Simulation } from '../../../simulation/index.js'
 
-/** The peers 0 and 1 serve `resize` with four slots each. The others only call. */
+/** Creates a cluster in which peers 0 and 1 serve `resize` with four slots each. The other peers are only callers. */
 async function setting() {
   const sim = new Simulation({ peers: 4 })
   const work = sim.peers.map((peer) => new Dispatcher(peer)) as [Dispatcher, Dispatcher, Dispatcher, Dispatcher]
@@ -12,7 +12,7 @@ async function setting() {
     new Promise((resolve) => sim.peers[index]!.after(ms, () => resolve(index)))
   for (const index of [0, 1]) work[index]!.serve('resize', () => later(index, 100), { concurrency: 4 })
   await sim.run(2_000)
-  /** Makes as many calls as there are slots. Returns how many of them each worker has answered without a wait. */
+  /** Makes one call per slot in the cluster. Returns how many of these calls each worker completed without queueing. */
   const fill = async (caller: Dispatcher, options: CallOptions = {}): Promise<number[]> => {
     const answered = [0, 0]
     for (let i = 0; i < 8; i++) {
@@ -63,7 +63,7 @@ t.test("a caller uses the free slots of a worker beside its entities' listeners,
   await sim.run(2_000)
   waitIn(3, 20, 0)
   await sim.run(12_000)
-  // The reply to the first call reports all others. They are over before the next advert is due.
+  // The reply to the first call reports the other 20 as load, but they finish before the next advertisement is due.
   waitIn(2, 1, 10)
   waitIn(3, 20, 20)
   await sim.run(2_000)

@@ -2,7 +2,7 @@ import t from 'tap'
 import type { Clock } from '../../../lib/common/time/clock.js'
 import { RegistryWaiters } from '../../../lib/work/routing/waiters.js'
 
-/** A clock whose timers fire when the test says so. */
+/** Creates a clock whose timers the test fires manually. */
 function manualClock() {
   const timers: { readonly ms: number; readonly run: () => void }[] = []
   const after = (ms: number, run: () => void): (() => void) => {

@@ -17,7 +17,10 @@ function record(lastMs: number): ScheduleRecord {
   return { lastMs, gaps: [], service: undefined, definition, isPaused: false, token: undefined, issuedAt: 0 }
 }
 
-/** Two stores on one queue. The reader counts the records that it gets, and its answers can be held back. */
+/**
+ * Opens a writer and a reader on the same queue. The test can count the reader's record reads and delay their
+ * responses.
+ */
 async function opened(t: Test, count: number, { reportsChanges = true } = {}) {
   const queue = await openQueue('memory:')
   t.teardown(() => queue.close())

@@ -35,7 +35,7 @@ for (const { version, commit } of besideReleases) {
       t.equal(child.exitCode, null)
       const token = await work.enqueue('tick', undefined, { key: 'own' })
       await work.outcome(token)
-      // the worker's output takes another way than the outcome
+      // The worker's stdout can arrive later than the outcome.
       await until(() => lines.includes('own'))
     })
   }

@@ -9,7 +9,7 @@ import { runTicks } from '../fixtures/ticks.js'
 
 const dayMs = 86_400_000
 
-/** Serves a name. Returns the times of its jobs, as they begin. */
+/** Serves a job name. Returns an array that collects the scheduled time of each job as it starts. */
 function timesOf(work: Dispatcher, name: string): number[] {
   const times: number[] = []
   work.serve(name, (_, { key = '' }) => void times.push(Date.parse(key.slice(-24))), { durable: true })

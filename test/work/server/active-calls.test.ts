@@ -12,7 +12,7 @@ import { forEver } from '../fixtures/simulated.js'
 
 const free = { inflight: 0, heldBytes: 0, pending: 0 }
 
-/** Peer 1 serves `it`, one call at a time. */
+/** Creates a cluster in which peer 1 serves `it` with a concurrency of 1. */
 async function serving(handlerOf: (crew: Crew) => Handler, options: ServeOptions<never> = {}) {
   const crew = await Crew.of(2)
   crew.work(1).serve('it', handlerOf(crew), { concurrency: 1, ...options })
@@ -43,7 +43,7 @@ t.test('a source is closed and its slot freed, wherever it waits when the call e
       await sim.run(ms)
       await values.return()
       await sim.run(100)
-      // a generator that has not begun has nothing to clean up
+      // A generator that hasn't started never runs its `finally` block.
       t.has({ ...worker.stats, closed }, { ...free, closed: name === 'pieces' && ms === 3 ? 0 : 1 }, `${name} ${ms}`)
     }
   }
@@ -79,7 +79,7 @@ t.test('a stream that may finish without its caller does not wait for credit', a
 
 long('a source that may finish without its caller is closed when it falls silent', async (t) => {
   for (const kind of ['stream', 'request'] as const) {
-    // the handler returns its source before the caller is lost, or afterwards
+    // The handler returns its source either before or after the caller is lost.
     for (const returnsMs of [1, 1_000]) {
       const source = new EventEmitter()
       let isClosed = false

@@ -8,7 +8,7 @@ import { RPCServer } from '../../../lib/work/server/server.js'
 import { Service } from '../../../lib/work/server/service.js'
 import { Crew } from '../fixtures/crew.js'
 
-/** A port with a clock of its own, whose adverts are refused while `isOverloaded`. */
+/** A fake peer port with its own clock. It rejects advertisements while `isOverloaded` is set. */
 class FakePort {
   readonly name = 'a:1'
   readonly isRunning = true
@@ -35,7 +35,7 @@ class FakePort {
     return !this.isOverloaded
   }
 
-  /** Advances the clock by 10 ms a step. */
+  /** Advances the clock in steps of 10 ms. */
   run(ms: number): void {
     for (const end = this.#now + ms; this.#now < end; this.#now += 10) {
       const due = [...this.#timers].filter(({ at }) => at <= this.#now)

@@ -8,7 +8,9 @@ import { StartQueue } from '../../../lib/work/server/start-queue.js'
 import { long } from '../../fixtures/long.js'
 import { Crew, type Watched } from '../fixtures/crew.js'
 
-/** A worker whose handler takes the milliseconds that `msOf` returns. Only finished work counts. */
+/**
+ * Starts a worker whose handler runs for `msOf(input)` milliseconds. It calls `done` only if the call was not aborted.
+ */
 async function worker(
   concurrency: number,
   heeds: boolean,

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { StatusChangeDetector } from '../../../lib/work/server/status-change-detector.js'
 
-/** The surprise of the last status, after a minute of others. */
+/** Feeds the detector one minute of `usual` statuses, then returns the change score of `last`. */
 function surpriseOf(usual: (second: number) => unknown, last: unknown): number {
   const surprise = new StatusChangeDetector()
   for (let second = 0; second < 60; second++) surprise.record(usual(second))

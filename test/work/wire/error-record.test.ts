@@ -4,7 +4,7 @@ import { RemoteError } from '../../../lib/work/errors.js'
 import { encodeErrorRecord, readErrorRecord, toErrorRecord } from '../../../lib/work/wire/error-record.js'
 import { decodeValue, encodeValue, toOwnedBytes } from '../../../lib/common/codec/values.js'
 
-/** What is left of something that was thrown when it arrives, within so many bytes. */
+/** Encodes a thrown value within the size limit and decodes it. Returns the error as the caller would see it. */
 function sent(thrown: unknown, maxBytes = 1 << 20): RemoteError {
   const bytes = encodeErrorRecord(toErrorRecord(thrown, false), (record) => toOwnedBytes(encodeValue(record, maxBytes)))
   return new RemoteError(readErrorRecord(decodeValue(bytes)), 'a:1')
@@ -73,13 +73,13 @@ t.test('the stack of an error stays in the process, wherever the error is in the
     Object.entries(wrappers).flatMap(([place, wrap]) => {
       const text = bytesOf(wrap(inner), false)
       const leaks = / {2}at |error-record\.test|evalmachine|node:|stack trace/.test(text)
-      // data that refers to itself cannot be sent
+      // Circular data can't be encoded, so this combination is expected to lose the message.
       const isLost = !text.includes('no funds') && `${kind} ${place}` !== 'circle data'
       return leaks || isLost ? [`${kind} in ${place}: ${text}`] : []
     }),
   )
   t.strictSame(wrong, [])
-  // Versions of Node.js break the line in different places.
+  // Node.js versions wrap the line at different places.
   t.equal(sent({ error, status: 402 }).message.replaceAll(/\s+/g, ' '), '{ error: [Error: no funds], status: 402 }')
   t.match(bytesOf({ error }, true), /error-record\.test/)
   t.end()

@@ -22,7 +22,7 @@ function recordingSender(now = () => 0) {
 }
 
 const value = (bytes: number): Uint8Array => new Uint8Array(bytes).map((_, i) => i)
-/** Runs at once what is to run soon. */
+/** A clock that runs `soon` callbacks synchronously. */
 const clock = {
   soon: (run: () => void) => {
     run()
@@ -64,7 +64,10 @@ t.test('the sender keeps to its window and takes turns between values', async (t
   t.ok(sent.length < 70, 'a receiver that acknowledges more than was sent gains nothing')
 })
 
-/** Sends a value over a connection with this round trip and rate. Returns the most bytes that were on their way. */
+/**
+ * Sends a value over a simulated connection with the given round-trip time and bandwidth. Returns the peak number of
+ * unacknowledged bytes.
+ */
 function mostUnacked(roundTripMs: number, bytesPerMs: number): number {
   let now = 0
   const { sender, sent } = recordingSender(() => now)

@@ -6,7 +6,7 @@ import { Crew } from '../fixtures/crew.js'
 
 const dayMs = 86_400_000
 
-/** Peer 0 serves, and peer 1 has a call under way there. */
+/** Creates a cluster in which peer 1 has a call in flight to peer 0. */
 async function calling() {
   const crew = await Crew.of(2)
   const serve = (work: Dispatcher): void => {

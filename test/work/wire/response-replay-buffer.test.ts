@@ -8,7 +8,7 @@ import { maxSilenceMs } from '../../../lib/work/wire/unresponsive-peer-monitor.j
 import { Crew } from '../fixtures/crew.js'
 import { forEver } from '../fixtures/simulated.js'
 
-/** Resets the connection of two peers. New ones work. */
+/** Resets the connection between peers 0 and 1, but lets them reconnect. */
 function reset({ sim }: Crew): void {
   sim.network.refuse(0, 1)
   sim.network.refuse(1, 0)
@@ -39,7 +39,7 @@ for (const [who, blocked] of Object.entries({ caller: 0, worker: 1 })) {
     })
     await sim.run(100)
     for (const blockMs of [0, 1_000, 12_000]) {
-      // the last ones break it while the answers are on their way
+      // The last five values reset the connection while the responses are in flight.
       for (const breakMs of [0, 900, 4_000, ...[0, 1, 2, 4, 7].map((ms) => Math.max(100, blockMs) + ms)]) {
         runs = 0
         const outcomes = Promise.all([
@@ -126,7 +126,8 @@ t.test('a call is not refused as lost ahead of its repeated result', async (t) =
   worker.port.send = () => 0
   const call = crew.watch(crew.work(0).request('it'))
   await crew.sim.run(100)
-  // The caller's list of calls arrives, and in the same turn a new connection replaces the one that lost the result.
+  // The caller's list of pending calls arrives, and in the same event loop iteration a new connection replaces the one
+  // that lost the result.
   worker.frame = (bytes, from) => {
     frame(bytes, from)
     worker.frame = frame

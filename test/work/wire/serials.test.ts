@@ -21,7 +21,7 @@ t.test('a serial table behaves as a map', async () => {
           model.set(last, item)
         } else if ('add' in one) {
           const item = { serial: one.add }
-          // the largest table tells serials apart by 20 bits
+          // At its maximum size, the table distinguishes serial numbers by their low 20 bits.
           const isTaken = [...model.keys()].some((serial) => serial % 2 ** 20 === one.add)
           if (serials.add(item) === isTaken) return false
           if (!isTaken) model.set(one.add, item)

@@ -13,10 +13,10 @@ import { until } from '../../fixtures/until.js'
 
 const blockMs = 10_000
 const serves = `new Dispatcher(peer).serve('block', block)`
-// the processes sleep most of the time
+// The child processes sleep most of the time, so several tests can run concurrently.
 t.jobs = 5
 
-/** Starts a peer here, and a process that joins it and runs `code`. */
+/** Starts a local peer, and a child process that joins it and runs `code`. */
 async function pair(t: Test, code: string, options: TelepathineOptions = {}, commit?: string) {
   const lib = commit && pathToFileURL(join(await releasedPackage(commit), 'dist/lib')).href
   const peer = await new Telepathine(0, [], options).start().ready()
@@ -32,7 +32,7 @@ async function pair(t: Test, code: string, options: TelepathineOptions = {}, com
   return { peer, script, work: new Dispatcher(peer) }
 }
 
-/** Starts a worker in a process, and a caller here that reaches it through a proxy. */
+/** Starts a worker in a child process, and a local caller that reaches it through a proxy. */
 async function behindProxy(t: Test, options: TelepathineOptions = {}) {
   const program = `
     import { Telepathine } from '${sourceOf('telepathine')}'

@@ -4,7 +4,10 @@ import { maxSilenceMs } from '../../../lib/work/wire/unresponsive-peer-monitor.j
 import { long } from '../../fixtures/long.js'
 import { Crew } from '../fixtures/crew.js'
 
-/** Each peer but the first serves `block`, which stalls it for the time that is listed for that attempt. */
+/**
+ * Creates a cluster in which every peer except the first serves `block`. The input lists how long the handler stalls
+ * its peer on each attempt.
+ */
 async function blocking(peers: number) {
   const crew = await Crew.of(peers)
   const runs: number[] = []

@@ -17,21 +17,28 @@ export class LivenessState {
 
   /** Set while this peer watches the member. */
   detector: PhiAccrualDetector | undefined = undefined
-  /** Whether it is watched only until its next heartbeat, for example because it didn't respond to an exchange. */
+  /**
+   * Whether the member is watched only until its next heartbeat, for example because it didn't respond to an exchange.
+   */
   isWatchedTemporarily = false
   probedAt = -Infinity
   suspicion: Readonly<Suspicion> | undefined = undefined
-  /** The heartbeat of its latest refutation. */
+  /** The heartbeat in the member's latest refutation. */
   refutedBeat = 0
-  /** Its heartbeat when it died. Only a higher one revives it. */
+  /** The member's heartbeat when it was declared dead. Only a higher one revives it. */
   deadBeat = 0
-  /** When it died or left. Infinity while it is live. */
+  /** When the member died or left, or Infinity while it is live. */
   stoppedAt = Infinity
-  /** Whether a refused connection has been taken as proof of its death. */
+  /** Whether the member was declared dead because of a refused connection. */
   wasRefused = false
-  /** Whether it turned out to be alive after that, so that refusals prove nothing. */
+  /**
+   * Whether the member turned out to be alive after a refused connection, in which case later refusals prove nothing.
+   */
   ignoresRefusals = false
-  /** When it was last known to be alive, if this peer has slept since then, or else Infinity. See `resume-detector.ts`. */
+  /**
+   * If this process has been suspended and hasn't heard from the member since, when the member was last known to be
+   * alive. Otherwise Infinity. See `resume-detector.ts`.
+   */
   lastSeenBeforeSleep = Infinity
 
   static #writable(member: HasLivenessState): LivenessState {
@@ -39,7 +46,7 @@ export class LivenessState {
     return liveness === LivenessState.initial ? (member.liveness = new LivenessState()) : liveness
   }
 
-  /** A heartbeat never decreases, so a lower one is ignored. */
+  /** Updates the member's heartbeat. A lower value is ignored, because heartbeats never decrease. */
   static raiseBeat(member: HasLivenessState, beat: number): void {
     if (beat > member.beat) member.beat = beat
   }
@@ -109,7 +116,7 @@ export class LivenessState {
     liveness.lastSeenBeforeSleep = Math.min(liveness.lastSeenBeforeSleep, since)
   }
 
-  /** Records that the member was alive at the time `at`. It stays unheard if that is in the past. */
+  /** Records that the member was alive at the time `at`. Only the current time clears `lastSeenBeforeSleep`. */
   static markSeen(member: HasLivenessState, at: number, now: number): void {
     LivenessState.#writable(member).lastSeenBeforeSleep = at >= now ? Infinity : at
   }

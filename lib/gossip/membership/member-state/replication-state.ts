@@ -11,20 +11,29 @@ export class ReplicationState {
 
   /** The version of the local log that the member has acknowledged in a receipt. */
   ackedVersion = 0
-  /** Broadcasts up to this local version may have bypassed its connection, which opened later or was lagging. */
+  /**
+   * Broadcasts up to this local version may have bypassed the member's connection, because it opened later or the
+   * member was lagging.
+   */
   bypassedVersion = 0
-  /** The value of `TableStore.changes` when its tables last had the same values as the local ones. */
+  /** The value of `TableStore.changes` when the member's tables last had the same values as the local ones. */
   ackedTableChanges: number | undefined = undefined
-  /** Whether it has confirmed that it has the tables of this peer, which is leaving. */
+  /** Whether the member has confirmed that it has this peer's tables, while this peer is leaving. */
   hasAckedHandoff = false
 
   /** More of the member's log is expected until this time, so no repair is needed yet. */
   incomingUntil = -Infinity
-  /** More of its broadcasts are expected until this time, because they arrive in order and say that more follow. */
+  /**
+   * More broadcasts from the member are expected until this time, because they are arriving in order and indicate that
+   * more will follow.
+   */
   broadcastsUntil = -Infinity
-  /** Batches of its log arrived out of order, so one that ends below this version doesn't imply that more follow. */
+  /**
+   * Batches of the member's log arrived out of order, so a batch that ends below this version doesn't imply that more
+   * will follow.
+   */
   outOfOrderVersion = 0
-  /** Whether this peer is pulling its log; see `bulk/pulls.ts`. */
+  /** Whether this peer is pulling the member's log; see `bulk/pulls.ts`. */
   isBeingPulled = false
   /** When this peer last reported that it omitted entries of the member's log, per cause. */
   omissionReportedAt: Readonly<Partial<Record<OmissionCause, number>>> | undefined = undefined

@@ -3,7 +3,7 @@ const maxObservers = 16
 
 /** A suspicion that a member has failed. Callers only see it as `Readonly`, so every change goes through a method. */
 export class Suspicion {
-  /** When its timeout started. */
+  /** When the suspicion's timeout started. */
   since: number
   /** The suspected heartbeat. A higher one refutes the suspicion. */
   readonly beat: number
@@ -11,7 +11,10 @@ export class Suspicion {
   latestBeat: number
   /** Whether this peer has written the suspicion to its log. */
   isAnnounced = false
-  /** When this peer started waiting for the suspect to respond, either as a stand-in or after being cut off itself. */
+  /**
+   * When this peer started waiting for the suspect to respond, either as a backup observer or after being cut off
+   * itself.
+   */
   unansweredSince: number | undefined = undefined
   /** Whether another peer has reported the suspect as dead. */
   isReportedDead = false

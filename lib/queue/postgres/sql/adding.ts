@@ -12,7 +12,7 @@ import {
 } from './define.js'
 import { minRecheckMs } from './waits.js'
 
-/** Turns a list of `JobArgument` into rows of the inbox, numbered in their order. */
+/** Converts a list of `JobArgument` objects to inbox rows, with IDs in the same order. */
 const parse = defineHelper(
   'parse(list jsonb, now_ms bigint)',
   '@.inbox[]',
@@ -26,7 +26,7 @@ begin
 end`,
 )
 
-/** Removes the oldest jobs from the inbox, as many as a statement may admit. */
+/** Removes and returns the oldest jobs in the inbox, up to the limit that one statement can store. */
 const unstage = defineHelper(
   'unstage(out staged @.inbox[], out has_more boolean)',
   'record',
@@ -49,8 +49,9 @@ end`,
 )
 
 /**
- * Links a stored job to its predecessors, and blocks it if it has to wait. A failure goes into the link at once, as a
- * sweep that does not see this link yet may remove the outcome. Only an older job is a predecessor, so no circle forms.
+ * Links a stored job to its dependencies, and blocks it if it has to wait. A failure is recorded in the link
+ * immediately, because a sweep that can't see this link yet may remove the outcome. Only an older job can be a
+ * dependency, so there are no cycles.
  */
 const link = defineHelper(
   'link(job @.inbox, now_ms bigint)',
@@ -81,10 +82,11 @@ const expiredTokensSql = (tokens: string): string =>
   `array(select token from jobs where token = any(${tokens}) and ${stateIn('done', 'failed')} and due + 0 <= now_ms)`
 
 /**
- * Stores jobs from the inbox, and new jobs. The first job with each token wins, also if it is still in the inbox.
+ * Stores new jobs and jobs from the inbox. The first job with each token wins, even if it is still in the inbox.
  *
- * The links of an expired job must go before its key is used again. If they are too many for one statement, and with
- * `may_postpone`, no job is stored yet: the staged jobs return to the inbox, and the caller sends the new jobs again.
+ * An expired job's links must be removed before its key is reused. If there are too many for one statement and
+ * `may_postpone` is set, no jobs are stored yet. The staged jobs then go back to the inbox, and the caller resends the
+ * new jobs.
  */
 const admit = defineHelper(
   'admit(staged @.inbox[], added @.inbox[], may_postpone boolean, now_ms bigint)',
@@ -133,7 +135,10 @@ begin
 end`,
 )
 
-/** Distinguishes this queue from queues in other databases and on other servers. A standby has the same place. */
+/**
+ * Returns an identity that distinguishes this queue from queues in other databases or on other servers. A standby has
+ * the same identity as its primary.
+ */
 const place = defineEntryPoint(
   'place',
   `
@@ -148,12 +153,12 @@ end`,
 )
 
 /**
- * Adds a job or a `Piece` of its blob in the user's transaction, and locks no other row. Returns the predecessors that
- * it does not see. It keeps the final outcomes that it sees, as they may expire before the commit.
- * For a `DedupedArgument` it returns the token instead, and locks the waiting job.
+ * Adds a job, or a `BlobChunk` of its blob, within the user's transaction, without locking any other row. Returns the
+ * dependencies that the transaction can't see. It records the final outcomes that it does see, because they may expire
+ * before the commit. For a `DedupedArgument`, it returns the token instead, and locks the waiting job.
  *
- * Either the process's row or a matching place proves that the client uses the queue's database. Both are accepted,
- * because a stalled process loses its row, and a moved database has another place.
+ * Either the process's row or a matching identity (`place`) proves that the client is connected to the queue's
+ * database. Both are accepted, because a stalled process loses its row, and a moved database has a different identity.
  */
 const stage = defineEntryPoint(
   'stage',

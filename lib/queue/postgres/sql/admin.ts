@@ -1,4 +1,4 @@
-/** What users ask and change about jobs, besides enqueuing them. */
+/** The SQL functions that inspect and manage jobs, such as listing, cancelling and retrying them. */
 import { quarantineRank } from '../../quarantine.js'
 import {
   maxResultBytes,
@@ -16,12 +16,12 @@ import {
   maxRows,
 } from './define.js'
 
-/** Most jobs of one state that a statement counts. */
+/** Maximum number of jobs in each state that one statement counts. */
 const maxCountedJobs = 20_000
-/** Most jobs that a statement cancels. */
+/** Maximum number of jobs that one statement cancels. */
 const maxAbortedJobs = 200
 
-/** Takes a list of tokens. Returns those that the queue knows. */
+/** Takes a list of tokens, and returns those that exist in the queue. */
 const hasJobs = defineEntryPoint(
   'has',
   `
@@ -31,7 +31,7 @@ begin
 end`,
 )
 
-/** Removes the jobs with these tokens from the inbox. Null if there are none. */
+/** Removes and returns the inbox jobs with these tokens. Returns null if there are none. */
 const unstageTokens = defineHelper(
   'unstage_tokens(tokens text[])',
   '@.inbox[]',
@@ -46,8 +46,8 @@ end`,
 )
 
 /**
- * Cancels a job, or discards a dead letter. The holder stays in the row, so that the holder learns that the job was
- * cancelled.
+ * Cancels a job, or discards a dead letter. The row keeps its `holder`, so that the process holding the job finds out
+ * that it was cancelled.
  */
 const abort = defineEntryPoint(
   'abort',
@@ -74,7 +74,10 @@ begin
 end`,
 )
 
-/** Calls `abort` for the first items of a list. Each gets the event `tried`; none does if `admit` postpones them. */
+/**
+ * Calls `abort` for the first items in a list, and returns a `tried` event for each. If `admit` postpones their jobs,
+ * no item is tried.
+ */
 const abortSome = defineEntryPoint(
   'abort_some',
   `
@@ -112,7 +115,10 @@ begin
 end`,
 )
 
-/** Makes a dead letter a job again. It and the untaken jobs after it wait again for their open predecessors. */
+/**
+ * Requeues a dead letter. That job, and any unclaimed jobs that depend on it, then wait again for their unfinished
+ * dependencies.
+ */
 const revive = defineEntryPoint(
   'revive',
   `
@@ -159,7 +165,7 @@ begin
 end`,
 )
 
-/** Takes back a start under a rate limit, unless another process has had one since. */
+/** Returns a rate limit permit, unless another process has used one since. */
 const refund = defineEntryPoint(
   'refund',
   `
@@ -180,28 +186,34 @@ begin
 end`,
 )
 
-/** Release 1.2.0 does not call `empty_inbox` itself. */
+/** Empties the inbox on behalf of release 1.2.0, which doesn't call `empty_inbox` itself. */
 const emptyInboxForV1 = `if not ${isPaged} then perform from empty_inbox#(null, null); end if;`
 
 const [noHolder, lastHolder] = ['0', 'f'].map((digit) => `'${digit.repeat(32)}'`)
 
 /**
- * The holder with whose jobs a page of held jobs ends; null if all remaining jobs fit. The jobs per holder are bounded,
- * and so is the page.
+ * Returns the SQL for the last holder in a page of held jobs, which is null if all remaining jobs fit. The number of
+ * jobs per holder is bounded, so the page is too.
  */
 function pageEndHolderSql(previous: string): string {
   return `(select holder from jobs where state = 'held' and holder > ${previous} and ${isPaged}
     order by holder offset ${maxScannedRows - 1} limit 1)`
 }
 
-/** The next jobs in the index of a state, behind the position `from.<name>`. A missing position ends that part. */
+/**
+ * Returns a CTE that selects the next jobs in a state's index, after the position in `from.<name>`. If that position is
+ * missing, it selects nothing.
+ */
 function countPageSql(name: string, filter: string, columns: string, types: readonly string[]): string {
   const position = types.map((type, at) => `(from_all->'${name}'->>${at})::${type}`).join(', ')
   return `${name} as materialized (select ${columns} from ${filter} and (${columns}) > (${position})
     order by ${columns} limit most)`
 }
 
-/** Reads only the indexes of the states that it counts. The caller adds up the pages. */
+/**
+ * Counts jobs by job name and state, reading only the indexes of the states that it counts. The caller adds up the
+ * pages.
+ */
 const depths = defineEntryPoint(
   'depths',
   `
@@ -238,7 +250,7 @@ begin
 end`,
 )
 
-/** Returns a `ListedRow` for each job behind the position `from`. */
+/** Returns a `ListedRow` for each job after the position `from`. */
 const list = defineEntryPoint(
   'list',
   `

@@ -1,7 +1,7 @@
 /**
- * Blobs. The row with a blob's id has its first bytes. Further pieces are rows with that id, a space and a number.
- * They are written before the first row and expire after it, so a blob with its first row is whole. Release 1.2.0
- * writes all bytes into the first row.
+ * The SQL functions for blobs. The row with a blob's ID contains its first chunk. Additional chunks are rows whose ID
+ * is the blob's ID, a space and a number. They are written before the first row and expire after it, so a blob is
+ * complete whenever its first row exists. Release 1.2.0 writes the whole blob into the first row.
  */
 import {
   maxResultBytes,
@@ -14,9 +14,9 @@ import {
   maxArgumentBytes,
 } from './define.js'
 
-/** Most pieces that one statement returns. */
+/** Maximum number of chunks that one statement returns. */
 const chunksPerPage = 2
-/** The pieces of an upload that was broken off stay this long. */
+/** How long the chunks of an interrupted upload are kept. */
 const unfinishedUploadTtlMs = 86_400_000
 const maxSweepRows = 200
 const maxSweepBytes = 8 * maxResultBytes
@@ -24,7 +24,7 @@ const maxSweepBytes = 8 * maxResultBytes
 const chunkIdSql = (number: string): string => `name || ' ' || lpad((${number})::text, 6, '0')`
 const isChunkSql = `id > name and id < name || '!'`
 
-/** Writes a `Piece` of a blob. */
+/** Writes one `BlobChunk`. */
 const write = defineHelper(
   'write_blob(name text, args jsonb, payload bytea, expiry bigint)',
   'void',
@@ -82,7 +82,7 @@ begin
 end`,
 )
 
-/** Stores a piece of a blob, or removes the blob if there is no payload. */
+/** Stores a chunk of a blob, or removes the blob if there is no payload. */
 const put = defineEntryPoint(
   'put_blob',
   `
@@ -96,7 +96,10 @@ begin
 end`,
 )
 
-/** Returns a blob in pieces, as the text of a large blob would exceed the longest string. Null: the blob is gone. */
+/**
+ * Returns a blob in chunks, because a large blob would exceed the maximum string length. A null row means that the blob
+ * was removed during the read.
+ */
 const read = defineEntryPoint(
   'blob',
   `

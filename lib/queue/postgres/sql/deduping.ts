@@ -1,34 +1,42 @@
 /**
- * Jobs with an id of `dedupe`. The row in `dedupes` is the lock of its id. A user's transaction keeps that row and the
- * waiting job locked, so that the job does not begin before the commit. Steps wait for neither.
+ * The SQL functions for jobs with a `dedupe` ID. The ID's row in `dedupes` serves as its lock. A user's transaction
+ * keeps that row and the waiting job locked, so that the job doesn't start before the commit. Batches never wait for
+ * either lock.
  *
- * A successor is linked to the running job as to a predecessor, so the functions of release 1.2.0 free it too. Its
- * record names no predecessor, so its worker runs it after a failure as well.
+ * A job that is added while another with the same ID is running (its *successor*) is linked to that job like a
+ * dependent job, so the functions of release 1.2.0 can unblock it too. The successor's payload lists no dependency, so
+ * it runs even if the earlier job fails.
  *
- * The handler of a cancelled job may still run. Its row then has a lease in `expires`, which the looks of its holder
- * renew. The successor waits for the end of that lease.
+ * The handler of a cancelled job may still be running. The job's row then has a lease in `expires`, which its holder
+ * renews during each reconciliation. The successor waits until that lease ends.
  */
 import { defineHelper, stateIn, successorExpiryMs, maxRows } from './define.js'
 import { minRecheckMs } from './waits.js'
 
-/** The sweep first checks an id this long after its job is due. Later checks use the interval below. */
+/** The sweep first checks an ID this long after its job is due, and then every `checkIntervalMs`. */
 const firstCheckMs = 60_000
 const checkIntervalMs = 3_600_000
-/** Most lock timeouts in one step. Each costs the step a millisecond. */
+/** Maximum number of lock timeouts in one batch. Each one delays the batch by 1 ms. */
 const maxLockTimeouts = 20
 
 const isUnfinishedSql = stateIn('ready', 'delayed', 'blocked', 'held')
-/** Excludes doubtful jobs, because a worker that was declared dead may still run such a job and finish it. */
+/**
+ * Matches waiting jobs. It excludes possible redeliveries, because a worker that was declared dead may still be running
+ * such a job and finish it.
+ */
 const isWaitingSql = `${stateIn('ready', 'delayed', 'blocked')} and holder is null and not is_doubtful`
 
-/** Locks an id for the user's transaction. It waits for other transactions as long as the user's settings allow. */
+/**
+ * Returns the SQL that locks a `dedupe` ID for the user's transaction. It waits for other transactions as long as the
+ * user's settings allow.
+ */
 export function lockDedupeIdSql(id: string): string {
   return `insert into @.dedupes as old (id, due) values (${id}, 0) on conflict (id) do update set due = old.due`
 }
 
 /**
- * Applies a `DedupedArgument` whose id is locked. Returns the token of the waiting job; null if another statement has
- * locked that job, unless `may_wait`.
+ * Applies a `DedupedArgument` whose ID is already locked. Returns the token of the waiting job. If another statement
+ * has locked that job, it waits if `may_wait` is set, and returns null otherwise.
  */
 const dedupe = defineHelper(
   'dedupe(given jsonb, may_wait boolean, now_ms bigint)',
@@ -87,8 +95,8 @@ end`,
 )
 
 /**
- * Inserts the rows of ids. False if another transaction is inserting one of them: no clause of `insert` skips such
- * rows.
+ * Inserts the rows for `dedupe` IDs. Returns false if another transaction is inserting one of them. It uses a short
+ * lock timeout, because `insert` has no clause that skips such rows.
  */
 const tryInsert = `
 create function @.try_insert_ids#(ids text[]) returns boolean language plpgsql set lock_timeout = '1ms' as $$
@@ -100,7 +108,7 @@ exception when lock_not_available then
 end$$;
 `
 
-/** Applies a list of `DedupedArgument` with different ids. Items without an event were not tried. */
+/** Applies a list of `DedupedArgument` objects with distinct IDs. An item that produces no event wasn't attempted. */
 const dedupeSome = defineHelper(
   'dedupe_some(list jsonb, now_ms bigint)',
   'setof json',
@@ -128,7 +136,7 @@ begin
 end`,
 )
 
-/** Removes ids whose jobs are finished. Returns whether more may be due. */
+/** Removes the IDs whose jobs have finished. Returns whether more IDs may be due for a check. */
 const sweep = defineHelper(
   'sweep_ids(now_ms bigint)',
   'boolean',

@@ -1,40 +1,43 @@
 /**
- * What the parts of the schema share. All logic is in functions, so that one statement does many steps, and the server
- * keeps their plans although the connection has no state. `@` stands for the schema, and `#` for the version at the end
- * of a function's name. `../schema.ts` has the rules for changing them.
+ * Constants and helpers shared by all parts of the schema. All logic is in SQL functions, so that one statement can do
+ * many things, and the server caches their plans even though connections are stateless. `@` stands for the schema, and
+ * `#` for the version suffix of a function's name. `../schema.ts` explains how to change them.
  *
- * To avoid deadlocks, a function waits for rows only in this order: a fence, its process, the counter `sweep`, new keys
- * by token, held jobs by token, the counter `lock token`. It skips all other rows that are locked.
- * A user's transaction may lock an id of `dedupe` and its waiting job for long.
+ * To avoid deadlocks, a function waits for row locks only in this order: a fence, its process, the `sweep` counter, new
+ * keys by token, held jobs by token, and the `lock token` counter. It skips any other row that is locked. A user's
+ * transaction may keep a `dedupe` ID and its waiting job locked for a long time.
  */
 
 /** A process that has not renewed its lease for this long loses its jobs and locks. */
 export const leaseMs = 10_000
-/** Most rows that one part of a statement handles. */
+/** Maximum number of rows that one part of a statement processes. */
 export const maxRows = 1_000
-/** Most rows that one part of a statement only compares or counts. */
+/** Maximum number of rows that one part of a statement may read when it only compares or counts them. */
 export const maxScannedRows = 10_000
 /**
- * A statement returns no further jobs, outcomes or values after this many bytes, so that it meets its time limit on a
- * slow link.
+ * A statement stops returning jobs, outcomes or values after this many bytes, so that it finishes within its timeout on
+ * a slow link.
  */
 export const maxResultBytes = 1 << 20
 /**
- * Most bytes, as they travel, of one kind of argument; only a single item may have more. The server counts the upload
- * of arguments against its `statement_timeout`.
+ * Maximum encoded size of each kind of argument, in bytes, unless it is a single item. The time to upload arguments
+ * counts against the server's `statement_timeout`.
  */
 export const maxArgumentBytes = 1 << 19
-/** A link to a predecessor costs the server about as much as this many bytes of a job. */
+/** A dependency link costs the server about as much as this many bytes of job data. */
 export const linkCostBytes = 400
-/** One part of a statement takes no further job once it has handled this many links. */
+/** One part of a statement stops accepting jobs once it has processed this many dependency links. */
 export const maxLinks = Math.floor(maxResultBytes / linkCostBytes)
 
-/** The expiry of a successor's wait; see `deduping.ts`. No job with `after` has it. */
+/**
+ * The expiration time of a deduplicated job that waits for the running job with its ID; see `deduping.ts`. A job with
+ * the `after` option never has this value.
+ */
 export const successorExpiryMs = Number.MAX_SAFE_INTEGER
 
 /**
- * A queue is empty one minute and has a million jobs the next, so statistics mislead the planner. These settings leave
- * it one plan for each query. They last until the function returns.
+ * A queue can be empty one minute and contain a million jobs the next, so statistics mislead the planner. These
+ * settings leave it only one plan for each query. They apply until the function returns.
  */
 const functionSettings = [
   'search_path = @, pg_temp',
@@ -46,7 +49,9 @@ const functionSettings = [
   ),
 ]
 
-/** A function that the engine calls. It takes JSON and perhaps a blob, and returns rows of JSON. */
+/**
+ * Defines an SQL function that the engine calls. It takes JSON arguments and an optional blob, and returns JSON rows.
+ */
 export function defineEntryPoint(name: string, body: string): string {
   return `
 create function @.${name}#(args jsonb, payload bytea) returns setof json language plpgsql
@@ -55,35 +60,47 @@ as $$${body}$$;
 `
 }
 
-/** A function that other functions call. */
+/** Defines an SQL function that only other SQL functions call. */
 export function defineHelper(signature: string, result: string, body: string): string {
   return `
 create function @.${signature.replace('(', '#(')} returns ${result} language plpgsql as $$${body}$$;
 `
 }
 
-/** The server's clock in unix milliseconds. */
+/** The SQL expression for the server's current Unix time, in ms. */
 export const nowMsSql = '(extract(epoch from clock_timestamp()) * 1000)::bigint'
 
-/** Tests the state of a job that is found by its token. The empty text keeps the planner off the indexes by state. */
+/**
+ * Returns an SQL condition on the state of a job that is looked up by token. Appending an empty string stops the
+ * planner from using the indexes on state.
+ */
 export function stateIn(...states: readonly string[]): string {
   return `state || '' in (${states.map((state) => `'${state}'`).join(', ')})`
 }
 
-/** Whether `holder` belongs to the process with this id; see `../holders.ts`. */
+/** Returns an SQL condition that `holder` belongs to the process with this ID; see `../holders.ts`. */
 export function isHeldBy(process: string): string {
   return `holder between ${process} and (left(${process}::text, -4) || 'ffff')::uuid`
 }
 
-/** Whether the arguments have a field. Avoids the operator `?`, which migration tools mistake for a placeholder. */
+/**
+ * Returns an SQL condition that the arguments contain a field. It avoids the `?` operator, which migration tools
+ * mistake for a placeholder.
+ */
 export function hasArg(field: string): string {
   return `(args->'${field}' is not null)`
 }
 
-/** Whether the caller continues after a {@link nextPage}. Release 1.2.0 does not, and gets all rows at once. */
+/**
+ * An SQL condition that the caller supports pagination with {@link nextPage}. Release 1.2.0 doesn't, and gets all rows
+ * in one result.
+ */
 export const isPaged = hasArg('is_paged')
 
-/** The last row of a page: the arguments of the next call, which differ by these pairs of name and value. */
+/**
+ * Returns the SQL for the last row of a page, which contains the arguments for the next call. `changes` lists the names
+ * and values of the arguments that differ.
+ */
 export function nextPage(changes: string): string {
   return `json_build_object('next', args || jsonb_build_object(${changes}))`
 }

@@ -1,21 +1,21 @@
-/** Jobs that a process takes, holds and settles. */
+/** The SQL functions that claim, hold and settle jobs. */
 import { maxCatchUpMs } from '../../rate-limiter.js'
 import { quarantineRank } from '../../quarantine.js'
 import { maxPriority } from '../wire.js'
 import { maxResultBytes, nowMsSql, maxScannedRows, defineHelper, stateIn, leaseMs, maxRows } from './define.js'
 import { minRecheckMs } from './waits.js'
 
-/** Pause before retrying a rate limit whose row another process has locked. */
+/** Delay before retrying when another process has locked a rate limit's row. */
 const contentionRetryMs = 5
-/** If a search passes more dead index entries than this, an old snapshot is keeping them from being removed. */
+/** If a search scans more dead index entries than this, an old snapshot is preventing their removal. */
 const maxDeadIndexEntries = 3_000
-/** Floors stay this many serials behind, as jobs with lower ids may still be committed. */
+/** Search hints (`floors`) stay this many IDs behind, because jobs with lower IDs may not have been committed yet. */
 const floorLag = 500
 
 /**
- * Finds the first ready job of a service that is not quarantined. While an old snapshot makes that search long, it also
- * returns floors: for each rank, an id below which it found no job. A search with floors begins there, and misses
- * requeued jobs.
+ * Finds the first ready job with a job name, excluding quarantined jobs. While an old snapshot makes that search slow,
+ * it also returns `floors`: for each rank, an ID below which it found no job. A search with `floors` starts at those
+ * IDs, so it misses requeued jobs.
  */
 const findHead = defineHelper(
   'find_head(name bytea, inout floors bigint[], out head_rank integer, out head_id bigint, out passed bigint)',
@@ -46,15 +46,19 @@ begin
 end`,
 )
 
-/** A condition of the queries in `take`. */
+/**
+ * The condition in `take` that the job name isn't paused, and that no rate limit has been added since it was last read.
+ */
 const isAllowedByControls = `not exists(
           select from rules where service = want.service and (is_paused or (per_second is not null and gap is null)))`
 
 /**
- * Takes jobs for a list of `Want`. A limit spreads starts as `lib/queue/rate-limiter.ts` does. The query that takes jobs reads
- * the rule again, so a job that was added after a pause or a limit heeds it.
+ * Claims jobs for a list of `ClaimRequest` objects. A rate limit spaces out starts in the same way as
+ * `lib/queue/rate-limiter.ts`. The query that claims the jobs rereads the pause state and rate limit, so they always
+ * apply to a job that was added after they were set.
  *
- * With `has_turn`, the first quarantined job of all wanted services is among them. If that is null, each want gets one.
+ * If `has_turn` is true, the claimed jobs include the first quarantined job across all requested job names. If it is
+ * null, each request gets one quarantined job.
  */
 const take = defineHelper(
   'take(me uuid, taker uuid, wants jsonb, has_turn boolean, now_ms bigint)',
@@ -172,7 +176,7 @@ begin
 end`,
 )
 
-/** Frees the successors of cancelled jobs whose handlers have ended. */
+/** Unblocks the deduplicated jobs that were waiting for the handlers of these cancelled jobs to finish. */
 const releaseSuccessors = defineHelper(
   'let_go(tokens text[])',
   'setof json',
@@ -187,8 +191,8 @@ end`,
 )
 
 /**
- * Applies a list of `Change`, with at most one for each token. A process that was taken for dead may still change a job
- * that no other process has taken since, and may finish any job that has no outcome.
+ * Applies a list of `HeldJobChange` objects, with at most one per token. A process that was presumed dead may still
+ * change a job that no other process has claimed since, and may finish any job that has no outcome.
  */
 const change = defineHelper(
   'change(me uuid, changes jsonb, keep bigint, now_ms bigint)',
@@ -255,7 +259,10 @@ begin
 end`,
 )
 
-/** Compares the jobs that a process knows with those of some holders. They differ after a lost answer to a step. */
+/**
+ * Reconciles the jobs that a process believes it holds with those that the database lists for a range of its holders.
+ * They differ when the response to a batch was lost.
+ */
 const reconcile = defineHelper(
   'reconcile(lowest uuid, highest uuid, known text[])',
   'setof json',

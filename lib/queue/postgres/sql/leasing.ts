@@ -1,8 +1,11 @@
-/** The leases of processes, and what happens at their end. */
+/** The SQL functions that renew process leases and clean up after they end. */
 import { quarantineRank } from '../../quarantine.js'
 import { nowMsSql, defineEntryPoint, isHeldBy, stateIn, isPaged, leaseMs, nextPage, maxRows } from './define.js'
 
-/** Prolongs or creates a lease, from the JSON `args`. Without `peers` the stored peers stay. */
+/**
+ * Returns the SQL that creates or extends a lease from the JSON expression `args`. If that has no `peers`, the stored
+ * peer names are kept.
+ */
 export function renewLeaseSql(args: string): string {
   return `insert into @.processes as old (id, peers, expires)
   values ((${args}->>'process')::uuid, array(select jsonb_array_elements_text(${args}->'peers')), ${nowMsSql} + ${leaseMs})
@@ -20,10 +23,11 @@ end`,
 )
 
 /**
- * Returns the jobs of a process to the queue. `why` is `closed`, `expired` or `refused`. A process whose port refuses
+ * Requeues the jobs of a process. `why` is `closed`, `expired` or `refused`. A process whose port refuses connections
  * may be alive behind a firewall, so it keeps its lease and the locks that it holds.
  *
- * A job that loses its second worker is quarantined. `take` has noted in `due` which such job began last.
+ * A job that loses its worker for the second time is quarantined. `take` stores the claim time of quarantined jobs in
+ * `due`, which shows which one started last.
  */
 const evict = defineEntryPoint(
   'evict',

@@ -1,18 +1,22 @@
-/** Mends what the tools of a database leave behind: tables without rows, and a sequence that is behind its rows. */
+/**
+ * Repairs the state that database tools can leave behind: truncated tables, and a sequence that is behind the IDs in
+ * its rows.
+ */
 import { currentFormat } from '../../../common/disk/stored.js'
 import { nowMsSql, defineHelper } from './define.js'
 
 const { format, release } = currentFormat('database')
 
 /**
- * How far a sequence jumps after a move: more serials than a queue uses between two moves. 8,000 leaps stay below the
- * largest safe integer.
+ * How far the sequence jumps after the database is moved. This exceeds the number of IDs that a queue uses between two
+ * moves, and 8,000 jumps still stay below the largest safe integer.
  */
 const sequenceJump = 2 ** 40
 
 /**
- * The rows of an empty queue. `removed records` begins at the clock, so that readers of records notice a truncation.
- * Existing rows are left out, as a conflict would wait for a transaction that changes them.
+ * Inserts the initial rows of an empty queue. The `removed records` counter starts at the current time, so that readers
+ * of records detect a truncation. Existing rows are filtered out first, because a conflict would wait for any
+ * transaction that is changing them.
  */
 export const initialRowsSql = `
 insert into @.format select ${format}, '${release}' where not exists(select from @.format) on conflict do nothing;
@@ -22,11 +26,12 @@ where name not in (select name from @.counters) on conflict do nothing;
 `
 
 /**
- * Logical replication copies rows and no sequences. The counter `serials` is a recent serial, so it shows a sequence
- * that went back. Release 1.2.0 lacks that counter, and has stayed below the first leap.
+ * Advances the sequence if it has gone backward, which happens because logical replication copies rows but not
+ * sequences. The `serials` counter stores a recent sequence value to compare with. Release 1.2.0 has no such counter,
+ * but its IDs stay below the first jump.
  *
- * The function runs as the owner, as other roles may not set the sequence. It writes no row, so a user's transaction
- * can call it.
+ * The function runs as the owner, because other roles may not set the sequence. It writes no rows, so it can be called
+ * in a user's transaction.
  */
 const raiseSerials = `
 create function @.raise_serials#() returns void language plpgsql security definer set search_path = @, pg_temp as $$
@@ -46,7 +51,10 @@ begin
 end$$;
 `
 
-/** Each function that uses a counter or a serial calls this first, unless it has seen that the sequence is ahead. */
+/**
+ * Restores the sequence and the initial rows. Every function that uses a counter or the sequence calls this first,
+ * unless it has already checked that the sequence is ahead.
+ */
 const restore = defineHelper(
   'restore()',
   'void',

@@ -1,7 +1,9 @@
-/** Values and records. */
+/** The SQL functions for values and records. */
 import { maxResultBytes, nowMsSql, maxScannedRows, defineEntryPoint, isPaged, nextPage, maxRows } from './define.js'
 
-/** Takes a list of groups and keys. Returns the revision and bytes of each, until it has returned many bytes. */
+/**
+ * Takes a list of groups and keys, and returns the revision and bytes of each, until the result size limit is reached.
+ */
 const read = defineEntryPoint(
   'read',
   `
@@ -42,8 +44,9 @@ end`,
 )
 
 /**
- * Takes a list of `Replacement`. Returns the position and new revision of each that succeeds. A new row gets its
- * revision once it is inserted: until then, another process may create and remove the same key with a higher revision.
+ * Takes a list of `Replacement` objects, and returns the index and new revision of each one that succeeds. A new row
+ * gets its revision only after it is inserted, because until then another process could create and remove the same key
+ * with a higher revision.
  */
 const replace = defineEntryPoint(
   'replace',
@@ -82,9 +85,9 @@ end`,
 )
 
 /**
- * Returns a new mark, and the records whose transactions the snapshot of the given mark did not see. A mark is a
- * snapshot and an era. A removed record and a new server both begin another era, in which any record may differ.
- * Further pages compare with the mark of the first page.
+ * Returns a new cursor (`mark`), and the records written by transactions that weren't visible at the given cursor. A
+ * cursor consists of an epoch and a transaction snapshot. Removing a record or restarting the server starts a new
+ * epoch, in which any record may have changed. Subsequent pages use the cursor from the first page.
  */
 const recordChanges = defineEntryPoint(
   'record_changes',

@@ -1,7 +1,10 @@
-/** Rows change all the time, so vacuum must not wait until a fifth of a large table is dead. */
+/** Rows change constantly, so autovacuum must not wait until 20% of a large table is dead, as it does by default. */
 const autovacuumOptions = 'with (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000)'
 
-/** Times are unix milliseconds. Names are UTF-8 in `bytea`, as `text` cannot hold NUL. */
+/**
+ * The tables of the initial schema. Times are Unix time in ms. Names are stored as UTF-8 in `bytea`, because `text`
+ * can't contain NUL.
+ */
 const initialTables = `
 create table @.format (format integer primary key, release text not null);
 create sequence @.serials;
@@ -111,7 +114,9 @@ alter table @.blobs alter bytes set storage external;
 create index blobs_expiry on @.blobs (expires) where expires is not null;
 `
 
-/** A step locks its fence and not its lease, so that a renewal never waits for a step. */
+/**
+ * A batch locks its process's row in `fences` instead of its lease, so that a lease renewal never waits for a batch.
+ */
 const fences = `
 -- The database ignores the steps of a process up to this number.
 create table @.fences (process uuid primary key, number bigint not null) with (fillfactor = 50);
@@ -152,13 +157,16 @@ const losses = `
 create table @.losses (id bigint primary key) ${autovacuumOptions};
 `
 
-/** A change of the tables. It is skipped if the table or index in `creates` exists. */
+/** A schema migration. It is skipped if the table or index named in `creates` already exists. */
 export interface TableChange {
   readonly creates: string
   readonly sql: string
 }
 
-/** All changes, oldest first. Never edit a released change: existing databases would not run it again. */
+/**
+ * All migrations, oldest first. Never edit one that has been released, because existing databases wouldn't run it
+ * again.
+ */
 export const tableChanges: readonly TableChange[] = [
   { creates: 'format', sql: initialTables },
   { creates: 'fences', sql: fences },

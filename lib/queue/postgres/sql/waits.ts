@@ -1,22 +1,24 @@
 /**
- * Jobs that wait for a time or for other jobs. A success removes the links to its job, and a failure marks them. So the
- * first remaining link shows that a job still waits. Processes of release 1.2.0 leave links of successes behind.
+ * The SQL functions for jobs that are delayed or depend on other jobs. When a dependency succeeds, the links to it are
+ * removed, and when it fails, they are marked. Any remaining link therefore shows that a job is still waiting.
+ * Processes on release 1.2.0 leave the links to successful jobs behind.
  */
 import { defineHelper, stateIn, leaseMs, maxLinks, successorExpiryMs, maxRows } from './define.js'
 
 /**
- * A nudge normally ends a wait. Two transactions can miss each other, so waiters are also rechecked at growing
- * intervals.
+ * The shortest interval for rechecking a job's dependencies. A row in `nudges` normally ends the wait, but two
+ * concurrent transactions can miss each other, so waiting jobs are also rechecked at increasing intervals.
  */
 export const minRecheckMs = 200
 const maxRecheckMs = 3_600_000
 
 /**
- * Returns the `Readiness` of a locked job, and the number of links that it has read. Removes the links of successes.
- * One query reads all predecessors, so none is missed on its way out of the inbox.
+ * Checks the dependencies of a locked job, and removes the links to those that succeeded. Returns the job's `Readiness`
+ * and the number of links read. A single query reads all dependencies, so none is missed while it moves out of the
+ * inbox.
  *
- * Without `is_thorough` it stops at the first open predecessor. It begins with the newest predecessor, which usually
- * ends last.
+ * Without `is_thorough`, it stops at the first unfinished dependency. It starts with the newest dependency, which
+ * usually finishes last.
  */
 const examine = defineHelper(
   'examine(job text, is_thorough boolean, out readiness jsonb, out cost integer)',
@@ -53,8 +55,9 @@ end`,
 )
 
 /**
- * Makes locked jobs ready, unless they wait for predecessors. `is_due`: the jobs' due time caused the call, and not a
- * nudge. Jobs beyond the limit of links are due for a later step.
+ * Makes locked jobs ready, unless they are still waiting for dependencies. `is_due` is true if the call was triggered
+ * by the jobs' due time rather than by a dependency's outcome. Once the limit on links is reached, the remaining jobs
+ * are left for a later batch.
  */
 const promote = defineHelper(
   'promote(tokens text[], is_due boolean, now_ms bigint)',
@@ -105,7 +108,7 @@ begin
 end`,
 )
 
-/** Notes that a job has a new outcome, if others wait for it. */
+/** Records in `nudges` that these jobs have a new outcome, if any other jobs depend on them. */
 const nudge = defineHelper(
   'nudge(tokens text[])',
   'setof json',
@@ -118,7 +121,8 @@ end`,
 )
 
 /**
- * Ends the waits of locked jobs: `doomed` have a failed predecessor, and `relieved` may have no open predecessor left.
+ * Unblocks locked jobs that were waiting for dependencies. The jobs in `doomed` have a failed dependency, and those in
+ * `relieved` may have no unfinished dependencies left.
  */
 const release = defineHelper(
   'release(doomed text[], relieved text[], now_ms bigint)',
@@ -142,8 +146,8 @@ end`,
 )
 
 /**
- * Passes committed outcomes on to their waiters. Predecessors that finish together cannot see each other's outcomes
- * before they commit.
+ * Propagates committed outcomes to dependent jobs. This is a separate step because dependencies that finish
+ * concurrently can't see each other's outcomes until they commit.
  */
 const followNudges = defineHelper(
   'follow_nudges(now_ms bigint)',
@@ -211,10 +215,11 @@ const isPendingLink = `predecessor = job.token
           and waiter between waiters[1] and waiters[cardinality(waiters)] and not is_failed`
 
 /**
- * Removes jobs whose outcomes have expired, and handles about `room` links for that. Their waiters keep a failure.
- * A job with further links stays, and its `bytes` name the last waiter that is dealt with.
+ * Removes jobs whose outcomes have expired, processing about `room` links. Dependent jobs keep a record of any failure.
+ * A job that still has unprocessed links stays, and its `bytes` column stores the last dependent job that was
+ * processed.
  *
- * The caller MUST have locked the counter `sweep`, as two callers could otherwise wait for each other's links.
+ * The caller MUST have locked the `sweep` counter, because two callers could otherwise deadlock on each other's links.
  */
 const forget = defineHelper(
   'forget(tokens text[], room integer, now_ms bigint)',

@@ -1,4 +1,4 @@
-// Runs a job on the queue in QUEUE, and answers with its outcome.
+// Runs a job on the queue in `QUEUE`, and responds with its outcome.
 import { Telepathine } from 'telepathine'
 import { Dispatcher, openQueue } from 'telepathine/work'
 
