@@ -142,7 +142,7 @@ function readJournal(): void {
   }
 }
 
-/** Waits until all processes agree with the model, and reports what still differs after `settleMs`. */
+/** Waits until all processes agree with the model, and reports what still differs after `settleTimeoutMs`. */
 async function settle(shared: string[], ended?: Member, killed?: Member): Promise<void> {
   const writers = ended === undefined ? live : [...live, ended]
   const names = [...shared, ...writers.map(({ name }) => `keys ${name}`)]

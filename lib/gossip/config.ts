@@ -40,7 +40,7 @@ export interface GossipConfig {
   readonly tombstoneGraceMs: number
   /** Number of arcs that a broadcast is split into at each hop. */
   readonly arcs: number
-  /** Maximum size of a received datagram. Outgoing datagrams are smaller; see `spread/outbox.ts`. */
+  /** Maximum size of a received datagram. Outgoing datagrams are smaller; see `replication/outbox.ts`. */
   readonly maxDatagramBytes: number
   /** Maximum size of a message sent over a connection. */
   readonly maxFrameBytes: number

@@ -16,7 +16,7 @@ const minUnlistedCalls = 3
 /** The duration of a process's lease in a queue. A killed predecessor with the same address stays listed this long. */
 const leaseMs = 10_000
 
-/** Dependencies of {@link SeedCalls}. */
+/** Dependencies of {@link SeedFunctionPoller}. */
 export interface SeedFunctionPollerDeps {
   /** This peer's name. */
   readonly name: string

@@ -38,7 +38,7 @@ export class CounterGrowthMonitor {
   #shares = 0
   /** At index `n`, the number of counters that have more than `n` shares. */
   readonly #countersAbove: number[] = []
-  /** The latest counter to have reached half of `sharesMax`. */
+  /** The latest counter to have reached half of `maxShares`. */
   #largest: Table | undefined
   /**
    * The number of shares per counter that is normal for this cluster. The peak is kept, because writer IDs in flight

@@ -19,7 +19,7 @@ export interface NewJob {
   readonly bytes: Uint8Array
   /** Delay before the first delivery, in ms. */
   readonly delayMs: number
-  /** 0 to {@link Engine.priorityMax}; higher priorities are delivered first. */
+  /** 0 to {@link Engine.maxPriority}; higher priorities are delivered first. */
   readonly priority: number
   /**
    * Whether the token comes from an idempotency key. If so, this job is dropped if the token already exists. Otherwise,

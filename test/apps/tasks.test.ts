@@ -3,7 +3,7 @@ import { RunningTasks, type TaskOptions } from '../../lib/apps/tasks.js'
 import { virtualTime } from '../fixtures/virtual-time.js'
 import { clock } from './fixtures/clock.js'
 
-/** Creates a `Tasks` instance, and records which tasks it dispatches and cancels. */
+/** Creates a `RunningTasks` instance, and records which tasks it dispatches and cancels. */
 function tasksOf(idleMs = 0) {
   const cancelled: [number, boolean][] = []
   const tasks = new RunningTasks(clock, idleMs, (id, why) => cancelled.push([id, why === 'idle']))

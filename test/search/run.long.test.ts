@@ -4,7 +4,7 @@ import { knownIssues } from './known-issues.js'
 import { search } from './fixtures/search.js'
 
 /**
- * Minimum number of times that the fixed seeds must check each rule. The rules in `rareChecksMin` need fewer, because
+ * Minimum number of times that the fixed seeds must check each rule. The rules in `minRareChecks` need fewer, because
  * they only apply to rare errors, reports and waits.
  */
 const minChecks = 20

@@ -1,6 +1,6 @@
 /**
  * Internal thresholds that short runs would never reach. The random search lowers them, as FoundationDB's simulation
- * does with its knobs (see `simulation/search/thresholds.ts`). They apply to all peers in the process, so change them
+ * does with its knobs (see `test/search/thresholds.ts`). They apply to all peers in the process, so change them
  * only while no peer exists. None is part of the wire format, and no receiver enforces one.
  */
 export const thresholds = {

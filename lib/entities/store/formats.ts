@@ -32,9 +32,9 @@ export interface LeaseValue {
   readonly host: string
   readonly leaseMs: number
   readonly waitsForLease: boolean
-  /** Distinguishes a queue directory from copies of it; see `lib/queue/place.ts`. */
+  /** Distinguishes a queue directory from copies of it; see `lib/queue/identity.ts`. */
   readonly place: string
-  /** Identifies where the lease holder listens; see `lib/peer/site.ts`. Empty for hosts on release 1.2.0. */
+  /** Identifies where the lease holder listens; see `lib/work/listener-id.ts`. Empty for hosts on release 1.2.0. */
   readonly site: string
   /** The incarnation of the peer that holds the lease. */
   readonly incarnation: number

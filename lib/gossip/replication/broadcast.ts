@@ -219,7 +219,7 @@ export class Broadcast {
   }
 
   /**
-   * Sends this peer's leave message over all routes concurrently, because it can't repair a loss later. `neighbours`
+   * Sends this peer's leave message over all routes concurrently, because it can't repair a loss later. `neighbors`
    * receive it over their open connections, so that they don't mistake the disconnect for a crash.
    */
   leave(neighbors: Iterable<Member>, now: number): void {

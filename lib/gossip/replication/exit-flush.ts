@@ -104,7 +104,7 @@ export class ExitFlush {
     return { bytes, hasSkipped }
   }
 
-  /** Sends all entries after `version` over connections. Returns false if they exceed `resentBytesMax`. */
+  /** Sends all entries after `version` over connections. Returns false if they exceed `maxResentBytes`. */
   #resend(version: number, arcs: readonly Arc[], now: number): boolean {
     const { memberList, arcMessages } = this.#deps
     for (let from = version, bytes = 0; from < memberList.self.maxVersion;) {

@@ -27,7 +27,7 @@ const graceHalfLifeMs = 2_000
 const slowGraceMs = 100
 /** The minimum interval between repairs. The interval doubles each time a repair comes back empty. */
 const minRepairIntervalMs = 100
-/** An unanswered request for specific logs is retried after this delay, for up to `attemptsMax` attempts in total. */
+/** An unanswered request for specific logs is retried after this delay, for up to `maxAttempts` attempts in total. */
 const retryMs = 100
 const maxAttempts = 3
 /** After each batch of a bulk transfer, more of the same log is expected for this long. */

@@ -20,7 +20,7 @@ export class DeliveredEvents {
   readonly #unexpired = new Map<number, { readonly sequence: number; readonly until: number }>()
   /**
    * The sequence numbers of logs whose events have expired locally, but may not have on other peers. Bounded by
-   * `maxForgotten`.
+   * `maxForgottenMembers`.
    */
   readonly #expired = new Map<number, number>()
   readonly #maxUnexpired: number

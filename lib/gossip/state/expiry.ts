@@ -75,7 +75,7 @@ export class Expiry {
     this.#extraSteps = this.nextDue <= now ? 0 : undefined
   }
 
-  /** Adds steps to the next slice, for both the timers and `slices`; see `Slices.enlarge`. */
+  /** Adds steps to the next slice, for both the timers and `slices`; see `Slices.addStepBudget`. */
   addStepBudget(steps: number): void {
     if (this.#extraSteps !== undefined) this.#extraSteps += steps
     this.slices.extendNextSlice(steps)

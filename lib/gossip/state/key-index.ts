@@ -151,7 +151,7 @@ export class KeyIndex implements NumberedRows {
   }
 
   /**
-   * Finds or adds a key, and returns its row. A new key is appended, and must not be longer than {@link keyBytesMax}.
+   * Finds or adds a key, and returns its row. A new key is appended, and must not be longer than {@link maxWireKeyBytes}.
    */
   add(key: string): number {
     const found = this.find(key)

@@ -342,7 +342,7 @@ export class KeyLog implements LogPosition, KeyedOwner, TimerOwner {
    * Writes the records after `from`, stopping before the writer reaches offset `end`. With `atLeastOne`, the first is
    * written regardless of its size. Signed logs require `proofs`. Entries over the receiver's limits are omitted.
    *
-   * @returns the version reached: {@link KeyLog.completeUntil} or `versionMax` if all fit, `from` if none did
+   * @returns the version reached: {@link KeyLog.completeUntil} or `maxVersion` if all fit, `from` if none did
    */
   writeRecords(
     writer: Writer,

@@ -368,7 +368,7 @@ export class Table implements TimerOwner {
     this.#deps.changed(this, row, former)
   }
 
-  /** Removes the deletions that have expired, and those that `picks` selects. Sweeps must not overlap. */
+  /** Removes the deletions that have expired, and those that `shouldRemove` selects. Sweeps must not overlap. */
   *sweep(now: number, shouldRemove: (row: number) => boolean = () => false): Steps {
     this.#nextSweepAt = Infinity
     for (const row of this.rows()) {

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { TimerCoalescer } from '../../../lib/common/time/timer-coalescer.js'
 
-/** Creates a `Pulse` with a fake clock that only `pass` advances. */
+/** Creates a `TimerCoalescer` with a fake clock that only `pass` advances. */
 function setUp() {
   let now = 0
   let timersSet = 0

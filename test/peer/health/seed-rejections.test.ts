@@ -13,7 +13,7 @@ import { until } from '../../fixtures/until.js'
 import { MemoryTransport, World } from '../../fixtures/world.js'
 import { ask, served } from '../../http/fixtures/ask.js'
 
-/** Creates a `SeedRefusals` with a fake clock and a fake cluster, both controlled through `world`. */
+/** Creates a `SeedRejections` with a fake clock and a fake cluster, both controlled through `world`. */
 function refusals(seeds: readonly string[], seedAddresses = [...seeds]) {
   const world = { now: 0, joined: [] as string[], live: 0, dead: {} as Record<string, string> }
   const gossip = {

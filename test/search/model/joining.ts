@@ -37,7 +37,7 @@ export class JoinModel implements SubModel {
   /** When a seed last rejected each process. */
   readonly #rejectedAt = new Map<ProcessState, number>()
   /**
-   * The size of each value and event, and when it was replaced or expires. Only recorded if `queuedBytesHigh` is
+   * The size of each value and event, and when it was replaced or expires. Only recorded if `highWaterMarkBytes` is
    * lowered.
    */
   readonly #writes: Write[] = []
